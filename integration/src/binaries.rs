@@ -45,6 +45,24 @@ impl Binaries {
         Self::in_dir(std::env::var_os(BIN_DIR).map_or_else(|| dir.to_owned(), PathBuf::from))
     }
 
+    /// Those of the last release, from the directory that `SWARM_RELEASED_DIR` names. Says so and
+    /// returns `None` where it names none.
+    ///
+    /// # Errors
+    /// If they are not there.
+    pub fn released() -> anyhow::Result<Option<Self>> {
+        let Some(dir) = std::env::var_os("SWARM_RELEASED_DIR") else {
+            eprintln!("skipped: SWARM_RELEASED_DIR names no programs of the last release");
+            return Ok(None);
+        };
+        Self::in_dir(dir.into()).map(Some)
+    }
+
+    /// Their directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     fn in_dir(dir: PathBuf) -> anyhow::Result<Self> {
         for name in ["swarmd", "swarmctl"] {
             ensure!(

@@ -41,7 +41,7 @@ pub enum Role {
 
 /// Where nodes live.
 #[derive(Debug)]
-enum Ground {
+enum Testbed {
     Loopback(Network),
     Rig(Rig),
 }
@@ -65,6 +65,8 @@ pub struct Node {
     pub flags: Vec<String>,
     /// Environment of its next process beyond this one's.
     pub environment: Vec<(String, String)>,
+    /// Soft and hard limit of open files of its next process, on loopback.
+    pub open_files: Option<(u32, u32)>,
     child: Option<Child>,
 }
 
@@ -74,7 +76,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     executor: String,
     binaries: Binaries,
-    ground: Ground,
+    testbed: Testbed,
     dir: Option<TempDir>,
 }
 
@@ -102,9 +104,14 @@ impl Node {
         text_of(&self.stdout)
     }
 
+    /// All of its log.
+    pub fn logged(&self) -> String {
+        text_of(&self.log)
+    }
+
     /// The last lines of its log.
     pub fn log_tail(&self, lines: usize) -> String {
-        let text = text_of(&self.log);
+        let text = self.logged();
         let all: Vec<_> = text.lines().collect();
         all[all.len().saturating_sub(lines)..].join("\n")
     }
@@ -129,7 +136,7 @@ impl Cluster {
         Self::new(
             Binaries::built()?,
             executor,
-            Ground::Loopback(Network::take()?),
+            Testbed::Loopback(Network::take()?),
         )
     }
 
@@ -138,7 +145,7 @@ impl Cluster {
     /// # Errors
     /// If no network is free.
     pub fn loopback_with(binaries: Binaries, executor: &str) -> anyhow::Result<Self> {
-        Self::new(binaries, executor, Ground::Loopback(Network::take()?))
+        Self::new(binaries, executor, Testbed::Loopback(Network::take()?))
     }
 
     /// Nodes on the hosts of a rig, with their Docker Engines: node 0 on host 1 and so on.
@@ -146,7 +153,7 @@ impl Cluster {
     /// # Errors
     /// If the programs do not build.
     pub fn on_rig(rig: Rig) -> anyhow::Result<Self> {
-        Self::new(Binaries::built()?, "docker", Ground::Rig(rig))
+        Self::new(Binaries::built()?, "docker", Testbed::Rig(rig))
     }
 
     /// Nodes on the hosts of a rig with finished programs, for a benchmark.
@@ -154,10 +161,15 @@ impl Cluster {
     /// # Errors
     /// If there is no room for their files.
     pub fn on_rig_with(rig: Rig, binaries: Binaries, executor: &str) -> anyhow::Result<Self> {
-        Self::new(binaries, executor, Ground::Rig(rig))
+        Self::new(binaries, executor, Testbed::Rig(rig))
     }
 
-    fn new(binaries: Binaries, executor: &str, ground: Ground) -> anyhow::Result<Self> {
+    /// Uses these programs for whatever is started from now on.
+    pub fn install(&mut self, binaries: &Binaries) {
+        self.binaries.clone_from(binaries);
+    }
+
+    fn new(binaries: Binaries, executor: &str, testbed: Testbed) -> anyhow::Result<Self> {
         // Short: the path of a socket may have 107 bytes.
         let dir = tempfile::Builder::new()
             .prefix("swarm-")
@@ -167,7 +179,7 @@ impl Cluster {
             nodes: Vec::new(),
             executor,
             binaries,
-            ground,
+            testbed,
             dir: Some(dir),
         })
     }
@@ -184,9 +196,9 @@ impl Cluster {
     /// # Errors
     /// If the cluster is not on a rig.
     pub fn rig(&self) -> anyhow::Result<&Rig> {
-        match &self.ground {
-            Ground::Rig(rig) => Ok(rig),
-            Ground::Loopback(_) => bail!("this cluster is on loopback"),
+        match &self.testbed {
+            Testbed::Rig(rig) => Ok(rig),
+            Testbed::Loopback(_) => bail!("this cluster is on loopback"),
         }
     }
 
@@ -218,9 +230,9 @@ impl Cluster {
     pub fn add(&mut self, flags: &[&str]) -> usize {
         let number = self.nodes.len() + 1;
         let name = format!("n{number}");
-        let address = match &self.ground {
-            Ground::Loopback(network) => network.address(number),
-            Ground::Rig(rig) => rig.address(number),
+        let address = match &self.testbed {
+            Testbed::Loopback(network) => network.address(number),
+            Testbed::Rig(rig) => rig.address(number),
         };
         let path = |suffix: &str| self.dir().join(format!("{name}{suffix}"));
         self.nodes.push(Node {
@@ -231,6 +243,7 @@ impl Cluster {
             stdout: path(".out"),
             flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
             environment: Vec::new(),
+            open_files: None,
             child: None,
             name,
         });
@@ -329,12 +342,25 @@ impl Cluster {
     /// # Errors
     /// If it cannot be started.
     pub fn start(&mut self, node: usize, verb: &[&str]) -> anyhow::Result<()> {
+        self.start_with_input(node, verb, Stdio::null())
+    }
+
+    /// As [`start`](Self::start), with a standard input.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn start_with_input(
+        &mut self,
+        node: usize,
+        verb: &[&str],
+        input: Stdio,
+    ) -> anyhow::Result<()> {
         let mut command = self.command(node, verb);
         let node = &mut self.nodes[node];
         ensure!(node.child.is_none(), "{} runs already", node.name);
         let log = File::options().create(true).append(true).open(&node.log)?;
         command
-            .stdin(Stdio::null())
+            .stdin(input)
             .stdout(File::create(&node.stdout)?)
             .stderr(log);
         node.child = Some(command.spawn().context("start swarmd")?);
@@ -368,9 +394,18 @@ impl Cluster {
     }
 
     fn command(&self, node: usize, verb: &[&str]) -> Command {
-        let mut command = match &self.ground {
-            Ground::Loopback(_) => Command::new(self.binaries.swarmd()),
-            Ground::Rig(rig) => {
+        let mut command = match &self.testbed {
+            Testbed::Loopback(_) => match self.nodes[node].open_files {
+                Some((soft, hard)) => {
+                    let mut command = Command::new("prlimit");
+                    command
+                        .arg(format!("--nofile={soft}:{hard}"))
+                        .arg(self.binaries.swarmd());
+                    command
+                }
+                None => Command::new(self.binaries.swarmd()),
+            },
+            Testbed::Rig(rig) => {
                 let mut command = rig.command(node + 1);
                 command.arg(self.binaries.swarmd());
                 command
@@ -380,7 +415,7 @@ impl Cluster {
         command.envs(node.environment.iter().map(|(k, v)| (k, v)));
         command.args(verb);
         command.arg("--state-dir").arg(&node.state_dir);
-        if verb.first() == Some(&"leave") {
+        if matches!(verb.first(), Some(&("leave" | "stop" | "status"))) {
             return command;
         }
         let own = |flag: &str| node.flags.iter().any(|f| f == flag);
@@ -441,10 +476,10 @@ impl Cluster {
             .as_ref()
             .with_context(|| format!("{} does not run", shown.name))?;
         let direct = i32::try_from(child.id())?;
-        match &self.ground {
-            Ground::Loopback(_) => Ok(direct),
+        match &self.testbed {
+            Testbed::Loopback(_) => Ok(direct),
             // The direct child only waits at the door of the host.
-            Ground::Rig(_) => wait_for("swarmd on the host", Duration::from_secs(5), || {
+            Testbed::Rig(_) => wait_for("swarmd on the host", Duration::from_secs(5), || {
                 let inside = |p: &process::Process| p.parent == direct && p.name == "swarmd";
                 Ok(process::all().into_iter().find(inside).map(|p| p.pid))
             }),
@@ -505,13 +540,13 @@ impl Cluster {
     /// # Errors
     /// If it does not run.
     pub fn cut_power(&mut self, node: usize) -> anyhow::Result<()> {
-        match &self.ground {
-            Ground::Loopback(_) => {
+        match &self.testbed {
+            Testbed::Loopback(_) => {
                 self.kill(node)?;
                 loopback::kill_tasks_below(&self.nodes[node].state_dir);
                 Ok(())
             }
-            Ground::Rig(rig) => {
+            Testbed::Rig(rig) => {
                 rig.cut_power(node + 1)?;
                 self.ended(node, STOP_TIME_MAX).map(drop)
             }
@@ -523,7 +558,7 @@ impl Cluster {
     /// # Errors
     /// If it does not get ready.
     pub fn power_on(&mut self, node: usize) -> anyhow::Result<()> {
-        if let Ground::Rig(rig) = &self.ground {
+        if let Testbed::Rig(rig) = &self.testbed {
             rig.boot(node + 1)?;
         }
         self.resume(node)

@@ -162,13 +162,21 @@ impl Rig {
         self.hosts(&["heal"]).map(drop)
     }
 
+    /// A client of a host's engine.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn engine(&self, host: usize) -> anyhow::Result<crate::Docker> {
+        let socket = self.hosts(&["sock", &host.to_string()])?;
+        Ok(crate::Docker(socket.trim().into()))
+    }
+
     /// Runs `docker` against a host's engine.
     ///
     /// # Errors
     /// If it cannot be run; what it answers is in the output.
     pub fn docker(&self, host: usize, args: &[&str]) -> anyhow::Result<Output> {
-        let socket = self.hosts(&["sock", &host.to_string()])?;
-        let address = format!("unix://{}", socket.trim());
+        let address = format!("unix://{}", self.engine(host)?.0.display());
         let line: Vec<_> = ["-H", &address]
             .into_iter()
             .chain(args.iter().copied())

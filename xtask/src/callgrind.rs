@@ -60,7 +60,7 @@ const PROGRAMS: [Program; 2] = [
 ];
 
 /// Builds, counts and compares. Fails if a path became dearer than the record allows.
-pub fn run() -> ExitCode {
+pub(crate) fn run() -> ExitCode {
     match count_all() {
         Ok(table) => {
             print!("{table}");

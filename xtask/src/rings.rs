@@ -6,64 +6,22 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Crates by ring. A crate may depend on its own ring and on inner ones.
-const RINGS: [&[&str]; 4] = [
-    &[
-        "types",
-        "store",
-        "orchestrator",
-        "scheduler",
-        "allocator",
-        "calendar",
-        "dispatcher",
-        "consensus",
-        "pki",
-        "policy",
-        "worker",
-        "validate",
-        "invariants",
-        "linearizability",
-        "overlay",
-    ],
-    &["wire", "storage", "control"],
-    &[
-        "replica",
-        "transport",
-        "manager",
-        "agent",
-        "dataplane",
-        "executor",
-        "executor-docker",
-        "executor-process",
-        "executor-sim",
-        "node",
-    ],
-    &[
-        "integration",
-        "torture",
-        "shell-sim",
-        "scenarios",
-        "sim",
-        "sim-bugs",
-        "sim-disk",
-        "sim-script",
-        "compose",
-        "docker-cli",
-        "xtask",
-        "swarmd",
-        "swarmctl",
-        "swarm-bench",
-        "swarm-sim",
-    ],
-];
+/// The folders of the inner rings, from the inside out. All other crates are tools: the last ring.
+const RINGS: [&str; 3] = ["crates/core", "crates/codec", "crates/shell"];
 
 /// What the core must not depend on outside of its tests.
 const BANNED_IN_CORE: [&str; 4] = ["tokio", "tonic", "prost", "futures-util"];
 
 /// Findings about the dependencies of the workspace's crates.
-pub fn check(root: &Path) -> Vec<String> {
+pub(crate) fn check(root: &Path) -> Vec<String> {
     match metadata(root) {
-        Ok(packages) => packages.iter().flat_map(check_package).collect(),
+        Ok(packages) => {
+            let rings = rings(root, &packages);
+            packages
+                .iter()
+                .flat_map(|package| check_package(package, &rings))
+                .collect()
+        }
         Err(why) => vec![format!("cargo metadata: {why}")],
     }
 }
@@ -82,24 +40,21 @@ fn metadata(root: &Path) -> Result<Vec<Value>, String> {
         .ok_or_else(|| "no packages".to_owned())
 }
 
-fn rings() -> BTreeMap<&'static str, usize> {
-    let of_ring = |(ring, names): (usize, &&'static [&'static str])| {
-        names
+/// The ring of each crate, by its name.
+fn rings<'a>(root: &Path, packages: &'a [Value]) -> BTreeMap<&'a str, usize> {
+    let placed = |package: &'a Value| {
+        let manifest = Path::new(package["manifest_path"].as_str()?);
+        let ring = RINGS
             .iter()
-            .map(move |name| (*name, ring))
-            .collect::<Vec<_>>()
+            .position(|folder| manifest.starts_with(root.join(folder)));
+        Some((package["name"].as_str()?, ring.unwrap_or(RINGS.len())))
     };
-    RINGS.iter().enumerate().flat_map(of_ring).collect()
+    packages.iter().filter_map(placed).collect()
 }
 
-fn check_package(package: &Value) -> Vec<String> {
+fn check_package(package: &Value, rings: &BTreeMap<&str, usize>) -> Vec<String> {
     let name = package["name"].as_str().unwrap_or_default();
-    let rings = rings();
-    let Some(ring) = rings.get(name).copied() else {
-        return vec![format!(
-            "{name}: belongs to no ring; add it to xtask/src/rings.rs"
-        )];
-    };
+    let ring = rings.get(name).copied().unwrap_or(RINGS.len());
     let dependencies = package["dependencies"]
         .as_array()
         .cloned()
@@ -109,7 +64,7 @@ fn check_package(package: &Value) -> Vec<String> {
         .filter(|d| d["kind"].as_str() != Some("dev"));
     let names = shipped.filter_map(|d| d["name"].as_str());
     names
-        .filter_map(|dependency| finding(name, ring, dependency, &rings))
+        .filter_map(|dependency| finding(name, ring, dependency, rings))
         .collect()
 }
 
@@ -134,7 +89,13 @@ mod tests {
 
     #[test]
     fn an_inner_ring_may_not_depend_on_an_outer_one() {
-        let rings = rings();
+        let root = crate::tidy::root();
+        let packages = metadata(&root).unwrap();
+        let rings = rings(&root, &packages);
+        assert_eq!(
+            ["store", "wire", "manager", "sim"].map(|name| rings[name]),
+            [0, 1, 2, 3]
+        );
         assert!(finding("store", 0, "wire", &rings).is_some());
         assert!(finding("store", 0, "tokio", &rings).is_some());
         assert!(finding("manager", 2, "store", &rings).is_none());

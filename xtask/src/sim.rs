@@ -6,10 +6,10 @@ use std::process::{Command, ExitCode};
 const BATCH: [&str; 4] = ["--seeds", "500", "--ticks", "10000"];
 
 /// Builds and runs the simulator.
-pub fn run(args: &[String]) -> ExitCode {
+pub(crate) fn run(args: &[String]) -> ExitCode {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
     let mut command = Command::new(cargo);
-    command.args(["run", "--release", "--quiet", "-p", "swarm-sim", "--"]);
+    command.args(["run", "--profile=sim", "--quiet", "-p", "swarm-sim", "--"]);
     command.args(args);
     if args.is_empty() {
         command.args(BATCH);

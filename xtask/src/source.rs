@@ -1,25 +1,25 @@
 //! What a check needs to know of a source file: its lines, and which of them are tests.
 
 /// A source file.
-pub struct Source<'a> {
+pub(crate) struct Source<'a> {
     text: &'a str,
     is_test: bool,
 }
 
 impl<'a> Source<'a> {
     /// The file of this text at this path.
-    pub fn new(text: &'a str, path: &str) -> Self {
+    pub(crate) fn new(text: &'a str, path: &str) -> Self {
         let is_test = path.contains("/tests/") || path.ends_with("tests.rs");
         Self { text, is_test }
     }
 
     /// Whether the first line says what the file is for.
-    pub fn opens_with_doc(&self) -> bool {
+    pub(crate) fn opens_with_doc(&self) -> bool {
         self.text.starts_with("//!")
     }
 
     /// Lines with their numbers.
-    pub fn lines(&self) -> impl Iterator<Item = (usize, &'a str)> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (usize, &'a str)> {
         self.text.lines().enumerate().map(|(i, line)| (i + 1, line))
     }
 
@@ -45,17 +45,17 @@ impl<'a> Source<'a> {
     }
 
     /// How many lines the file has without its tests.
-    pub fn lines_without_tests(&self) -> usize {
+    pub(crate) fn lines_without_tests(&self) -> usize {
         self.body().count()
     }
 
-    /// How many of them are code: neither blank nor comment.
-    pub fn code_lines(&self) -> usize {
+    /// Those of them that are code: neither blank nor comment.
+    pub(crate) fn code(&self) -> impl Iterator<Item = &'a str> {
         let code = |line: &&str| {
             let line = line.trim();
             !line.is_empty() && !line.starts_with("//")
         };
-        self.body().filter(code).count()
+        self.body().filter(code)
     }
 }
 
@@ -71,12 +71,15 @@ mod tests {
         let source = Source::new(FILE, "crates/a/src/lib.rs");
         assert!(source.opens_with_doc());
         assert_eq!(source.lines_without_tests(), 4);
-        assert_eq!(source.code_lines(), 1);
+        assert_eq!(source.code().count(), 1);
     }
 
     #[test]
     fn a_file_of_tests_counts_nothing() {
-        assert_eq!(Source::new(FILE, "crates/a/tests/all.rs").code_lines(), 0);
-        assert_eq!(Source::new(FILE, "crates/a/src/x/tests.rs").code_lines(), 0);
+        assert_eq!(Source::new(FILE, "crates/a/tests/all.rs").code().count(), 0);
+        assert_eq!(
+            Source::new(FILE, "crates/a/src/x/tests.rs").code().count(),
+            0
+        );
     }
 }

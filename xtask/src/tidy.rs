@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use crate::proto::GENERATED;
 use crate::rings;
 use crate::source::Source;
 
@@ -32,7 +33,7 @@ const BANNED: [(&str, &str); 5] = [
 const EXCEPTIONS: [(&str, &str); 1] = [("xtask/src/tidy.rs", "banned words are named here")];
 
 /// Checks the whole workspace.
-pub fn run() -> ExitCode {
+pub(crate) fn run() -> ExitCode {
     let root = root();
     let mut findings = rings::check(&root);
     let mut crates: BTreeMap<PathBuf, usize> = BTreeMap::new();
@@ -49,7 +50,7 @@ pub fn run() -> ExitCode {
         let source = Source::new(&text, &name);
         check_file(&name, &source, &mut findings);
         if let Some(home) = crate_of(&path) {
-            *crates.entry(home).or_default() += source.code_lines();
+            *crates.entry(home).or_default() += source.code().count();
         }
     }
     for (home, lines) in crates {
@@ -109,7 +110,8 @@ fn check_file(name: &str, source: &Source<'_>, findings: &mut Vec<String>) {
     }
 }
 
-fn root() -> PathBuf {
+/// The folder of the workspace.
+pub(crate) fn root() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.parent().unwrap_or(own).to_path_buf()
 }
@@ -125,11 +127,18 @@ fn crate_of(path: &Path) -> Option<PathBuf> {
     (!is_test).then(|| home.to_path_buf())
 }
 
-fn rust_files(root: &Path) -> Vec<PathBuf> {
+/// The source files of all crates that are written by hand.
+pub(crate) fn rust_files(root: &Path) -> Vec<PathBuf> {
+    let dirs = ["crates", "cmd", "integration", "xtask"].map(|dir| root.join(dir));
+    let mut files = files_below(&dirs, "rs");
+    files.retain(|file| !file.starts_with(root.join(GENERATED)));
+    files
+}
+
+/// The files of one extension below some folders, in the order of their paths.
+pub(crate) fn files_below(dirs: &[PathBuf], extension: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    let mut open = ["crates", "cmd", "integration", "xtask"]
-        .map(|d| root.join(d))
-        .to_vec();
+    let mut open = dirs.to_vec();
     while let Some(dir) = open.pop() {
         let Ok(entries) = std::fs::read_dir(&dir) else {
             continue;
@@ -137,7 +146,7 @@ fn rust_files(root: &Path) -> Vec<PathBuf> {
         for path in entries.flatten().map(|e| e.path()) {
             if path.is_dir() {
                 open.push(path);
-            } else if path.extension().is_some_and(|e| e == "rs") {
+            } else if path.extension().is_some_and(|e| e == extension) {
                 files.push(path);
             }
         }

@@ -7,7 +7,7 @@ use std::process::{Command, ExitCode};
 const PACKAGES: [&str; 6] = ["-p", "swarmd", "-p", "swarmctl", "-p", "torture"];
 
 /// Builds and runs.
-pub fn run(args: &[String]) -> ExitCode {
+pub(crate) fn run(args: &[String]) -> ExitCode {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
     let built = Command::new(cargo)
         .args(["build", "--quiet"])

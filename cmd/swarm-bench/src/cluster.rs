@@ -11,12 +11,12 @@ use wire::swarm::v1::{StatusRequest, StatusResponse, cluster_client::ClusterClie
 /// Largest answer accepted: the list of all that a benchmark has written.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-/// An empty ground for nodes with pretended containers.
+/// An empty testbed for nodes with pretended containers.
 pub(crate) fn with_executor(executor: &str) -> anyhow::Result<Cluster> {
     Cluster::loopback_with(Binaries::beside_this_program()?, executor)
 }
 
-/// An empty ground where every node is a host of its own, with pretended containers.
+/// An empty testbed where every node is a host of its own, with pretended containers.
 pub(crate) fn on_hosts(hosts: usize) -> anyhow::Result<Cluster> {
     if let Some(missing) = Rig::missing() {
         bail!("cannot make hosts on this machine: it {missing}");

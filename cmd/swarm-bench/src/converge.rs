@@ -10,7 +10,7 @@ use serde::Serialize;
 use tonic::transport::Channel;
 use wire::api::control_client::ControlClient;
 
-use crate::figures;
+use crate::figures::{self, mib};
 use crate::{Format, cluster};
 
 /// Arguments.
@@ -62,20 +62,20 @@ struct Report {
 /// # Errors
 /// If the cluster does not form, or a service does not converge in time.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let mut ground = cluster::with_executor("sim")?;
+    let mut testbed = cluster::with_executor("sim")?;
     let (managers, agents) = (usize::from(args.managers), usize::from(args.agents));
-    ground.form_with(managers, agents, &["--availability", "drain"])?;
-    let leader = cluster::leader(&ground, 0).await?;
-    let idle = resident_bytes(ground.pid(leader)?)?;
-    let idle_agent = resident_bytes(ground.pid(managers)?)?;
-    let mut client = cluster::control(ground.node(leader)).await?;
+    testbed.form_with(managers, agents, &["--availability", "drain"])?;
+    let leader = cluster::leader(&testbed, 0).await?;
+    let idle = resident_bytes(testbed.pid(leader)?)?;
+    let idle_agent = resident_bytes(testbed.pid(managers)?)?;
+    let mut client = cluster::control(testbed.node(leader)).await?;
     let mut steps = Vec::new();
     for (n, tasks) in args.tasks.iter().enumerate() {
         let limit = Duration::from_secs(args.timeout);
         let name = format!("converge-{n}");
-        steps.push(step(&ground, &mut client, leader, &name, *tasks, limit).await?);
+        steps.push(step(&testbed, &mut client, leader, &name, *tasks, limit).await?);
     }
-    let grown = resident_bytes(ground.pid(leader)?)?.saturating_sub(idle);
+    let grown = resident_bytes(testbed.pid(leader)?)?.saturating_sub(idle);
     let report = Report {
         managers: args.managers,
         agents: args.agents,
@@ -88,15 +88,15 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
 }
 
 async fn step(
-    ground: &Cluster,
+    testbed: &Cluster,
     client: &mut ControlClient<Channel>,
     leader: usize,
     name: &str,
     tasks: u64,
     limit: Duration,
 ) -> anyhow::Result<Step> {
-    let entries = cluster::status(ground.node(leader)).await?.commit_index;
-    let cpu = cpu_secs(ground)?;
+    let entries = cluster::status(testbed.node(leader)).await?.commit_index;
+    let cpu = cpu_secs(testbed)?;
     let start = Instant::now();
     let service = cluster::create(client, cluster::sleepers(name, "pretended", tasks)).await?;
     let created = start.elapsed();
@@ -105,27 +105,23 @@ async fn step(
         Ok((cluster::running(client, &service).await? == tasks).then_some(()))
     });
     all.await
-        .map_err(|late| anyhow::anyhow!("{late}\n{}", ground.node(leader).log_tail(20)))?;
+        .map_err(|late| anyhow::anyhow!("{late}\n{}", testbed.node(leader).log_tail(20)))?;
     let running = start.elapsed();
     Ok(Step {
         tasks,
         created_secs: created.as_secs_f64(),
         running_secs: running.as_secs_f64(),
         tasks_per_sec: tasks as f64 / running.as_secs_f64(),
-        cpu_secs: cpu_secs(ground)? - cpu,
-        leader_rss_mib: mib(resident_bytes(ground.pid(leader)?)?),
-        log_entries: cluster::status(ground.node(leader)).await?.commit_index - entries,
+        cpu_secs: cpu_secs(testbed)? - cpu,
+        leader_rss_mib: mib(resident_bytes(testbed.pid(leader)?)?),
+        log_entries: cluster::status(testbed.node(leader)).await?.commit_index - entries,
     })
 }
 
 /// CPU time of all nodes so far.
-fn cpu_secs(ground: &Cluster) -> anyhow::Result<f64> {
-    let pids = (0..ground.nodes().len()).map(|node| ground.pid(node));
+fn cpu_secs(testbed: &Cluster) -> anyhow::Result<f64> {
+    let pids = (0..testbed.nodes().len()).map(|node| testbed.pid(node));
     pids.map(|pid| integration::cpu_secs(pid?)).sum()
-}
-
-fn mib(bytes: u64) -> f64 {
-    bytes as f64 / f64::from(1 << 20)
 }
 
 fn print_table(r: &Report) {

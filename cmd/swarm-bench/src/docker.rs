@@ -146,9 +146,9 @@ async fn remove(engine: &Docker, ids: Vec<String>) -> anyhow::Result<()> {
 
 /// Time from the call that makes a service until all its containers run.
 async fn service(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
-    let mut ground = cluster::with_executor("docker")?;
-    ground.form(1, 0)?;
-    let mut client = cluster::control(ground.node(0)).await?;
+    let mut testbed = cluster::with_executor("docker")?;
+    testbed.form(1, 0)?;
+    let mut client = cluster::control(testbed.node(0)).await?;
     let count = u64::from(args.containers);
     let start = Instant::now();
     let id = cluster::create(&mut client, cluster::sleepers(SERVICE, &args.image, count)).await?;
@@ -158,8 +158,8 @@ async fn service(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
     .await;
     // The engine, not the cluster, says what runs; and what is left is removed in any case.
     let found = of_service(engine).await?;
-    let logs = ground.node(0).log_tail(20);
-    drop(ground);
+    let logs = testbed.node(0).log_tail(20);
+    drop(testbed);
     remove(engine, of_service(engine).await?).await?;
     let took = all.with_context(|| logs)?;
     ensure!(

@@ -95,12 +95,12 @@ type Journal = Arc<Mutex<Vec<Acknowledged>>>;
 /// # Errors
 /// If the cluster does not recover from a death, or lost a write, or disturbed a task.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let mut ground = match args.power_cut {
+    let mut testbed = match args.power_cut {
         true => cluster::on_hosts(MANAGERS)?,
         false => cluster::with_executor("sim")?,
     };
-    ground.form(MANAGERS, 0)?;
-    let mut client = cluster::control(ground.node(0)).await?;
+    testbed.form(MANAGERS, 0)?;
+    let mut client = cluster::control(testbed.node(0)).await?;
     let spec = cluster::sleepers("watched", "pretended", TASKS);
     let service = cluster::create(&mut client, spec).await?;
     until("the tasks to run", ROUND_TIME_MAX, async || {
@@ -109,19 +109,19 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     .await?;
     let journal = Journal::default();
     let mut writers = JoinSet::new();
-    for node in ground.nodes() {
+    for node in testbed.nodes() {
         let client = cluster::control(node).await?;
         writers.spawn(write(client, node.name.clone(), journal.clone()));
     }
     let mut rounds = Vec::new();
     for n in 0..args.rounds {
-        let round = round(&mut ground, &service, &journal).await;
+        let round = round(&mut testbed, &service, &journal).await;
         let round = round.with_context(|| format!("round {}", n + 1))?;
         eprintln!("round {:>2}: {round:?}", n + 1);
         rounds.push(round);
     }
     writers.shutdown().await;
-    let mut report = report(rounds, &ground, &journal).await?;
+    let mut report = report(rounds, &testbed, &journal).await?;
     report.power_cut = args.power_cut;
     figures::print(&report, format, print_table)?;
     ensure!(
@@ -176,18 +176,18 @@ fn lock(journal: &Journal) -> std::sync::MutexGuard<'_, Vec<Acknowledged>> {
     journal.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn round(ground: &mut Cluster, service: &str, journal: &Journal) -> anyhow::Result<Round> {
+async fn round(testbed: &mut Cluster, service: &str, journal: &Journal) -> anyhow::Result<Round> {
     let dead = until("a leader that all agree on", ROUND_TIME_MAX, async || {
-        let leader = cluster::leader(ground, 0).await?;
-        let agree = cluster::leader(ground, 1).await? == leader;
-        Ok((agree && cluster::leader(ground, 2).await? == leader).then_some(leader))
+        let leader = cluster::leader(testbed, 0).await?;
+        let agree = cluster::leader(testbed, 1).await? == leader;
+        Ok((agree && cluster::leader(testbed, 2).await? == leader).then_some(leader))
     })
     .await?;
     let witness = (dead + 1) % MANAGERS;
-    let before = tasks(ground.node(witness), service).await?;
-    let dead_id = node_id(ground, dead).await?;
+    let before = tasks(testbed.node(witness), service).await?;
+    let dead_id = node_id(testbed, dead).await?;
     let killed = Instant::now();
-    ground.cut_power(dead)?;
+    testbed.cut_power(dead)?;
     // What was sent before may have been answered by the dying leader.
     let is_dead = Instant::now();
 
@@ -207,7 +207,7 @@ async fn round(ground: &mut Cluster, service: &str, journal: &Journal) -> anyhow
         "the dead node's tasks to run elsewhere",
         ROUND_TIME_MAX,
         async || {
-            let now = tasks(ground.node(witness), service).await?;
+            let now = tasks(testbed.node(witness), service).await?;
             let elsewhere = now.values().filter(|node| **node != dead_id).count() as u64;
             Ok((elsewhere == TASKS).then_some((killed.elapsed(), now)))
         },
@@ -218,7 +218,7 @@ async fn round(ground: &mut Cluster, service: &str, journal: &Journal) -> anyhow
     let disturbed = before.iter().filter(|pair| !lives_on(pair)).count();
 
     let restart = Instant::now();
-    ground.power_on(dead)?;
+    testbed.power_on(dead)?;
     Ok(Round {
         write_secs: (written - killed).as_secs_f64(),
         moved_secs: moved_after.as_secs_f64(),
@@ -228,9 +228,9 @@ async fn round(ground: &mut Cluster, service: &str, journal: &Journal) -> anyhow
     })
 }
 
-async fn node_id(ground: &Cluster, node: usize) -> anyhow::Result<String> {
-    let status = cluster::status(ground.node((node + 1) % MANAGERS)).await?;
-    let name = &ground.node(node).name;
+async fn node_id(testbed: &Cluster, node: usize) -> anyhow::Result<String> {
+    let status = cluster::status(testbed.node((node + 1) % MANAGERS)).await?;
+    let name = &testbed.node(node).name;
     let member = status.members.into_iter().find(|m| m.hostname == *name);
     Ok(member.context("find the leader among the members")?.node_id)
 }
@@ -259,10 +259,14 @@ async fn tasks(via: &Node, service: &str) -> anyhow::Result<BTreeMap<String, Str
         .collect())
 }
 
-async fn report(rounds: Vec<Round>, ground: &Cluster, journal: &Journal) -> anyhow::Result<Report> {
+async fn report(
+    rounds: Vec<Round>,
+    testbed: &Cluster,
+    journal: &Journal,
+) -> anyhow::Result<Report> {
     let acknowledged: BTreeSet<_> = lock(journal).iter().map(|a| a.name.clone()).collect();
     let stored = until("the list of all writes", ROUND_TIME_MAX, async || {
-        let mut client = cluster::control(ground.node(0)).await?;
+        let mut client = cluster::control(testbed.node(0)).await?;
         let listed = client
             .list_configs(api::ListConfigsRequest::default())
             .await?

@@ -32,6 +32,11 @@ impl Times {
     }
 }
 
+/// Bytes as mebibytes.
+pub(crate) fn mib(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
+}
+
 /// Prints a report as the user asked.
 pub(crate) fn print<T: Serialize>(
     report: &T,

@@ -1,7 +1,8 @@
 //! `swarm-bench`: measures the parts of a cluster and the whole of it.
 //!
-//! Everything but `scheduler`, `orchestrator` and `leader-start` runs real `swarmd` processes of
-//! the directory where `swarm-bench` is, on loopback, in bounded time, and leaves nothing behind.
+//! Everything but `scheduler`, `orchestrator`, `leader-start` and `sealing` runs real `swarmd`
+//! processes of the directory where `swarm-bench` is, on loopback, in bounded time, and leaves
+//! nothing behind.
 
 mod cluster;
 mod converge;
@@ -9,7 +10,9 @@ mod docker;
 mod etcd;
 mod failover;
 mod figures;
+mod scale;
 mod scheduler;
+mod sealing;
 mod stages;
 mod writes;
 
@@ -45,8 +48,12 @@ enum Benchmark {
     LeaderStart(stages::LeaderArgs),
     /// Writes small objects through mTLS, each acknowledged once it is durable on a majority.
     Writes(writes::Args),
+    /// Appends to a sealed log and to one in clear, in turns: what sealing costs.
+    Sealing(sealing::Args),
     /// Creates services and waits until all their tasks run, with pretended containers.
     Converge(converge::Args),
+    /// Gives the everyday commands to clusters of rising size; fails if a cost grows faster.
+    Scale(scale::Args),
     /// Kills the leader again and again under steady writes.
     Failover(failover::Args),
     /// Starts containers through a service, and through the engine's API alone.
@@ -62,8 +69,10 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Scheduler(args) => scheduler::run(&args, cli.format),
         Benchmark::Orchestrator(args) => stages::orchestrator(&args, cli.format),
         Benchmark::LeaderStart(args) => stages::leader_start(&args, cli.format),
+        Benchmark::Sealing(args) => sealing::run(&args, cli.format),
         Benchmark::Writes(args) => runtime.block_on(Box::pin(writes::run(&args, cli.format))),
         Benchmark::Converge(args) => runtime.block_on(Box::pin(converge::run(&args, cli.format))),
+        Benchmark::Scale(args) => runtime.block_on(Box::pin(scale::run(&args, cli.format))),
         Benchmark::Failover(args) => runtime.block_on(Box::pin(failover::run(&args, cli.format))),
         Benchmark::Docker(args) => runtime.block_on(Box::pin(docker::run(&args, cli.format))),
     }

@@ -34,7 +34,7 @@ const PLUGIN_EVERY: u64 = 3;
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     /// Nodes of the cluster.
     #[arg(long, default_value_t = 1_000)]
     nodes: u64,
@@ -131,7 +131,7 @@ struct Parts {
 ///
 /// # Errors
 /// If a task got no node.
-pub fn run(args: &Args, format: Format) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let state = cluster(args)?;
     let (state, parts) = place_all(state)?;
     let placed = state.tasks().count(TaskState::Assigned) as u64;

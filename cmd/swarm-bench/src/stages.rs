@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use manager::{pipeline::Stage, stages};
+use leadership::stages::{self, Stage};
 use orchestrator::Orchestrator;
 use serde::Serialize;
 use store::{Action, Draft, Image, ImageItem, Plan, State, Step};
@@ -25,7 +25,7 @@ const NOW: Timestamp = Timestamp(1_000_000_000_000_000);
 
 /// Arguments of `orchestrator`.
 #[derive(Debug, clap::Args)]
-pub struct OrchestratorArgs {
+pub(crate) struct OrchestratorArgs {
     /// Slots of the service.
     #[arg(long, default_value_t = 100_000)]
     slots: u64,
@@ -39,7 +39,7 @@ pub struct OrchestratorArgs {
 
 /// Arguments of `leader-start`.
 #[derive(Debug, clap::Args)]
-pub struct LeaderArgs {
+pub(crate) struct LeaderArgs {
     /// Tasks of the cluster, all running.
     #[arg(long, default_value_t = 1_000_000)]
     tasks: u64,
@@ -81,7 +81,7 @@ struct Start {
 ///
 /// # Errors
 /// If a death is not answered by one step.
-pub fn orchestrator(args: &OrchestratorArgs, format: Format) -> anyhow::Result<()> {
+pub(crate) fn orchestrator(args: &OrchestratorArgs, format: Format) -> anyhow::Result<()> {
     let mut state = cluster(1, args.slots, args.nodes)?;
     let mut entropy = SeededEntropy::new(1);
     let began = Instant::now();
@@ -130,7 +130,7 @@ pub fn orchestrator(args: &OrchestratorArgs, format: Format) -> anyhow::Result<(
 ///
 /// # Errors
 /// If the pipeline wants to change a cluster that is settled.
-pub fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<()> {
+pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<()> {
     let per_service = args.tasks / args.services.max(1);
     let state = cluster(args.services, per_service, args.nodes)?;
     let mut entropy = SeededEntropy::new(1);
@@ -145,10 +145,10 @@ pub fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<()> {
         ensure!(
             steps == 0,
             "{} wants to change a settled cluster",
-            stage.name()
+            stage.kind().name()
         );
         if began.elapsed() > slowest_time {
-            (slowest, slowest_time) = (stage.name(), began.elapsed());
+            (slowest, slowest_time) = (stage.kind().name(), began.elapsed());
         }
     }
     let ready = began.elapsed();

@@ -98,14 +98,14 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
 }
 
 async fn measure(args: &Args) -> anyhow::Result<Report> {
-    let mut ground = cluster::with_executor("sim")?;
-    ground.form_with(args.managers.into(), 0, &["--availability", "drain"])?;
-    let leader = cluster::leader(&ground, 0).await?;
+    let mut testbed = cluster::with_executor("sim")?;
+    testbed.form_with(args.managers.into(), 0, &["--availability", "drain"])?;
+    let leader = cluster::leader(&testbed, 0).await?;
     let connections = args
         .connections
         .unwrap_or(args.clients)
         .clamp(1, args.clients);
-    let channels = connect(&ground, leader, connections).await?;
+    let channels = connect(&testbed, leader, connections).await?;
     let shared = Arc::new(Shared {
         size: args.size as usize,
         measuring: AtomicBool::new(false),
@@ -119,15 +119,15 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
         clients.spawn(write(ControlClient::new(channel), shared.clone()));
     }
     tokio::time::sleep(WARM_UP).await;
-    let before = cluster::status(ground.node(leader)).await?.commit_index;
+    let before = cluster::status(testbed.node(leader)).await?.commit_index;
     let start = Instant::now();
     shared.measuring.store(true, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_secs(args.seconds.into())).await;
     shared.measuring.store(false, Ordering::Relaxed);
     let took = start.elapsed();
-    let after = cluster::status(ground.node(leader)).await?.commit_index;
+    let after = cluster::status(testbed.node(leader)).await?.commit_index;
     shared.ended.store(true, Ordering::Relaxed);
-    let leader_rss = integration::resident_bytes(ground.pid(leader)?)?;
+    let leader_rss = integration::resident_bytes(testbed.pid(leader)?)?;
     let times: Vec<_> = clients.join_all().await.into_iter().flatten().collect();
     ensure!(!times.is_empty(), "no write was acknowledged");
     Ok(Report {
@@ -148,8 +148,8 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
 }
 
 /// Channels to the leader that show its own certificate.
-async fn connect(ground: &Cluster, leader: usize, count: u16) -> anyhow::Result<Vec<Channel>> {
-    let node = ground.node(leader);
+async fn connect(testbed: &Cluster, leader: usize, count: u16) -> anyhow::Result<Vec<Channel>> {
+    let node = testbed.node(leader);
     let dialer = node.dialer()?;
     let mut channels = Vec::new();
     for _ in 0..count {

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use sim::{Failure, Marks, Options, Outcome, run_with};
+use sim::{Failure, Marks, Options, RunOutcome, run_with};
 
 /// What a batch of seeds came to.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    fn add(&mut self, result: Result<Outcome, Failure>) {
+    fn add(&mut self, result: Result<RunOutcome, Failure>) {
         self.seeds += 1;
         match result {
             Ok(outcome) => {

@@ -26,7 +26,7 @@ fn holds(name: &str, text: &str) {
 macro_rules! scenario {
     ($name:ident) => {
         include_str!(concat!(
-            "../../../crates/sim/scenarios/",
+            "../../../crates/sim/sim/scenarios/",
             stringify!($name),
             ".sim"
         ))
@@ -131,7 +131,7 @@ macro_rules! scenarios {
         #[test]
         fn every_scenario_is_a_test() {
             let tests = [$(stringify!($name),)+];
-            let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/sim/scenarios");
+            let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/sim/sim/scenarios");
             for file in std::fs::read_dir(dir).expect("the directory is there") {
                 let file = file.expect("an entry is read").file_name();
                 let name = file.to_string_lossy().replace(".sim", "");

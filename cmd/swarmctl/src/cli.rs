@@ -4,17 +4,19 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, FromArgMatches, Parser, Subcommand};
 
 use crate::client::Client;
 use crate::error::Result;
 use crate::payload::Kind;
 use crate::{
-    cluster, completion, exec, join_token, network, node, payload, service, stack, task, version,
+    ca, cluster, completion, exec, help, hints, join_token, network, node, payload, service, ssh,
+    stack, task, version,
 };
 
 /// Where swarmd serves its control socket unless told otherwise.
-pub const SOCKET_DEFAULT: &str = "/run/swarmd/control.sock";
+pub(crate) const SOCKET_DEFAULT: &str = "/run/swarmd/control.sock";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -28,7 +30,7 @@ Exit codes:
 #[command(name = "swarmctl", version, after_help = EXIT_CODES, max_term_width = 100)]
 // Of a flag with one value the last counts, as with docker.
 #[command(args_override_self = true)]
-pub struct Cli {
+pub(crate) struct Cli {
     /// Control socket of the manager on this machine
     #[arg(
         short = 's',
@@ -37,15 +39,19 @@ pub struct Cli {
         env = "SWARM_SOCKET",
         hide_env_values = true
     )]
-    #[arg(value_name = "PATH", default_value = SOCKET_DEFAULT)]
+    #[arg(value_name = "PATH", default_value = SOCKET_DEFAULT, display_order = 998)]
     pub socket: PathBuf,
+    /// A manager on another machine: ssh://[USER@]HOST[:PORT][/SOCKET]; goes before the command
+    /// (default: SWARMCTL_HOST)
+    #[arg(short = 'H', long, value_name = "URL")]
+    pub host: Option<ssh::Remote>,
     #[command(subcommand)]
     pub command: Command,
 }
 
 /// What to do.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Create, change, watch and remove services
     #[command(subcommand)]
     Service(service::Command),
@@ -57,11 +63,15 @@ pub enum Command {
     Task(task::Command),
     /// Run a command in a task, wherever that is
     Exec(exec::ExecArgs),
+    /// Show the output of a service or of a task
+    Logs(service::logs::LogsArgs),
     /// Look at the cluster, change its settings, move its leadership
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Show how a machine joins, or make the token for it anew
     JoinToken(join_token::JoinTokenArgs),
+    /// Show the root certificate, or replace it
+    Ca(ca::CaArgs),
     /// Create, list and remove secrets
     #[command(subcommand)]
     Secret(payload::Command),
@@ -74,6 +84,8 @@ pub enum Command {
     /// Create, list and remove networks
     #[command(subcommand)]
     Network(network::Command),
+    /// Make here what a running Docker swarm has: services, networks, secrets, configs, node labels
+    Import(swarm_import::ImportArgs),
     /// Show the versions of this program and of the manager
     Version(version::VersionArgs),
     /// Print the completion script of a shell
@@ -81,6 +93,15 @@ pub enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Print the names that may follow the words of a command line, for completion scripts
+    #[command(hide = true)]
+    Names {
+        /// The words after the name of the program
+        words: Vec<String>,
+    },
+    /// Join standard input and output to the control socket, for --host
+    #[command(hide = true)]
+    DialStdio,
     /// Write the manual pages into a directory
     #[command(hide = true)]
     Man {
@@ -117,23 +138,42 @@ fn with_valued_switches(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_valued_switches)
 }
 
+/// The other machine, if any. Who names a socket means this one, whatever the environment says.
+fn remote(given: Option<ssh::Remote>, names_socket: bool) -> Result<Option<ssh::Remote>, String> {
+    let variable = std::env::var("SWARMCTL_HOST").unwrap_or_default();
+    match given {
+        Some(_) if names_socket => {
+            Err("--socket is for this machine: use ssh://HOST/SOCKET".into())
+        }
+        None if !names_socket && !variable.is_empty() => variable
+            .parse()
+            .map(Some)
+            .map_err(|why| format!("SWARMCTL_HOST: {why}")),
+        given => Ok(given),
+    }
+}
+
 impl Cli {
     /// Reads a command line that begins with the name of the program.
     ///
     /// # Errors
     /// If it makes no sense, or asks for help or the version.
-    pub fn read<T: AsRef<OsStr>>(line: &[T]) -> Result<Self, clap::Error> {
+    pub(crate) fn read<T: AsRef<OsStr>>(line: &[T]) -> Result<Self, clap::Error> {
         let read = |command: clap::Command| {
             let matches = command.try_get_matches_from(line)?;
-            Self::from_arg_matches(&matches)
+            let mut cli = Self::from_arg_matches(&matches)?;
+            let names_socket = matches.value_source("socket") == Some(ValueSource::CommandLine);
+            let host = remote(cli.host.take(), names_socket);
+            cli.host = host.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, why + "\n"))?;
+            Ok::<_, clap::Error>(cli)
         };
-        let command = with_dashed_values(Self::command());
+        let command = with_dashed_values(help::command());
         match read(command.clone()) {
             // Help and completions show switches without the values that few people give them.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
                 read(with_valued_switches(command))
             }
-            done => done,
+            done => done.map_err(|error| hints::improve(error, &command, line)),
         }
     }
 
@@ -141,28 +181,36 @@ impl Cli {
     ///
     /// # Errors
     /// If it cannot be done.
-    pub async fn run(self) -> Result<()> {
+    pub(crate) async fn run(self) -> Result<()> {
         if let Command::Service(command) = &self.command {
             command.check()?;
         }
+        let connect = async || match &self.host {
+            Some(remote) => Client::connect_over_ssh(remote.clone()).await,
+            None => Client::connect(&self.socket).await,
+        };
         match self.command {
+            Command::DialStdio => return ssh::serve(&self.socket).await,
             Command::Completion { shell } => return completion::print(shell),
             Command::Man { dir } => return completion::manual(&dir),
-            Command::Version(args) => return version::run(&self.socket, &args).await,
+            Command::Version(args) => return version::run(connect().await, &args).await,
             Command::Stack(stack::Command::Deploy(args)) if args.is_rehearsal() => {
-                return args.rehearse();
+                return Box::pin(args.rehearse(connect().await)).await;
             }
             _ => {}
         }
-        let client = Client::connect(&self.socket).await?;
+        let client = connect().await?;
         // The commands differ much in size; a box each keeps the caller's frame small.
         match self.command {
             Command::Service(command) => Box::pin(service::run(&client, command)).await,
             Command::Node(command) => Box::pin(node::run(&client, command)).await,
             Command::Task(command) => Box::pin(task::run(&client, command)).await,
             Command::Exec(args) => Box::pin(exec::run(&client, &args)).await,
+            Command::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
+            Command::Names { words } => Box::pin(completion::names(&client, &words)).await,
             Command::Cluster(command) => Box::pin(cluster::run(&client, command)).await,
             Command::JoinToken(args) => Box::pin(join_token::run(&client, &args)).await,
+            Command::Ca(args) => Box::pin(ca::run(&client, &args)).await,
             Command::Secret(command) => {
                 Box::pin(payload::run(&client, Kind::Secret, command)).await
             }
@@ -171,7 +219,11 @@ impl Cli {
             }
             Command::Stack(command) => Box::pin(stack::run(&client, command)).await,
             Command::Network(command) => Box::pin(network::run(&client, command)).await,
-            Command::Version(_) | Command::Completion { .. } | Command::Man { .. } => Ok(()),
+            Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
+            Command::Version(_)
+            | Command::Completion { .. }
+            | Command::Man { .. }
+            | Command::DialStdio => Ok(()),
         }
     }
 }
@@ -183,8 +235,8 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
-        with_valued_switches(with_dashed_values(Cli::command())).debug_assert();
+        help::command().debug_assert();
+        with_valued_switches(with_dashed_values(help::command())).debug_assert();
     }
 
     #[test]

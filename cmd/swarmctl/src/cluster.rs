@@ -1,20 +1,22 @@
 //! `cluster …`.
 
+mod backup;
+mod lock;
 mod rebalance;
-mod status;
+pub(crate) mod status;
 mod update;
 
 use clap::Subcommand;
-use wire::api;
 
 use crate::client::{Client, call};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::out::inspect::{self, InspectArgs};
+pub(crate) use crate::resolve::the_cluster;
 use crate::{out, resolve, show};
 
 /// Commands about the cluster.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Show the settings of the cluster
     Inspect(InspectArgs),
     /// Change settings
@@ -23,6 +25,12 @@ pub enum Command {
     Status(status::StatusArgs),
     /// Move tasks to nodes that joined or got room later, and wait until they run
     Rebalance(rebalance::RebalanceArgs),
+    /// Save all that the cluster holds, keys and secrets included, for `swarmd restore`
+    Backup(backup::BackupArgs),
+    /// Give a locked manager the unlock key, from the terminal or standard input
+    Unlock,
+    /// Show or rotate the key that unlocks managers
+    UnlockKey(lock::UnlockKeyArgs),
     /// Hand leadership to another manager
     TransferLeadership {
         /// Host name or id (default: the manager that is best caught up)
@@ -35,7 +43,7 @@ pub enum Command {
 ///
 /// # Errors
 /// If it cannot be done.
-pub async fn run(client: &Client, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Inspect(args) => {
             let cluster = the_cluster(client).await?;
@@ -43,23 +51,12 @@ pub async fn run(client: &Client, command: Command) -> Result<()> {
         }
         Command::Update(args) => update::run(client, &args).await,
         Command::Rebalance(args) => rebalance::run(client, &args).await,
+        Command::Backup(args) => backup::run(client, args).await,
+        Command::Unlock => lock::unlock(client).await,
+        Command::UnlockKey(args) => lock::unlock_key(client, &args).await,
         Command::Status(args) => status::run(client, &args).await,
         Command::TransferLeadership { node } => transfer(client, node.as_deref()).await,
     }
-}
-
-/// The only cluster object.
-///
-/// # Errors
-/// If the cluster cannot be asked.
-pub async fn the_cluster(client: &Client) -> Result<api::Cluster> {
-    let request = api::ListClustersRequest::default();
-    let listed = call("read the settings", client.control().list_clusters(request)).await?;
-    let missing = || CliError::NoSuch {
-        kind: "cluster",
-        wanted: "default".into(),
-    };
-    listed.clusters.into_iter().next().ok_or_else(missing)
 }
 
 async fn transfer(client: &Client, node: Option<&str>) -> Result<()> {

@@ -1,30 +1,124 @@
 //! Completion scripts and manual pages, generated from the definition of the command line.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use clap::CommandFactory;
 use clap_complete::Shell;
 
-use crate::cli::Cli;
+use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::out;
+use crate::parse::filter::Filters;
+use crate::payload::Kind;
+use crate::resolve::Named;
+use crate::{help, list, out};
+
+// The generated scripts know commands and flags; these additions ask the cluster for names.
+const BASH: &str = r#"
+_swarmctl_with_names() {
+    local name names=() word=${COMP_WORDS[COMP_CWORD]}
+    if [[ $word != -* ]]; then
+        while read -r name; do
+            [[ $name == "$word"* ]] && names+=("$name")
+        done < <(swarmctl names -- "${COMP_WORDS[@]:1:COMP_CWORD-1}" 2>/dev/null)
+    fi
+    if ((${#names[@]})); then COMPREPLY=("${names[@]}"); else _swarmctl "$@"; fi
+}
+complete -F _swarmctl_with_names -o bashdefault -o default swarmctl
+"#;
+
+const FISH: &str = "
+complete -c swarmctl -a '(swarmctl names -- (commandline -opc)[2..] 2>/dev/null)'
+";
+
+const ZSH: &str = r#"_swarmctl() {
+    local -a names=(${(f)"$(swarmctl names -- ${words[2,CURRENT-1]} 2>/dev/null)"})
+    compadd -a names && return
+"#;
 
 /// Prints the completion script of a shell.
 ///
 /// # Errors
 /// If the output is closed.
-pub fn print(shell: Shell) -> Result<()> {
+pub(crate) fn print(shell: Shell) -> Result<()> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "swarmctl", &mut script);
-    out::print(&String::from_utf8_lossy(&script))
+    // The generators would offer hidden commands too.
+    let all = help::command();
+    let mut shown = clap::Command::new("swarmctl")
+        .version(env!("CARGO_PKG_VERSION"))
+        .args(all.get_arguments())
+        .subcommands(all.get_subcommands().filter(|c| !c.is_hide_set()));
+    clap_complete::generate(shell, &mut shown, "swarmctl", &mut script);
+    let script = String::from_utf8_lossy(&script).into_owned();
+    out::print(&match shell {
+        Shell::Bash => script + BASH,
+        Shell::Fish => script + FISH,
+        Shell::Zsh => script.replacen("_swarmctl() {\n", ZSH, 1),
+        _ => script,
+    })
+}
+
+/// Prints the names that may follow these words, one a line.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub(crate) async fn names(client: &Client, words: &[String]) -> Result<()> {
+    fn of(objects: &[impl Named]) -> BTreeSet<String> {
+        objects.iter().map(|one| one.name().to_owned()).collect()
+    }
+    let files = async |kind: Kind| -> Result<_> {
+        let entries = kind.list(client, &Filters::parse(&[], &[])?).await?;
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
+    };
+    let names = match kind_after(words).unwrap_or_default().as_str() {
+        "service" | "task" | "logs" | "exec" => of(&list::services(client, <_>::default()).await?),
+        "node" => of(&list::nodes(client, Vec::new()).await?),
+        "network" => of(&list::networks(client, <_>::default()).await?),
+        "secret" => files(Kind::Secret).await?,
+        "config" => files(Kind::Config).await?,
+        "stack" => crate::stack::sizes(client).await?.into_keys().collect(),
+        _ => BTreeSet::new(),
+    };
+    // Shells put them on the command line as they are, and nodes choose their own.
+    let is_plain = |name: &&String| {
+        name.chars()
+            .all(|c| c.is_alphanumeric() || "-_.".contains(c))
+    };
+    names
+        .iter()
+        .filter(is_plain)
+        .try_for_each(|name| out::print(name))
+}
+
+/// The flag whose value comes next, or else the group of the command that takes a name.
+fn kind_after(words: &[String]) -> Option<String> {
+    let root = help::command();
+    let (command, path) = help::named(&root, words);
+    let last = words.last()?;
+    let is_last = |arg: &&clap::Arg| {
+        arg.get_long()
+            .is_some_and(|long| *last == format!("--{long}"))
+            || arg
+                .get_short()
+                .is_some_and(|short| *last == format!("-{short}"))
+    };
+    let flag = command.get_arguments().find(is_last);
+    if let Some(flag) = flag.filter(|f| f.get_action().takes_values() && !f.is_require_equals_set())
+    {
+        return Some(flag.get_long()?.split('-').next()?.to_owned());
+    }
+    command
+        .get_positionals()
+        .next()
+        .filter(|_| command.get_name() != "create")?;
+    Some(path.split(' ').next()?.to_owned())
 }
 
 /// Writes one manual page for each command.
 ///
 /// # Errors
 /// If the directory cannot be written.
-pub fn manual(dir: &Path) -> Result<()> {
-    let written = clap_mangen::generate_to(Cli::command(), dir);
+pub(crate) fn manual(dir: &Path) -> Result<()> {
+    let written = clap_mangen::generate_to(help::command(), dir);
     written.map_err(|e| {
         CliError::Failed(format!(
             "cannot write manual pages to {}: {e}",

@@ -17,7 +17,8 @@ use self::streams::{Feed, To, Writer};
 use self::terminal::Raw;
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
-use crate::resolve::{self, Named};
+use crate::list;
+use crate::resolve::{self, Found, Named};
 
 /// Messages that wait for the network.
 const QUEUE: usize = 32;
@@ -26,7 +27,7 @@ const QUEUE: usize = 32;
 #[derive(Debug, Args)]
 #[command(override_usage = "swarmctl exec [OPTIONS] TASK|SERVICE COMMAND [ARG]...")]
 #[command(after_help = "The exit code is that of the command.")]
-pub struct ExecArgs {
+pub(crate) struct ExecArgs {
     /// Pass standard input on
     #[arg(short, long)]
     interactive: bool,
@@ -53,7 +54,7 @@ pub struct ExecArgs {
 ///
 /// # Errors
 /// If it cannot be run, or with its exit code if that is not 0.
-pub async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
     if args.tty && args.interactive && !std::io::stdin().is_terminal() {
         let text = "--tty: standard input is no terminal, leave the flag out";
         return Err(CliError::Usage(text.into()));
@@ -107,7 +108,7 @@ pub async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
             Some(Output::Failure(why)) => {
                 break Err(CliError::Failed(format!("cannot {attempt}: {why}")));
             }
-            Some(Output::OfferId(_)) | None => {
+            Some(Output::OfferId(_) | Output::Answer(_)) | None => {
                 let text = format!("cannot {attempt}: the node said no more");
                 break Err(CliError::Failed(text));
             }
@@ -122,31 +123,16 @@ pub async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
 
 /// A task, or one of a service that runs.
 async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
-    let service = match wanted.contains('.') {
-        true => return resolve::task(client, wanted).await,
-        false => resolve::service(client, wanted).await,
+    let service = match resolve::service_or_task(client, wanted).await? {
+        Found::Task(task) => return Ok(*task),
+        Found::Service(service) => service,
     };
-    let service = match service {
-        Ok(service) => service,
-        Err(CliError::NoSuch { .. }) => return resolve::task(client, wanted).await,
-        Err(error) => return Err(error),
+    let slot_if_running = |task: &api::Task| {
+        let runs = task.status.as_ref()?.state() == api::TaskState::Running;
+        (runs && task.desired_state() <= api::TaskState::Complete).then_some(task.slot)
     };
-    let filters = api::list_tasks_request::Filters {
-        service_ids: vec![service.id.clone()],
-        desired_states: vec![api::TaskState::Running.into()],
-        ..<_>::default()
-    };
-    let request = api::ListTasksRequest {
-        filters: Some(filters),
-    };
-    let attempt = format!("list the tasks of service {wanted}");
-    let listed = call(&attempt, client.control().list_tasks(request)).await?;
-    let runs = |task: &api::Task| {
-        let state = task.status.as_ref().map(|status| status.state());
-        state == Some(api::TaskState::Running)
-    };
-    let running = listed.tasks.into_iter().filter(runs);
-    running.min_by_key(|task| task.slot).ok_or_else(|| {
+    let running = list::first_task(client, &service.id, slot_if_running).await?;
+    running.ok_or_else(|| {
         let name = service.name();
         CliError::Failed(format!(
             "service {name} has no task that runs (`swarmctl service ps {name}` shows why)"

@@ -11,7 +11,7 @@ use crate::out;
 
 /// Flags of `join-token`.
 #[derive(Debug, Args)]
-pub struct JoinTokenArgs {
+pub(crate) struct JoinTokenArgs {
     /// Make a new token; the old one is refused from then on
     #[arg(long)]
     rotate: bool,
@@ -27,7 +27,7 @@ pub struct JoinTokenArgs {
 ///
 /// # Errors
 /// If the cluster cannot be asked or refuses the rotation.
-pub async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
     let manager = args.role == "manager";
     let cluster = match args.rotate {
         true => afresh(async || rotate(client, manager).await).await?,
@@ -62,7 +62,7 @@ pub async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
     };
     out::print(&format!(
         "{done}To add a {} to this cluster, run the following command:\n\n    \
-         swarmd join --token {token} {address}\n",
+         swarmd join --token {token} --detach {address}\n",
         args.role
     ))
 }

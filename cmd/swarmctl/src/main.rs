@@ -1,27 +1,25 @@
 //! The command line of a cluster: talks to a manager over its control socket.
 
+mod ca;
 mod cli;
-mod client;
 mod cluster;
 mod completion;
-mod error;
 mod exec;
+mod help;
+mod hints;
 mod join_token;
 mod network;
 mod node;
-mod out;
 mod payload;
-mod registry;
-mod resolve;
 mod service;
 mod stack;
 mod task;
 mod version;
-mod wait;
 
 use std::process::ExitCode;
 
 use docker_cli::{flags, parse, show, spec};
+use manager_client::{client, error, input, list, out, registry, resolve, ssh, wait};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {

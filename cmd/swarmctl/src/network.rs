@@ -1,7 +1,7 @@
 //! `network …`: networks that reach across nodes.
 
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde_json::{Value, json};
 use types::network::OVERLAY;
 use wire::api;
 
@@ -13,11 +13,11 @@ use crate::parse::filter::Filters;
 use crate::parse::keyed;
 use crate::resolve::Named;
 use crate::show::rows::short;
-use crate::{out, resolve, show};
+use crate::{list, out, resolve, show};
 
 /// Commands about networks.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Create a network that reaches across nodes
     Create(CreateArgs),
     /// List networks
@@ -42,7 +42,7 @@ pub enum Command {
 
 /// Flags of `network create`.
 #[derive(Debug, Args)]
-pub struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Driver; overlay is the only one
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
@@ -79,7 +79,7 @@ pub struct CreateArgs {
 
 /// Flags of `network ls`.
 #[derive(Debug, Args)]
-pub struct LsArgs {
+pub(crate) struct LsArgs {
     #[command(flatten)]
     list: ListArgs,
 }
@@ -88,18 +88,14 @@ pub struct LsArgs {
 ///
 /// # Errors
 /// If it cannot be done.
-pub async fn run(client: &Client, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create(client, args).await,
         Command::Ls(args) => ls(client, &args.list).await,
         Command::Inspect { networks, args } => {
             let mut found = Vec::new();
             for name in &networks {
-                found.push(
-                    resolve::network(client, name)
-                        .await
-                        .map(|n| show::network(&n)),
-                );
+                found.push(resolve::network(client, name).await.map(|n| shown(&n)));
             }
             inspect::print(found, &args)
         }
@@ -116,24 +112,57 @@ pub async fn run(client: &Client, command: Command) -> Result<()> {
     }
 }
 
+/// A network, in which templates find the fields of `docker network inspect` too.
+fn shown(network: &api::Network) -> Value {
+    let mut shown = show::network(network);
+    let spec = network.spec.clone().unwrap_or_default();
+    for (name, value) in [
+        ("Id", json!(network.id)),
+        ("Name", json!(network.name())),
+        ("Scope", json!("swarm")),
+        ("Driver", json!(OVERLAY)),
+        ("Internal", json!(spec.internal)),
+        ("Ingress", json!(spec.ingress)),
+        ("Attachable", json!(spec.attachable)),
+        (
+            "IPAM",
+            json!({"Driver": "default", "Config": shown["IPAMConfigs"]}),
+        ),
+        (
+            "Labels",
+            show::texts(&spec.annotations.unwrap_or_default().labels),
+        ),
+        (
+            "Options",
+            show::texts(&spec.driver_config.unwrap_or_default().options),
+        ),
+    ] {
+        shown[out::object::unprinted(name)] = value;
+    }
+    shown
+}
+
 async fn create(client: &Client, args: CreateArgs) -> Result<()> {
-    out::print(&make(client, args).await?)
+    out::print(&make(client, spec(args)?).await?)
 }
 
 /// Creates a network and gives its id.
 ///
 /// # Errors
-/// If a value makes no sense, or the cluster refuses.
-pub async fn make(client: &Client, args: CreateArgs) -> Result<String> {
-    let attempt = format!("create network {}", args.name);
-    let request = api::CreateNetworkRequest {
-        spec: Some(spec(args)?),
-    };
+/// If the cluster refuses.
+pub(crate) async fn make(client: &Client, spec: api::NetworkSpec) -> Result<String> {
+    let name = spec.annotations.as_ref().map_or("", |a| &a.name);
+    let attempt = format!("create network {name}");
+    let request = api::CreateNetworkRequest { spec: Some(spec) };
     let created = call(&attempt, client.control().create_network(request)).await?;
     Ok(created.network.unwrap_or_default().id)
 }
 
-fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
+/// The spec that the flags ask for.
+///
+/// # Errors
+/// If a value makes no sense.
+pub(crate) fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
     let read = |flag: &'static str, given: &[String]| {
         keyed::labels(given).map_err(|why| CliError::flag(flag, &given.join(" "), why))
     };
@@ -170,7 +199,7 @@ fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
 ///
 /// # Errors
 /// If there is none, or something uses it.
-pub async fn remove(client: &Client, name: &str) -> Result<()> {
+pub(crate) async fn remove(client: &Client, name: &str) -> Result<()> {
     let request = api::RemoveNetworkRequest {
         network_id: resolve::network(client, name).await?.id,
         ..api::RemoveNetworkRequest::default()
@@ -181,19 +210,19 @@ pub async fn remove(client: &Client, name: &str) -> Result<()> {
 }
 
 async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
-    let given = Filters::parse(&args.filter, &["id", "name", "label"])?;
+    let given = Filters::parse(&args.filter, &["id", "name", "label", "driver", "scope"])?;
     let filters = api::list_networks_request::Filters {
         id_prefixes: given.get("id").to_vec(),
         name_prefixes: given.get("name").to_vec(),
         labels: given.labels("label")?,
         ..Default::default()
     };
-    let request = api::ListNetworksRequest {
-        filters: Some(filters),
-        appdata: None,
-    };
-    let listed = call("list the networks", client.control().list_networks(request)).await?;
-    let mut networks = listed.networks;
+    let mut networks = list::networks(client, filters).await?;
+    // All networks of a cluster have the same driver and scope.
+    for (key, value) in [("driver", OVERLAY), ("scope", "swarm")] {
+        let wanted = given.get(key);
+        networks.retain(|_| wanted.is_empty() || wanted.iter().any(|one| one == value));
+    }
     networks.sort_by(|a, b| a.name().cmp(b.name()));
     let row = |network: &api::Network| {
         let driver = network
@@ -223,5 +252,5 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         table: None,
         rows: networks.iter().map(row).collect(),
     };
-    out::print(&listing.render(args)?)
+    out::list(&listing, args)
 }

@@ -2,14 +2,12 @@
 
 mod entry;
 
-use std::io::Read;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use self::entry::Entry;
-pub use self::entry::{Kind, New};
+pub(crate) use self::entry::{Entry, Kind, New};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out::inspect::{self, InspectArgs, all_of};
@@ -17,14 +15,14 @@ use crate::out::listing::{ListArgs, Listing, Row};
 use crate::out::{self, human, object};
 use crate::parse::filter::Filters;
 use crate::parse::keyed;
-use crate::show;
+use crate::{input, show};
 
-/// More than the cluster takes of either kind; stops an endless input.
-const DATA_BYTES_MAX: u64 = 2 << 20;
+/// More than the cluster takes of either kind.
+const DATA_BYTES_MAX: usize = 2 << 20;
 
 /// Commands about either kind.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Create one from a file, or from standard input with "-"
     Create(CreateArgs),
     /// List
@@ -49,7 +47,7 @@ pub enum Command {
 
 /// Flags of `create`.
 #[derive(Debug, Args)]
-pub struct CreateArgs {
+pub(crate) struct CreateArgs {
     /// Label (may be repeated)
     #[arg(short, long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
@@ -67,7 +65,7 @@ pub struct CreateArgs {
 
 /// Flags of `ls`.
 #[derive(Debug, Args)]
-pub struct LsArgs {
+pub(crate) struct LsArgs {
     #[command(flatten)]
     list: ListArgs,
 }
@@ -76,7 +74,7 @@ pub struct LsArgs {
 ///
 /// # Errors
 /// If it cannot be done.
-pub async fn run(client: &Client, kind: Kind, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, kind: Kind, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create(client, kind, &args).await,
         Command::Ls(args) => ls(client, kind, &args.list).await,
@@ -108,7 +106,10 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
         ));
     }
     let data = match (&args.file, &args.driver) {
-        (Some(path), None) => read(path)?,
+        (Some(path), None) => read(path).map_err(|e| {
+            let path = path.display();
+            CliError::Failed(format!("cannot read the value from {path}: {e}"))
+        })?,
         (None, Some(_)) => Vec::new(),
         (Some(_), Some(_)) => {
             let text = "--driver: the plugin has the value; leave the file out";
@@ -127,36 +128,28 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
         driver: args.driver.clone(),
         templating: args.template_driver.clone(),
     };
-    out::print(&kind.create(client, new).await?)
+    out::print(&kind.create(client, &new).await?)
 }
 
-fn read(path: &std::path::Path) -> Result<Vec<u8>> {
-    let mut data = Vec::new();
-    let failed = |e: std::io::Error| {
-        CliError::Failed(format!(
-            "cannot read the value from {}: {e}",
-            path.display()
-        ))
-    };
-    if path.as_os_str() == "-" {
-        std::io::stdin()
-            .take(DATA_BYTES_MAX)
-            .read_to_end(&mut data)
-            .map_err(failed)?;
-    } else {
-        let file = std::fs::File::open(path).map_err(failed)?;
-        file.take(DATA_BYTES_MAX)
-            .read_to_end(&mut data)
-            .map_err(failed)?;
+/// The value of a secret or config.
+///
+/// # Errors
+/// If it cannot be read, or is too long for a call.
+pub(crate) fn read(path: &std::path::Path) -> std::io::Result<Vec<u8>> {
+    let data = input::bytes(path)?;
+    match data.len() {
+        ..=DATA_BYTES_MAX => Ok(data),
+        bytes => Err(std::io::Error::other(format!(
+            "{bytes} bytes: a secret has less than 500 KiB, a config less than 1000 KiB"
+        ))),
     }
-    Ok(data)
 }
 
 async fn ls(client: &Client, kind: Kind, args: &ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["id", "name", "label"])?;
     let mut entries = kind.list(client, &filters).await?;
     entries.sort_by(|a, b| a.name.cmp(&b.name));
-    out::print(&listing(kind, &entries, human::now()).render(args)?)
+    out::list(&listing(kind, &entries, human::now()), args)
 }
 
 fn listing(kind: Kind, entries: &[Entry], now: types::Timestamp) -> Listing {

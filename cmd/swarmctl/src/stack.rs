@@ -1,8 +1,12 @@
 //! `stack …`: what a compose file declares, under one name.
 
+mod check;
 mod deploy;
+mod files;
+mod keep;
 mod made;
 mod parts;
+mod prepared;
 
 use std::collections::BTreeMap;
 
@@ -25,7 +29,7 @@ use crate::wait::WaitArgs;
 
 /// Commands about stacks.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Make the cluster hold what compose files declare, and wait until it runs
     #[command(alias = "up")]
     Deploy(deploy::DeployArgs),
@@ -61,7 +65,7 @@ pub enum Command {
 
 /// Flags of `stack ls`.
 #[derive(Debug, Args)]
-pub struct LsArgs {
+pub(crate) struct LsArgs {
     #[command(flatten)]
     list: ListArgs,
 }
@@ -79,7 +83,7 @@ fn name(text: &str) -> Result<String, &'static str> {
 ///
 /// # Errors
 /// If it cannot be done.
-pub async fn run(client: &Client, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Deploy(args) => deploy::run(client, &args).await,
         Command::Ls(args) => stacks(client, &args.list).await,
@@ -116,14 +120,23 @@ async fn known(client: &Client, stack: &str) -> Result<Vec<String>> {
     Ok(services.iter().map(|s| s.name().to_owned()).collect())
 }
 
-async fn stacks(client: &Client, args: &ListArgs) -> Result<()> {
-    Filters::parse(&args.filter, &[])?;
+/// How many services each stack has.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub(crate) async fn sizes(client: &Client) -> Result<BTreeMap<String, usize>> {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for service in services(client, None).await? {
         let labels = service.spec.and_then(|spec| spec.annotations);
         let stack = labels.and_then(|mut annotations| annotations.labels.remove(STACK_LABEL));
         *counts.entry(stack.unwrap_or_default()).or_default() += 1;
     }
+    Ok(counts)
+}
+
+async fn stacks(client: &Client, args: &ListArgs) -> Result<()> {
+    Filters::parse(&args.filter, &[])?;
+    let counts = sizes(client).await?;
     let row = |(name, count): (String, usize)| {
         Row::from_iter([
             ("ID".to_owned(), json!(name)),
@@ -137,5 +150,5 @@ async fn stacks(client: &Client, args: &ListArgs) -> Result<()> {
         table: None,
         rows: counts.into_iter().map(row).collect(),
     };
-    out::print(&listing.render(args)?)
+    out::list(&listing, args)
 }

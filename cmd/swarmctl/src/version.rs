@@ -1,7 +1,5 @@
 //! `version`.
 
-use std::path::Path;
-
 use serde_json::{Value, json};
 use wire::swarm::v1 as pb;
 
@@ -13,7 +11,7 @@ use crate::out::template::Template;
 
 /// Flags of `version`.
 #[derive(Debug, clap::Args)]
-pub struct VersionArgs {
+pub(crate) struct VersionArgs {
     /// "json" or a Go template
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
@@ -23,8 +21,8 @@ pub struct VersionArgs {
 ///
 /// # Errors
 /// If the format is no template.
-pub async fn run(socket: &Path, args: &VersionArgs) -> Result<()> {
-    let server = server(socket).await;
+pub(crate) async fn run(client: Result<Client>, args: &VersionArgs) -> Result<()> {
+    let server = server(client).await;
     let version = match &server {
         Ok(version) => Value::from(version.clone()),
         Err(_) => Value::Null,
@@ -46,8 +44,8 @@ pub async fn run(socket: &Path, args: &VersionArgs) -> Result<()> {
     }
 }
 
-async fn server(socket: &Path) -> Result<String> {
-    let client = Client::connect(socket).await?;
+async fn server(client: Result<Client>) -> Result<String> {
+    let client = client?;
     let request = pb::StatusRequest {};
     let status = call("ask for the version", client.cluster().status(request)).await?;
     Ok(status.version)

@@ -4,36 +4,54 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use types::Subnet;
 
 /// Default place of a node's state.
 const STATE_DIR: &str = "/var/lib/swarmd";
 
 /// Default place of the control socket.
-const CONTROL_SOCKET: &str = "/run/swarmd/control.sock";
+pub(crate) const CONTROL_SOCKET: &str = "/run/swarmd/control.sock";
+
+/// Prefix length of the subnets of a pool that is given without one; Docker's.
+const SUBNET_SIZE: u8 = 24;
 
 /// Environment variable that holds a join token.
-pub const TOKEN_ENV: &str = "SWARMD_JOIN_TOKEN";
+pub(crate) const TOKEN_ENV: &str = "SWARMD_JOIN_TOKEN";
+
+/// Environment variable that names a file with one.
+pub(crate) const TOKEN_FILE_ENV: &str = "SWARMD_JOIN_TOKEN_FILE";
 
 /// A container orchestrator: one daemon per machine.
 #[derive(Parser)]
 #[command(name = "swarmd", version, about, propagate_version = true)]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(subcommand)]
     pub command: Command,
 }
 
 #[derive(Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Found a cluster with this machine as its first manager
     Init(InitArgs),
     /// Join a cluster as a worker or a manager, whichever the token says
     Join(JoinArgs),
     /// Go on where this machine was: after a restart or a reboot
     Run(RunArgs),
+    /// Become the first manager of the cluster in a file of `swarmctl cluster backup`
+    Restore(RestoreArgs),
+    /// Show what a stopped manager holds, to choose a survivor after a majority was lost
+    Recover(RecoverArgs),
+    /// Stop the daemon of this machine; its tasks keep running
+    Stop(DaemonArgs),
+    /// Show whether the daemon of this machine runs and serves; exit code 3 if not
+    Status(DaemonArgs),
     /// Stop the tasks of this stopped machine and make it forget its cluster
     Leave(LeaveArgs),
     /// Try it out: a throw-away cluster on this machine with a demo service
     Dev(DevArgs),
+    /// Watch the tasks of a daemon that has stopped; started by that daemon
+    #[command(hide = true)]
+    StandIn(StandInArgs),
     /// Print completions for a shell
     #[command(hide = true)]
     Completion {
@@ -49,79 +67,157 @@ pub enum Command {
 }
 
 #[derive(Args, Clone)]
-pub struct Common {
+pub(crate) struct Common {
     /// Log format on standard error
     #[arg(long, value_enum, default_value = "text", env = "SWARMD_LOG_FORMAT")]
     pub log_format: LogFormat,
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,raft=debug`
     #[arg(long, default_value = "info", env = "SWARMD_LOG_LEVEL")]
     pub log_level: String,
+    /// Record who changed what through this manager: as JSON lines in a file, or `stderr`
+    #[arg(long, env = "SWARMD_AUDIT_LOG", value_name = "FILE|stderr")]
+    pub audit_log: Option<PathBuf>,
     /// Run in the background and return when the node is ready or, once joined, waits for others
-    #[arg(long, short)]
+    #[arg(long, short, overrides_with = "detach")]
     pub detach: bool,
 }
 
 #[derive(Args, Clone)]
-pub struct NodeArgs {
+pub(crate) struct NodeArgs {
     /// Directory of everything the node keeps
     #[arg(long, default_value = STATE_DIR, env = "SWARMD_STATE_DIR")]
     pub state_dir: PathBuf,
     /// Address the manager listens on, IP:PORT [default: 0.0.0.0:2377]
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(long, value_name = "IP:PORT", env = "SWARMD_LISTEN_ADDR")]
     pub listen_addr: Option<SocketAddr>,
-    /// Address at which others reach the manager, HOST[:PORT] [default: as given before, else this
-    /// machine's own]
-    #[arg(long, value_name = "HOST[:PORT]")]
+    /// Address at which others reach the manager: an IP address, a host name or a network
+    /// interface [default: as given before, else this machine's own]
+    #[arg(long, value_name = "HOST[:PORT]", env = "SWARMD_ADVERTISE_ADDR")]
     pub advertise_addr: Option<String>,
     /// Unix socket for swarmctl
     #[arg(long, default_value = CONTROL_SOCKET, env = "SWARM_SOCKET", value_name = "PATH")]
     pub control_socket: PathBuf,
+    /// Socket for Docker's tools: `unix:///PATH[,cluster|,read-only][,group=NAME]`, `stdin` or
+    /// `none`; repeatable [default: /run/swarmd/docker.sock, or NAME.docker.sock beside the control
+    /// socket NAME.sock]
+    #[arg(long, env = "SWARMD_API", value_name = "ADDRESS")]
+    pub api: Vec<crate::api::ApiArg>,
     /// What runs tasks: Docker Engine, processes of this machine, or pretence for tests. `auto`
     /// chooses when the node founds or joins, and stays with it
-    #[arg(long, value_enum, default_value = "auto")]
+    #[arg(long, value_enum, default_value = "auto", env = "SWARMD_EXECUTOR")]
     pub executor: ExecutorKind,
     /// Docker Engine, unix:///PATH or tcp://HOST:PORT
     #[arg(long, env = "DOCKER_HOST", value_name = "ADDRESS")]
     pub docker_host: Option<String>,
     /// When images are pulled: `always` asks the registry before every task whose image has no
     /// digest, so that a tag that moved there is seen [default: missing, or as before]
-    #[arg(long, value_enum, value_name = "WHEN")]
+    #[arg(long, value_enum, value_name = "WHEN", env = "SWARMD_PULL")]
     pub pull: Option<Pull>,
     /// Host name to report instead of the machine's
-    #[arg(long)]
+    #[arg(long, env = "SWARMD_HOSTNAME", value_parser = hostname)]
     pub hostname: Option<String>,
     /// Engine label to report, KEY=VALUE; repeatable
     #[arg(long = "label", value_parser = label, value_name = "KEY=VALUE")]
     pub labels: Vec<(String, String)>,
+    /// Engine labels, separated by commas; --label overrides them
+    #[arg(long = "labels", env = "SWARMD_LABELS", value_name = "KEY=VALUE,...")]
+    #[arg(value_parser = label, value_delimiter = ',')]
+    pub label_list: Vec<(String, String)>,
     /// Whether the node takes tasks
-    #[arg(long, value_enum, default_value = "active")]
+    #[arg(
+        long,
+        value_enum,
+        default_value = "active",
+        env = "SWARMD_AVAILABILITY"
+    )]
     pub availability: AvailabilityArg,
     /// Serve metrics for Prometheus at this address
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(long, value_name = "IP:PORT", env = "SWARMD_METRICS_ADDR")]
     pub metrics_addr: Option<SocketAddr>,
+    /// How long the node is awaited after an orderly stop of the daemon, as long as its tasks run
+    /// on; 0 has them replaced as after a crash
+    #[arg(
+        long,
+        default_value = "300",
+        value_name = "SECONDS",
+        env = "SWARMD_MAX_ABSENCE"
+    )]
+    pub max_absence: u32,
+}
+
+#[derive(Args)]
+pub(crate) struct StandInArgs {
+    /// How long at most
+    #[arg(long)]
+    pub seconds: u32,
+    /// The daemon's state directory
+    pub state_dir: PathBuf,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Pull {
+pub(crate) enum Pull {
     Missing,
     Always,
 }
 
 #[derive(Args)]
-pub struct InitArgs {
+pub(crate) struct InitArgs {
+    /// Range that networks get their subnets from; repeatable [default: 10.0.0.0/8]
+    #[arg(long, env = "SWARMD_DEFAULT_ADDR_POOL", value_name = "CIDR")]
+    #[arg(value_parser = pool, value_delimiter = ',')]
+    pub default_addr_pool: Vec<Subnet>,
+    /// Prefix length of those subnets [default: 24]
+    #[arg(
+        long,
+        env = "SWARMD_DEFAULT_ADDR_POOL_MASK_LENGTH",
+        value_name = "BITS"
+    )]
+    #[arg(value_parser = clap::value_parser!(u8).range(8..=29))]
+    pub default_addr_pool_mask_length: Option<u8>,
+    /// Lock managers: after a restart they need the unlock key, which is printed
+    #[arg(long)]
+    pub autolock: bool,
     #[command(flatten)]
     pub common: Common,
     #[command(flatten)]
     pub node: NodeArgs,
 }
 
+impl InitArgs {
+    /// The pool that was asked for, if any.
+    pub(crate) fn address_pool(&self) -> Result<Option<node::AddressPool>, clap::Error> {
+        let (ranges, size) = (&self.default_addr_pool, self.default_addr_pool_mask_length);
+        let subnet_size = size.unwrap_or(SUBNET_SIZE);
+        if let Some(small) = ranges.iter().find(|range| range.prefix_len() > subnet_size) {
+            let text = format!(
+                "--default-addr-pool {small} has no room for a subnet of /{subnet_size}; give a \
+                 larger range or a longer --default-addr-pool-mask-length\n"
+            );
+            return Err(clap::Error::raw(
+                clap::error::ErrorKind::ValueValidation,
+                text,
+            ));
+        }
+        let is_asked = size.is_some() || !ranges.is_empty();
+        let ranges = ranges.iter().map(Subnet::to_string).collect();
+        Ok(is_asked.then_some(node::AddressPool {
+            ranges,
+            subnet_size,
+        }))
+    }
+}
+
 #[derive(Args)]
-pub struct JoinArgs {
-    /// Join token, from `swarmctl join-token worker|manager`
+pub(crate) struct JoinArgs {
+    /// Join token, from `swarmctl join-token worker|manager`; `-` reads it from standard input
     #[arg(long, env = TOKEN_ENV, hide_env_values = true)]
-    pub token: String,
+    #[arg(required_unless_present = "token_file")]
+    pub token: Option<String>,
+    /// File that holds the join token; overrides --token
+    #[arg(long, env = TOKEN_FILE_ENV, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
     /// Address of a manager, HOST:PORT
-    #[arg(value_name = "HOST:PORT", value_parser = host_port)]
+    #[arg(value_name = "HOST:PORT", value_parser = host_port, env = "SWARMD_JOIN_ADDR")]
     pub addr: String,
     #[command(flatten)]
     pub common: Common,
@@ -130,10 +226,43 @@ pub struct JoinArgs {
 }
 
 #[derive(Args)]
-pub struct RunArgs {
+pub(crate) struct RunArgs {
     /// Go on as the only manager and remove all others: when a majority of them is lost for good
     #[arg(long)]
     pub force_new_cluster: bool,
+    /// Force it even while the other managers lead, or have let this one go; every service then
+    /// runs in both clusters
+    #[arg(long, requires = "force_new_cluster")]
+    pub allow_second_cluster: bool,
+    /// Keep running without a cluster, for `docker swarm init`, `join` and `leave`
+    #[arg(long, env = "SWARMD_STANDBY", value_parser = clap::builder::BoolishValueParser::new())]
+    pub standby: bool,
+    /// Where a manager is now, if none is where this node remembers them; repeatable
+    #[arg(long = "manager", env = "SWARMD_MANAGER", value_name = "HOST[:PORT]")]
+    #[arg(value_parser = host_port, value_delimiter = ',')]
+    pub managers: Vec<String>,
+    #[command(flatten)]
+    pub key: KeyArgs,
+    #[command(flatten)]
+    pub common: Common,
+    #[command(flatten)]
+    pub node: NodeArgs,
+}
+
+/// Arguments of `restore`.
+#[derive(Args)]
+pub(crate) struct RestoreArgs {
+    /// The backup
+    pub file: PathBuf,
+    /// Check the file and show what is in it; change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Try the backup beside production: a cluster with an id and a root of its own, which calls
+    /// nobody and whose only node is drained
+    #[arg(long)]
+    pub drill: bool,
+    #[command(flatten)]
+    pub key: KeyArgs,
     #[command(flatten)]
     pub common: Common,
     #[command(flatten)]
@@ -141,20 +270,43 @@ pub struct RunArgs {
 }
 
 #[derive(Args)]
-pub struct LeaveArgs {
+pub(crate) struct KeyArgs {
+    /// File that holds the unlock key of a locked cluster; `-` reads it from standard input
+    #[arg(long, env = "SWARMD_UNLOCK_KEY_FILE", value_name = "FILE")]
+    pub unlock_key_file: Option<PathBuf>,
+}
+
+#[derive(Args)]
+pub(crate) struct RecoverArgs {
+    #[command(flatten)]
+    pub key: KeyArgs,
+    #[command(flatten)]
+    pub daemon: DaemonArgs,
+}
+
+#[derive(Args)]
+pub(crate) struct DaemonArgs {
+    /// Directory of everything the node keeps
+    #[arg(long, default_value = STATE_DIR, env = "SWARMD_STATE_DIR")]
+    pub state_dir: PathBuf,
+}
+
+#[derive(Args)]
+pub(crate) struct LeaveArgs {
     /// Directory of everything the node keeps
     #[arg(long, default_value = STATE_DIR, env = "SWARMD_STATE_DIR")]
     pub state_dir: PathBuf,
     /// Docker Engine that runs its tasks [default: as before]
     #[arg(long, env = "DOCKER_HOST", value_name = "ADDRESS")]
     pub docker_host: Option<String>,
-    /// Leave although this machine is a manager, or its tasks cannot be stopped
+    /// Leave although this machine is a manager, whose copy of the cluster's state is then deleted,
+    /// or although its tasks cannot be stopped
     #[arg(long, short)]
     pub force: bool,
 }
 
 #[derive(Args)]
-pub struct DevArgs {
+pub(crate) struct DevArgs {
     /// Managers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub managers: u8,
@@ -179,7 +331,7 @@ pub struct DevArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     /// For people
     Text,
     /// One JSON object per line
@@ -187,8 +339,8 @@ pub enum LogFormat {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ExecutorKind {
-    /// Docker Engine where one answers, else processes
+pub(crate) enum ExecutorKind {
+    /// Docker Engine where it is installed, else processes
     Auto,
     /// Containers of the Docker Engine
     Docker,
@@ -200,7 +352,7 @@ pub enum ExecutorKind {
 
 impl ExecutorKind {
     /// Name as it is given on the command line.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Auto => "auto",
             Self::Docker => "docker",
@@ -211,7 +363,7 @@ impl ExecutorKind {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum AvailabilityArg {
+pub(crate) enum AvailabilityArg {
     /// Takes tasks
     Active,
     /// Takes no new tasks
@@ -227,8 +379,23 @@ fn label(text: &str) -> Result<(String, String), String> {
     }
 }
 
+fn pool(text: &str) -> Result<Subnet, String> {
+    let range = text.trim().parse::<Subnet>().ok();
+    range
+        .filter(|range| range.base().is_ipv4())
+        .ok_or_else(|| "expected an IPv4 range such as 10.20.0.0/16".to_owned())
+}
+
+/// Operators read it in every list of nodes, also with tools that escape nothing.
+fn hostname(text: &str) -> Result<String, &'static str> {
+    match text.contains(char::is_control) {
+        true => Err("a host name has no control characters"),
+        false => Ok(text.to_owned()),
+    }
+}
+
 /// An address; without a port it takes the managers' default port.
-fn host_port(text: &str) -> Result<String, String> {
+pub(crate) fn host_port(text: &str) -> Result<String, String> {
     let default = types::defaults::LISTEN_PORT;
     if text.is_empty() || text.contains(char::is_whitespace) || text.contains('/') {
         return Err("expected HOST:PORT".to_owned());

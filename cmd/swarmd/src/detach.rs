@@ -1,28 +1,27 @@
 //! `--detach`: the node runs in a child of its own session; this process returns when it is ready,
 //! or, where it goes on after a restart, when it has said what it waits for.
 
-use std::ffi::{OsStr, OsString};
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
 
 use anyhow::Context;
 use node::Start;
 
-use crate::cli::TOKEN_ENV;
-use crate::exit;
+use crate::logging::open_log;
+use crate::run::Entry;
+use crate::{exit, token};
 
 /// Tells a child that it has to leave its parent's session.
 const OWN_SESSION: &str = "SWARMD_OWN_SESSION";
 
 /// Begins the line with which a child says that the node serves.
-pub const READY: &str = "node ready";
+pub(crate) const READY: &str = "node ready";
 
 /// Begins the line with which a child says what the node waits for.
-pub const WAITS: &str = "not ready yet: ";
+pub(crate) const WAITS: &str = "not ready yet: ";
 
 /// File of the state directory that takes the log of a detached node.
 const LOG_FILE: &str = "swarmd.log";
@@ -30,14 +29,11 @@ const LOG_FILE: &str = "swarmd.log";
 /// Mode of the state directory, as whoever opens it makes it.
 const STATE_DIR_MODE: u32 = 0o700;
 
-/// Mode of the log.
-const LOG_MODE: u32 = 0o600;
-
 /// Most of a child's log that is searched for the reason of its end.
 const REASON_BYTES_MAX: u64 = 1 << 20;
 
 /// Leaves the session of whoever started this process, and what they had open, if asked to.
-pub fn own_session_if_asked() {
+pub(crate) fn own_session_if_asked() {
     if !is_child() {
         return;
     }
@@ -48,7 +44,7 @@ pub fn own_session_if_asked() {
 }
 
 /// Whether this process is the background child.
-pub fn is_child() -> bool {
+pub(crate) fn is_child() -> bool {
     std::env::var_os(OWN_SESSION).is_some()
 }
 
@@ -57,7 +53,8 @@ pub fn is_child() -> bool {
 ///
 /// A node that goes on where it was may wait for others that nobody starts before this returns, so
 /// the first word of what it waits for is enough.
-pub fn detach(state_dir: &Path, start: &Start) -> anyhow::Result<ExitCode> {
+pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode> {
+    let start = &entry.start;
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(STATE_DIR_MODE)
@@ -69,13 +66,16 @@ pub fn detach(state_dir: &Path, start: &Start) -> anyhow::Result<ExitCode> {
         format!("cannot write {shown}; make the state directory writable or choose another")
     })?;
     let begin = log.seek(SeekFrom::End(0)).unwrap_or_default();
-    let exe = std::env::current_exe().context("cannot find this program")?;
-    let (args, token) = without_token(std::env::args_os().skip(1));
-    let mut child = Command::new(exe)
-        .args(args)
-        .envs(token.map(|token| (TOKEN_ENV, token)))
+    let token = match start {
+        Start::Join { token, .. } => Some(token.as_str()),
+        _ => None,
+    };
+    let mut command = token::this_command(token)?;
+    if let (Some(key), Start::Run { .. } | Start::Restore { .. }) = (&entry.unlock_key, start) {
+        token::pass_unlock_key(&mut command, key)?;
+    }
+    let mut child = command
         .env(OWN_SESSION, "1")
-        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(log)
         .spawn()
@@ -100,33 +100,11 @@ pub fn detach(state_dir: &Path, start: &Start) -> anyhow::Result<ExitCode> {
     Ok(code.map_or(exit::FAILED, ExitCode::from))
 }
 
-/// The arguments without the join token, and the token. Every user of the machine can read the
-/// arguments of a process as long as it runs; its environment is for its owner.
-fn without_token(mut args: impl Iterator<Item = OsString>) -> (Vec<OsString>, Option<OsString>) {
-    let (mut kept, mut token) = (Vec::new(), None);
-    while let Some(arg) = args.next() {
-        if arg == "--token" {
-            token = args.next();
-        } else if let Some(value) = arg.as_bytes().strip_prefix(b"--token=") {
-            token = Some(OsStr::from_bytes(value).to_owned());
-        } else {
-            kept.push(arg);
-        }
-    }
-    (kept, token)
-}
-
-/// The log tells what runs here and where: it is for the node's owner, also if it was made by an
-/// earlier release.
-fn open_log(path: &Path) -> std::io::Result<File> {
-    let mut options = File::options();
-    let log = options
-        .create(true)
-        .append(true)
-        .mode(LOG_MODE)
-        .open(path)?;
-    log.set_permissions(Permissions::from_mode(LOG_MODE))?;
-    Ok(log)
+/// Makes the background child write to the file that has the log's name now.
+pub(crate) fn reopen_log(state_dir: &Path) -> std::io::Result<()> {
+    Ok(nix::unistd::dup2_stderr(open_log(
+        &state_dir.join(LOG_FILE),
+    )?)?)
 }
 
 /// The sentence that the child ended with, among what it wrote after `begin`.
@@ -137,21 +115,4 @@ fn reason(path: &Path, begin: u64) -> Option<String> {
     log.take(REASON_BYTES_MAX).read_to_string(&mut text).ok()?;
     let said = text.lines().rev().find_map(|l| l.strip_prefix("swarmd: "));
     said.or_else(|| text.lines().next_back()).map(str::to_owned)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_join_token_is_not_among_the_arguments_of_the_child() {
-        for given in [&["--token", "SWMTKN-1-a-b"][..], &["--token=SWMTKN-1-a-b"]] {
-            let line = [&["join", "--detach"], given, &["m1:2377"]].concat();
-            let (args, token) = without_token(line.into_iter().map(OsString::from));
-            assert_eq!(args, ["join", "--detach", "m1:2377"]);
-            assert_eq!(token.unwrap(), "SWMTKN-1-a-b");
-        }
-        let (args, token) = without_token(["run", "--detach"].map(OsString::from).into_iter());
-        assert_eq!((args.len(), token), (2, None));
-    }
 }

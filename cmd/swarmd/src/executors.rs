@@ -12,31 +12,38 @@ use executor_sim::{SimConfig, SimExecutor};
 use node::{Memory, Runner, Start};
 
 use crate::cli::{ExecutorKind, NodeArgs, Pull};
+use crate::{open_files, report};
 
 /// The hidden subcommand under which a task of the process executor runs.
 const SHIM: &str = "task-shim";
 
-/// The directory of the task whose shim this process is, if it is one.
-pub fn shim_dir() -> Option<PathBuf> {
+/// If this process is the shim of a task: takes on the limit of open files that tasks get, and
+/// returns the task's directory.
+pub(crate) fn become_shim() -> Option<PathBuf> {
     let args: Vec<OsString> = std::env::args_os().collect();
-    match &args[..] {
-        [_, command, dir] if command == SHIM => Some(PathBuf::from(dir)),
-        _ => None,
+    let (limit, dir) = match &args[..] {
+        [_, command, limit @ .., dir] if command == SHIM => (limit.first(), dir),
+        _ => return None,
+    };
+    if let Some(limit) = limit.and_then(|limit| limit.to_str()?.parse().ok()) {
+        // Lowering a soft limit is always allowed.
+        let _before = open_files::set_soft(limit);
     }
+    Some(PathBuf::from(dir))
 }
 
 /// What runs a node's tasks, and what it is called.
-pub struct Chosen {
+pub(crate) struct Chosen {
     pub executor: Arc<dyn Executor>,
     pub runner: Runner,
 }
 
 /// The executor that the arguments ask for; with `auto`, the one from before, or else what there is
 /// on this machine. A node that goes on with Docker waits for it: its tasks are there.
-pub async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
+pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
     let before = match start {
-        Start::Run { .. } => Memory::runner_of(&args.state_dir),
-        Start::Init | Start::Join { .. } => None,
+        Start::Run { .. } => ran_before(&args.state_dir),
+        Start::Init | Start::Join { .. } | Start::Restore { .. } => None,
     };
     let host = args.docker_host.clone();
     let host = host.or_else(|| before.as_ref()?.docker_host.clone());
@@ -45,7 +52,10 @@ pub async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
     let always_pulls = args
         .pull
         .map_or_else(remembered, |pull| pull == Pull::Always);
-    let docker = || docker(host, always_pulls);
+    let docker = || {
+        let config = docker(host, always_pulls)?;
+        crate::api::check_engine(args, &config.address).map(|()| config)
+    };
     let executor: Arc<dyn Executor> = match kind(args, before.as_ref()) {
         ExecutorKind::Docker => match start {
             Start::Run { .. } => Arc::new(PatientDocker::new(docker()?)),
@@ -56,8 +66,15 @@ pub async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
         ExecutorKind::Auto => match DockerExecutor::connect(docker()?).await {
             Ok(docker) => Arc::new(docker),
             Err(error) if args.docker_host.is_some() => return Err(error.into()),
-            Err(error) => {
-                tracing::warn!("{error}; tasks run as processes, now and after a restart");
+            Err(error) if is_installed(&docker()?.address) => anyhow::bail!(
+                "Docker Engine is installed and cannot be used: {error}; start it, or give \
+                 --executor process to run tasks as plain processes of this machine"
+            ),
+            Err(_) => {
+                report::say(
+                    "Docker Engine is not installed: tasks run as plain processes of this \
+                     machine, now and after a restart",
+                );
                 Arc::new(process(&args.state_dir)?)
             }
         },
@@ -77,6 +94,31 @@ pub async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
     Ok(Chosen { executor, runner })
 }
 
+/// Whether this machine is meant to run containers. Tasks must not lose their isolation because the
+/// engine is down for a moment.
+fn is_installed(address: &EngineAddress) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    matches!(address, EngineAddress::Unix(socket) if socket.exists())
+        || std::env::split_paths(&path).any(|dir| dir.join("dockerd").is_file())
+}
+
+/// What ran the node's tasks. Where it has forgotten that, the records of processes tell.
+fn ran_before(state_dir: &Path) -> Option<Runner> {
+    Memory::runner_of(state_dir).or_else(|| {
+        std::fs::read_dir(processes_dir(state_dir))
+            .ok()?
+            .next()
+            .map(|_| Runner {
+                executor: ExecutorKind::Process.name().to_owned(),
+                ..Runner::default()
+            })
+    })
+}
+
+fn processes_dir(state_dir: &Path) -> PathBuf {
+    state_dir.join("worker").join("processes")
+}
+
 /// What `auto` means for a node that was here before.
 fn kind(args: &NodeArgs, before: Option<&Runner>) -> ExecutorKind {
     let same = |kind: &ExecutorKind| before.is_some_and(|b| b.executor == kind.name());
@@ -94,11 +136,14 @@ fn kind(args: &NodeArgs, before: Option<&Runner>) -> ExecutorKind {
 }
 
 /// What ran the tasks of a node that is stopped, as far as it answers.
-pub async fn of_stopped(state_dir: &Path, host: Option<&str>) -> anyhow::Result<Arc<dyn Executor>> {
-    let before = Memory::runner_of(state_dir).unwrap_or_default();
+pub(crate) async fn of_stopped(
+    state_dir: &Path,
+    host: Option<&str>,
+) -> anyhow::Result<Arc<dyn Executor>> {
+    let before = ran_before(state_dir).unwrap_or_default();
     let host = host.or(before.docker_host.as_deref());
     Ok(match before.executor.as_str() {
-        "docker" => Arc::new(DockerExecutor::connect(docker(host, false)?).await?),
+        "docker" => Arc::new(PatientDocker::new(docker(host, false)?)),
         "sim" => Arc::new(SimExecutor::new(SimConfig::default())),
         _ => Arc::new(process(state_dir)?),
     })
@@ -118,9 +163,13 @@ fn docker(host: Option<&str>, always_pulls: bool) -> anyhow::Result<DockerConfig
 }
 
 fn process(state_dir: &Path) -> anyhow::Result<ProcessExecutor> {
-    let dir = state_dir.join("worker").join("processes");
+    let dir = processes_dir(state_dir);
     let shown = dir.display().to_string();
-    ProcessExecutor::open(ProcessConfig::new(dir))
+    let mut config = ProcessConfig::new(dir);
+    config
+        .shim
+        .extend(open_files::inherited().map(|limit| limit.to_string()));
+    ProcessExecutor::open(config)
         .with_context(|| format!("cannot keep tasks as processes in {shown}"))
 }
 

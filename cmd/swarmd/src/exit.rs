@@ -1,4 +1,4 @@
-//! Exit codes. Usage errors (2) are clap's own.
+//! Exit codes. Which of them the unit does not restart after is checked against this file.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -6,35 +6,60 @@ use std::process::ExitCode;
 use node::NodeError;
 
 /// Done.
-pub const DONE: ExitCode = ExitCode::SUCCESS;
+pub(crate) const DONE: ExitCode = ExitCode::SUCCESS;
 
 /// Failed.
-pub const FAILED: ExitCode = ExitCode::FAILURE;
+pub(crate) const FAILED: ExitCode = ExitCode::FAILURE;
 
-/// Not converged in time.
-pub fn not_converged() -> ExitCode {
-    ExitCode::from(3)
-}
+/// The command line has to change; also clap's code.
+const USAGE: u8 = 2;
+
+/// The demo did not converge in time, or the node does not serve.
+pub(crate) const NOT_READY: u8 = 3;
 
 /// The node was removed from its cluster: starting it again cannot help.
-pub const REMOVED: u8 = 4;
+pub(crate) const REMOVED: u8 = 4;
 
-/// The disk of the replicated log failed, or holds an old copy: a manager that is started again on
-/// it could break what it promised.
-pub const LOG_LOST: u8 = 5;
+/// The state directory has lost data, its disk failed, or it is a copy: a node that is started
+/// again on it could break what it promised.
+pub(crate) const STATE_LOST: u8 = 5;
+
+type Covers = fn(&NodeError) -> bool;
+
+/// The errors after which starting again cannot help, by their codes.
+const FINAL: [(u8, Covers); 3] = {
+    use NodeError as E;
+    [
+        (USAGE, |e| {
+            matches!(e, E::NoManager | E::Locked { .. } | E::WrongKey(_))
+        }),
+        (REMOVED, |e| matches!(e, E::Removed { .. })),
+        (STATE_LOST, |e| {
+            matches!(
+                e,
+                E::DiskFailed(_)
+                    | E::OldCopy(_)
+                    | E::DamagedLog { .. }
+                    | E::LostLog { .. }
+                    | E::KeysLost { .. }
+                    | E::Remains { .. }
+                    | E::Duplicate(_)
+            )
+        }),
+    ]
+};
 
 /// The code for an error.
-pub fn of(error: &anyhow::Error) -> ExitCode {
-    match error.downcast_ref::<NodeError>() {
-        Some(NodeError::Removed { .. }) => ExitCode::from(REMOVED),
-        Some(NodeError::DiskFailed(_) | NodeError::OldCopy(_)) => ExitCode::from(LOG_LOST),
-        _ => FAILED,
-    }
+pub(crate) fn of(error: &anyhow::Error) -> ExitCode {
+    let found = FINAL
+        .iter()
+        .find(|(_, covers)| error.downcast_ref().is_some_and(covers));
+    found.map_or(FAILED, |(code, _)| ExitCode::from(*code))
 }
 
 /// The one sentence for an error. A node's own errors are whole sentences that hold their causes;
 /// others are told with them.
-pub fn sentence(error: &anyhow::Error) -> String {
+pub(crate) fn sentence(error: &anyhow::Error) -> String {
     match error.downcast_ref::<NodeError>() {
         Some(whole) => whole.to_string(),
         None => format!("{error:#}"),
@@ -42,7 +67,7 @@ pub fn sentence(error: &anyhow::Error) -> String {
 }
 
 /// Says the last sentence. Nobody may be there to read it, which changes nothing.
-pub fn say(sentence: &str) {
+pub(crate) fn say(sentence: &str) {
     let _unread = writeln!(std::io::stderr(), "swarmd: {sentence}");
 }
 
@@ -53,9 +78,10 @@ mod tests {
     #[test]
     fn a_node_whose_disk_failed_is_not_started_again_by_its_unit() {
         let error = NodeError::DiskFailed("cannot sync the raft log".to_owned());
-        assert_eq!(of(&error.into()), ExitCode::from(LOG_LOST));
+        assert_eq!(of(&error.into()), ExitCode::from(STATE_LOST));
         let unit = include_str!("../../../packaging/swarmd.service");
-        let never = format!("RestartPreventExitStatus=2 {REMOVED} {LOG_LOST}\n");
+        let codes = FINAL.map(|(code, _)| code.to_string()).join(" ");
+        let never = format!("RestartPreventExitStatus={codes}\n");
         assert!(unit.contains(&never), "{unit}");
     }
 }

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use anyhow::Context;
 
 use crate::cli::LeaveArgs;
-use crate::{executors, exit};
+use crate::{executors, exit, stand_in};
 
 /// Ends the tasks, forgets the cluster and says what was left.
-pub fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
+pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -22,6 +22,7 @@ pub fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
         let executor = executor.map_err(|error| format!("{error:#}"));
         node::leave(&args.state_dir, args.force, executor).await
     })?;
+    stand_in::dismiss(&args.state_dir);
     println!("left cluster {}", left.cluster);
     match (left.tasks_removed, &left.tasks_left) {
         (_, Some(why)) => println!("its tasks may run on: {why}"),
@@ -29,9 +30,12 @@ pub fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
         (1, None) => println!("1 task was stopped and removed"),
         (n, None) => println!("{n} tasks were stopped and removed"),
     }
-    if let Some(path) = left.log_set_aside {
-        println!("the replicated log was set aside in {path}");
+    if let Some(why) = &left.remains {
+        println!("not everything was taken down: {why}");
     }
-    println!("a manager still lists this node; remove it there with `swarmctl node rm`");
+    if left.had_log {
+        println!("its replicated log was deleted, with the cluster's keys and secrets in it");
+    }
+    println!("if `swarmctl node ls` still lists this node, remove it with `swarmctl node rm`");
     Ok(exit::DONE)
 }

@@ -1,24 +1,35 @@
 //! The daemon: one per machine. Argument parsing, wiring, rendering; nothing else.
 
+mod api;
 mod cli;
 mod completion;
+mod daemon;
 mod detach;
 mod dev;
 mod executors;
 mod exit;
 mod leave;
+mod log_writer;
 mod logging;
+mod open_files;
+mod report;
+mod restore;
 mod run;
+mod stand_in;
+mod standby;
+mod token;
+mod unlock;
 
 use std::process::ExitCode;
 
 use clap::Parser;
 
 use cli::{Cli, Command};
+use run::Entry;
 
 fn main() -> ExitCode {
     // The shim of a task must not touch anything before it has its own session.
-    if let Some(dir) = executors::shim_dir() {
+    if let Some(dir) = executors::become_shim() {
         return executor_process::shim::main(&dir);
     }
     let cli = Cli::parse();
@@ -34,22 +45,43 @@ fn main() -> ExitCode {
 
 fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
-        Command::Init(args) => run::node(args.common, args.node, node::Start::Init),
+        Command::Init(args) => {
+            token::discard()?;
+            let entry = Entry {
+                address_pool: args.address_pool().unwrap_or_else(|usage| usage.exit()),
+                unlock_key: args.autolock.then(seal::Key::generate),
+                ..node::Start::Init.into()
+            };
+            run::node(args.common, args.node, entry)
+        }
         Command::Join(args) => {
             let start = node::Start::Join {
-                token: args.token,
+                token: token::take(&args)?,
                 addr: args.addr,
             };
-            run::node(args.common, args.node, start)
+            run::node(args.common, args.node, start.into())
         }
         Command::Run(args) => {
+            token::discard()?;
             let start = node::Start::Run {
                 force_new_cluster: args.force_new_cluster,
+                allow_second_cluster: args.allow_second_cluster,
             };
-            run::node(args.common, args.node, start)
+            let entry = Entry {
+                managers: args.managers,
+                standby: args.standby,
+                unlock_key: unlock::read(&args.key)?,
+                ..start.into()
+            };
+            run::node(args.common, args.node, entry)
         }
+        Command::Restore(args) => restore::restore(args),
+        Command::Recover(args) => restore::recover(&args),
+        Command::Stop(args) => daemon::stop(&args.state_dir),
+        Command::Status(args) => daemon::status(&args.state_dir),
         Command::Leave(args) => leave::leave(&args),
         Command::Dev(args) => dev::dev(&args),
+        Command::StandIn(args) => stand_in::main(&args),
         Command::Completion { shell } => completion::completion(shell),
         Command::Man { dir } => completion::man(&dir),
     }

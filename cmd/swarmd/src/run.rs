@@ -1,38 +1,66 @@
 //! `init`, `join` and `run`: one node in the foreground.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use node::{Node, NodeConfig, Ready, Start};
+use node::{AddressPool, Node, NodeConfig, Ready, Start, Status};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use types::node::Availability;
 
 use crate::cli::{AvailabilityArg, Common, NodeArgs};
 use crate::executors::Chosen;
-use crate::{detach, executors, exit, logging};
+use crate::report::{self, Reporter};
+use crate::stand_in::Absence;
+use crate::{api, detach, exit, logging, open_files, stand_in, standby};
 
 /// Everything must have ended by then; SIGTERM promises ten seconds.
 const STOP_MAX: Duration = Duration::from_secs(9);
 
+/// How often a node that has started is asked how it is.
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+
+/// What only one of `init`, `join` and `run` is told.
+pub(crate) struct Entry {
+    pub start: Start,
+    pub managers: Vec<String>,
+    pub address_pool: Option<AddressPool>,
+    pub standby: bool,
+    pub unlock_key: Option<seal::Key>,
+}
+
+impl From<Start> for Entry {
+    fn from(start: Start) -> Self {
+        Self {
+            start,
+            managers: Vec::new(),
+            address_pool: None,
+            standby: false,
+            unlock_key: None,
+        }
+    }
+}
+
 /// Runs a node until it is told to stop or cannot go on.
-pub fn node(common: Common, args: NodeArgs, start: Start) -> anyhow::Result<ExitCode> {
+pub(crate) fn node(common: Common, args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
     if common.detach && !detach::is_child() {
-        return detach::detach(&args.state_dir, &start);
+        return detach::detach(&args.state_dir, &entry);
     }
     logging::start(&common)?;
+    open_files::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let code = runtime.block_on(serve(args, start));
+    let code = runtime.block_on(serve(args, entry));
     // What still runs (a blocked call of an engine, say) must not hold up the end.
     runtime.shutdown_timeout(Duration::from_millis(200));
     code
 }
 
-fn config(args: NodeArgs, start: Start, chosen: Chosen) -> NodeConfig {
+fn config(args: NodeArgs, entry: Entry, chosen: Chosen) -> NodeConfig {
     NodeConfig {
         state_dir: args.state_dir,
         listen_addr: args.listen_addr,
@@ -41,19 +69,22 @@ fn config(args: NodeArgs, start: Start, chosen: Chosen) -> NodeConfig {
         executor: chosen.executor,
         runner: chosen.runner,
         hostname: args.hostname,
-        labels: args.labels.into_iter().collect(),
+        labels: args.label_list.into_iter().chain(args.labels).collect(),
         availability: match args.availability {
             AvailabilityArg::Active => Availability::Active,
             AvailabilityArg::Pause => Availability::Pause,
             AvailabilityArg::Drain => Availability::Drain,
         },
-        start,
+        start: entry.start,
+        managers: entry.managers,
+        address_pool: entry.address_pool,
+        unlock_key: entry.unlock_key,
         metrics_addr: args.metrics_addr,
     }
 }
 
 /// The signals that ask this process to stop.
-struct Signals {
+pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
@@ -68,72 +99,146 @@ impl Signals {
     }
 
     /// Waits for one of them, and says that it came.
-    async fn told_to_stop(&mut self) {
+    pub(crate) async fn told_to_stop(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
         }
         tracing::info!("stopping; tasks keep running");
+        report::notify("STOPPING=1");
     }
 }
 
-/// Starts a node with the executor that the arguments ask for.
-pub async fn begin(args: NodeArgs, start: Start) -> anyhow::Result<Node> {
-    let chosen = executors::choose(&args, &start).await?;
-    Ok(Node::start(config(args, start, chosen)).await?)
+/// Answers SIGHUP, which comes when logs were rotated or the terminal was closed: the node goes on.
+async fn reopen_logs(mut hangup: Signal, state_dir: PathBuf) {
+    while hangup.recv().await.is_some() {
+        if detach::is_child()
+            && let Err(error) = detach::reopen_log(&state_dir)
+        {
+            tracing::warn!(%error, "cannot reopen the log");
+        }
+        if let Err(error) = logging::reopen_audit_log() {
+            tracing::warn!(%error, "cannot reopen the audit log");
+        }
+        tracing::info!("SIGHUP: log files are reopened and the node goes on");
+    }
 }
 
-async fn serve(args: NodeArgs, start: Start) -> anyhow::Result<ExitCode> {
+/// Starts a node.
+pub(crate) async fn start(
+    args: NodeArgs,
+    entry: Entry,
+    chosen: Chosen,
+) -> anyhow::Result<(Node, Reporter)> {
+    let reporter = Reporter::new(args.state_dir.clone(), chosen.runner.executor.clone());
+    Ok((Node::start(config(args, entry, chosen)).await?, reporter))
+}
+
+/// Reports on a node until it ends by itself.
+async fn attend(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyhow::Result<()> {
+    let tell = |status: &Status| {
+        reporter.report(status);
+        waits(status, resumes);
+    };
+    let mut ready = node.ready(tell).await?;
+    // Tokens are for whoever typed `swarmd init`, not for the journal of a daemon on standby.
+    ready.join_tokens.take_if(|_| resumes);
+    ready.unlock_key.take_if(|_| resumes);
+    reporter.flush().await;
+    reporter.report(&node.status());
+    reporter.flush().await;
+    stand_in::dismiss(reporter.state_dir());
+    announce(&ready);
+    loop {
+        tokio::select! {
+            ended = node.ended() => return Ok(ended?),
+            () = tokio::time::sleep(REPORT_PERIOD) => reporter.report(&node.status()),
+        }
+    }
+}
+
+async fn serve(args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::watch()?;
+    let hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
+    tokio::spawn(reopen_logs(hangup, args.state_dir.clone()));
+    if entry.standby {
+        return standby::serve(args, entry, signals).await;
+    }
+    let resumes = matches!(entry.start, Start::Run { .. });
+    let absence = Absence::of(&args);
     // A start may wait for others for long. To give it up is like a kill, which it bears.
-    let mut node = tokio::select! {
-        node = begin(args, start) => node?,
+    let (node, reporter, _api) = tokio::select! {
+        begun = api::begin(args, entry) => begun?,
         () = signals.told_to_stop() => return Ok(exit::DONE),
     };
-    let told = tokio::select! {
-        ready = node.ready(waits) => {
-            announce(&ready?);
-            false
-        }
-        () = signals.told_to_stop() => true,
+    let told = async {
+        signals.told_to_stop().await;
+        Some(absence)
     };
-    if !told {
-        tokio::select! {
-            ended = node.ended() => {
-                ended?;
-                return Ok(exit::DONE);
-            }
-            () = signals.told_to_stop() => {}
-        }
-    }
-    match tokio::time::timeout(STOP_MAX, node.stop()).await {
-        Ok(stopped) => stopped?,
-        Err(_) => tracing::warn!("not everything ended in time"),
-    }
+    attend_until(node, reporter, resumes, told).await?;
     Ok(exit::DONE)
 }
 
+/// Reports on a node until it ends, or stops it when `told` is done, which says whether the
+/// node is expected back.
+pub(crate) async fn attend_until(
+    mut node: Node,
+    reporter: Reporter,
+    resumes: bool,
+    told: impl Future<Output = Option<Absence>>,
+) -> anyhow::Result<()> {
+    let absence = tokio::select! {
+        ended = attend(&mut node, reporter, resumes) => return ended,
+        absence = told => absence,
+    };
+    let deadline = tokio::time::Instant::now() + STOP_MAX;
+    if let Some(absence) = absence {
+        absence.begin(&node).await;
+    }
+    match tokio::time::timeout_at(deadline, node.stop()).await {
+        Ok(stopped) => stopped?,
+        Err(_) => tracing::warn!("not everything ended in time"),
+    }
+    Ok(())
+}
+
 /// Tells whoever started a node in the background what it waits for. In the foreground the log
-/// does.
-fn waits(reason: &str) {
-    if detach::is_child() {
-        let mut out = std::io::stdout();
-        let _unread = writeln!(out, "{}{reason}", detach::WAITS).and_then(|()| out.flush());
+/// does. One that resumes counts as started by then: it may wait for machines that nobody starts
+/// before.
+fn waits(status: &Status, resumes: bool) {
+    if resumes {
+        report::notify("READY=1");
+    }
+    if let Some(reason) = &status.waiting_for
+        && detach::is_child()
+    {
+        report::say(format_args!("{}{reason}", detach::WAITS));
     }
 }
 
 /// Tells whoever started the node that it serves. They may have gone, which changes nothing.
 fn announce(ready: &Ready) {
+    report::notify("READY=1");
     let _unread = write_ready(&mut std::io::stdout(), ready);
 }
 
 fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
     let addr = &ready.advertise_addr;
     if let Some((worker, manager)) = &ready.join_tokens {
-        writeln!(out, "to add a worker:  swarmd join --token {worker} {addr}")?;
         writeln!(
             out,
-            "to add a manager: swarmd join --token {manager} {addr}"
+            "to add a worker:  swarmd join --token {worker} --detach {addr}"
+        )?;
+        writeln!(
+            out,
+            "to add a manager: swarmd join --token {manager} --detach {addr}"
+        )?;
+    }
+    if let Some(key) = &ready.unlock_key {
+        let key = key.expose_text();
+        writeln!(
+            out,
+            "to unlock a manager after a restart, `swarmctl cluster unlock` needs {key}"
         )?;
     }
     let Ready {
@@ -181,7 +286,7 @@ mod tests {
             panic!("another command");
         };
         let start = Start::Join {
-            token: args.token,
+            token,
             addr: args.addr,
         };
         let tell = async {
@@ -191,7 +296,7 @@ mod tests {
             raise(Signal::SIGTERM).unwrap();
             dialled
         };
-        let (code, _dialled) = tokio::join!(serve(args.node, start), tell);
+        let (code, _dialled) = tokio::join!(serve(args.node, start.into()), tell);
         assert_eq!(code.unwrap(), exit::DONE);
         std::fs::remove_dir_all(dir).unwrap();
     }

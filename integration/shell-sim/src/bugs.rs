@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Frame;
 use manager::Manager;
 use manager::control_api::ControlApi;
-use manager::quorum::{BoxFuture, Quorum, Standing};
+use manager::quorum::{BoxFuture, Quorum, RaftStatus};
 use manager::view::View;
 use prost::Message;
 use tokio::sync::watch;
@@ -40,9 +40,11 @@ pub enum Bug {
     EmptyReconnect,
     /// One report of an agent in three is answered and not recorded.
     SwallowReports,
+    /// A manager does not say who runs at its address, so a copy's new one is believed.
+    BelieveCopy,
 }
 
-/// Every bug that can be planted.
+/// The bugs that a run with faults and clients can find.
 pub const BUGS: [Bug; 6] = [
     Bug::StaleRead,
     Bug::RepeatWrites,
@@ -102,9 +104,12 @@ impl Spoil {
 
     /// The same behind the gate: what this manager answers itself.
     pub(crate) fn inside(&self) -> Self {
-        let bug = self
-            .bug
-            .filter(|bug| matches!(bug, Bug::EmptyReconnect | Bug::SwallowReports));
+        let bug = self.bug.filter(|bug| {
+            matches!(
+                bug,
+                Bug::EmptyReconnect | Bug::SwallowReports | Bug::BelieveCopy
+            )
+        });
         Self {
             bug,
             ..self.clone()
@@ -158,6 +163,9 @@ where
             (Bug::StaleRead, "ListConfigs" | "ListServices") => {
                 let mut trusting = self.spoil.trusting.clone();
                 Box::pin(async move { trusting.call(request).await })
+            }
+            (Bug::BelieveCopy, "Identify") => {
+                Box::pin(async { Ok(Status::unimplemented("").into_http()) })
             }
             (Bug::EmptyReconnect, "Assignments") if self.spoil.count() > 0 => {
                 Box::pin(async move { Ok(inner.call(request).await?.map(without_content)) })
@@ -268,7 +276,7 @@ impl Quorum for Trusting {
         self.0.members()
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> RaftStatus {
         self.0.standing()
     }
 

@@ -19,9 +19,11 @@
 
 mod bugs;
 mod clients;
+mod copy;
 mod network;
 mod nodes;
 mod run;
 
 pub use bugs::{BUGS, Bug};
+pub use copy::run_copy;
 pub use run::{Report, run};

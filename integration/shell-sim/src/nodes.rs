@@ -2,17 +2,19 @@
 //!
 //! The first manager founds the cluster before the simulation begins; all others join with a token.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use agent::{Agent, Connect, ConnectError, Peer};
 use anyhow::Context;
 use executor::BoxFuture;
 use executor_sim::{SimConfig, SimExecutor};
-use manager::ledger::{Ledger, News};
+use manager::ledger::{FeedItem, Ledger};
+use manager::quorum::Quorum;
 use manager::seed::Seed;
 use manager::{Manager, ManagerConfig, Origin};
 use pki::files::NodeCredentials;
@@ -57,6 +59,8 @@ pub(crate) struct Stage {
     tokens: watch::Sender<Option<JoinTokens>>,
     /// Who was the last to lead, for faults to hit.
     pub(crate) leader: AtomicUsize,
+    /// Every address that a manager has had in its log for a member.
+    addresses: Mutex<BTreeSet<String>>,
     /// What is wrong with the managers.
     bug: Option<Bug>,
 }
@@ -89,6 +93,13 @@ impl Host {
         }
     }
 
+    /// Becomes the same node as another host, which has joined.
+    pub(crate) fn take_identity_of(&self, other: &Self) {
+        if let Some(papers) = other.papers.get() {
+            self.papers.get_or_init(|| papers.clone());
+        }
+    }
+
     /// Where its manager is reached.
     pub(crate) fn address(&self) -> String {
         format!("{}:{PORT}", self.name)
@@ -115,8 +126,16 @@ impl Stage {
             seed: founded.seed,
             tokens: watch::Sender::new(None),
             leader: AtomicUsize::new(0),
+            addresses: Mutex::default(),
             bug,
         })
+    }
+
+    /// Every address that a manager has had in its log for a member.
+    pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The managers' hosts.
@@ -170,7 +189,12 @@ pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
         .add_routes(manager.routes());
     let tokens = tell_tokens(stage.clone(), manager.ledger().clone());
     let leader = tell_leader(stage.clone(), number, manager.leader());
-    let telling = [tokio::spawn(tokens), tokio::spawn(leader)];
+    let addresses = tell_addresses(stage.clone(), manager.quorum().clone());
+    let telling = [
+        tokio::spawn(tokens),
+        tokio::spawn(leader),
+        tokio::spawn(addresses),
+    ];
     tokio::select! {
         served = server.serve_with_incoming(incoming) => {
             served?;
@@ -195,6 +219,7 @@ async fn start(
 ) -> anyhow::Result<Manager> {
     let host = &stage.hosts[number];
     let raft_dir = stage.disks.join(&host.name);
+    std::fs::create_dir_all(&raft_dir)?;
     let identity = credentials.identity();
     loop {
         let known = raft_dir.join("member").exists();
@@ -211,6 +236,8 @@ async fn start(
             advertise_addr: host.address(),
             credentials: credentials.clone(),
             raft_dir: raft_dir.clone(),
+            // Those who join seal their logs and the founder does not: snapshots go both ways.
+            vault: storage::Vault::open(&raft_dir)?,
             origin,
             root_pem: stage.seed.root_cert.clone(),
         });
@@ -231,10 +258,20 @@ async fn tell_tokens(stage: Arc<Stage>, ledger: Arc<Ledger>) {
             stage.tokens.send_replace(Some(tokens));
             return;
         }
-        let Some(News::Commits(_, newest) | News::Afresh(newest)) = cursor.next().await else {
+        let Some(FeedItem::Commits(_, newest) | FeedItem::Afresh(newest)) = cursor.next().await
+        else {
             return;
         };
         state = newest;
+    }
+}
+
+/// Tells the addresses of the members as this manager has them.
+async fn tell_addresses(stage: Arc<Stage>, quorum: Arc<dyn Quorum>) {
+    loop {
+        let members = quorum.members().into_iter();
+        stage.addresses().extend(members.map(|member| member.addr));
+        tokio::time::sleep(RETRY_PERIOD).await;
     }
 }
 

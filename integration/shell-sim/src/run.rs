@@ -14,7 +14,7 @@ use crate::clients::{self, SimulatedDoors};
 use crate::nodes::{self, Stage};
 
 /// Managers of each run.
-const MANAGERS: usize = 3;
+pub(crate) const MANAGERS: usize = 3;
 /// Agents of each run.
 const WORKERS: usize = 2;
 /// Hosts with two clients each, one that works on configs and one on services.
@@ -136,7 +136,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> anyhow::Result<Report> {
     })
 }
 
-fn simulation<'a>(seed: u64) -> Sim<'a> {
+pub(crate) fn simulation<'a>(seed: u64) -> Sim<'a> {
     turmoil::Builder::new()
         .rng_seed(seed)
         .tick_duration(TICK)

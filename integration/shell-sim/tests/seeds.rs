@@ -82,3 +82,12 @@ fn bugs_planted_around_the_shell_are_found() -> anyhow::Result<()> {
     let count = if is_ci() { BUGS.len() } else { BUGS_LOCAL };
     each(BUGS.into_iter().take(count), find)
 }
+
+#[test]
+fn a_copy_of_a_manager_ends_and_is_seen_where_it_is_believed() -> anyhow::Result<()> {
+    each(1..=4, |seed| shell_sim::run_copy(seed, None))?;
+    let seen = shell_sim::run_copy(1, Some(Bug::BelieveCopy));
+    let is_seen = |why: &anyhow::Error| why.to_string().contains("the original's address");
+    ensure!(seen.as_ref().is_err_and(is_seen), "{seen:?}");
+    Ok(())
+}

@@ -140,7 +140,8 @@ fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::
 }
 
 #[test]
-fn a_node_that_was_away_beyond_its_certificates_end_says_so_and_what_to_do() -> anyhow::Result<()> {
+fn a_node_whose_own_clock_is_outside_its_certificate_says_so_and_what_to_do() -> anyhow::Result<()>
+{
     let Some(clock) = faketime()? else {
         return Ok(());
     };
@@ -151,7 +152,7 @@ fn a_node_that_was_away_beyond_its_certificates_end_says_so_and_what_to_do() -> 
     let said = cluster.swarmd(1, &["run"])?.refused(1)?;
     let last = said.lines().last().unwrap_or_default();
     eprintln!("{last}");
-    for part in ["expired at", "clock says", "swarmd leave", "join` again"] {
+    for part in ["expired at", "clock says", "NTP"] {
         assert!(last.contains(part), "{part:?} is not in {last:?}");
     }
     clock.set(&mut cluster, 1, "-3d")?;
@@ -162,10 +163,74 @@ fn a_node_that_was_away_beyond_its_certificates_end_says_so_and_what_to_do() -> 
         last.contains("is valid from") && last.contains("NTP"),
         "{last}"
     );
-    // What it says works, once the clock is right again or it joins anew.
     clock.set(&mut cluster, 1, "+0")?;
-    cluster.swarmd(1, &["leave"])?.ok()?;
-    let (token, seed) = (cluster.token(0, Role::Worker)?, cluster.node(0).endpoint());
-    cluster.start(1, &["join", "--token", &token, &seed])?;
-    cluster.ready(1).map(drop)
+    cluster.resume(1)
+}
+
+#[test]
+fn a_cluster_that_was_off_beyond_its_certificates_comes_back() -> anyhow::Result<()> {
+    let Some(clock) = faketime()? else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(3, 3)?;
+    let (early, late, removed) = (3, 4, 5);
+    (0..6).rev().try_for_each(|node| cluster.kill(node))?;
+    (0..6).try_for_each(|node| clock.set(&mut cluster, node, "+100d"))?;
+    // A worker before any manager, two managers without a leader, and one that finds a leader.
+    [early, 0, 1]
+        .into_iter()
+        .try_for_each(|node| cluster.start(node, &["run"]))?;
+    [0, 1]
+        .into_iter()
+        .try_for_each(|node| cluster.ready(node).map(drop))?;
+    cluster.resume(2)?;
+    cluster.wait("the worker to be back", SOON * 5, |cluster| {
+        Ok(cluster
+            .node(early)
+            .said()
+            .contains("node ready")
+            .then_some(()))
+    })?;
+
+    cluster.ctl_ok(0, &["node", "rm", "--force", "n6"])?;
+    let said = cluster.swarmd(removed, &["run"])?.refused(1)?;
+    anyhow::ensure!(said.contains("was removed"), "{said}");
+    cluster.ctl_ok(0, &["cluster", "update", "--cert-grace=24h"])?;
+    let said = cluster.swarmd(late, &["run"])?.refused(1)?;
+    anyhow::ensure!(said.contains("allows 1 d 0 h"), "{said}");
+    cluster.ctl_ok(0, &["cluster", "update", "--cert-grace=480h"])?;
+    cluster.ctl_ok(0, &["node", "rotate-certificate", "--detach", "n5"])?;
+    cluster.resume(late)?;
+    cluster.wait(
+        "it to change its key, as it was asked to",
+        SOON * 3,
+        |cluster| {
+            Ok(cluster
+                .node(late)
+                .logged()
+                .contains("certificate renewed")
+                .then_some(()))
+        },
+    )?;
+
+    // The same for machines that slept.
+    (0..5).try_for_each(|node| cluster.turn_clock(node, "+200d"))?;
+    cluster.wait("all to have new certificates", SOON * 9, |cluster| {
+        let renewed = |node| {
+            cluster
+                .node(node)
+                .logged()
+                .split("was turned")
+                .nth(1)
+                .is_some_and(|log| log.contains("certificate renewed"))
+        };
+        Ok((0..5).all(renewed).then_some(()))
+    })?;
+    cluster.wait("a write", SOON * 3, |cluster| {
+        cluster
+            .ctl_ok(0, &["cluster", "update", "--cert-grace=0"])
+            .map(Some)
+    })?;
+    Ok(())
 }

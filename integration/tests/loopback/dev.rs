@@ -1,9 +1,11 @@
 //! `swarmd dev`: the first thing that a new user runs.
 
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use integration::{Binaries, wait_for};
+use integration::{Binaries, signal, wait_for};
+use nix::sys::signal::Signal;
 
 #[test]
 fn the_throw_away_cluster_converges_and_ends_with_its_result() -> anyhow::Result<()> {
@@ -23,5 +25,25 @@ fn the_throw_away_cluster_converges_and_ends_with_its_result() -> anyhow::Result
         dev.kill()?;
     }
     assert!(status?.success());
+    Ok(())
+}
+
+#[test]
+fn a_closed_terminal_takes_the_throw_away_cluster_down() -> anyhow::Result<()> {
+    let (output, terminal) = std::io::pipe()?;
+    let mut dev = Command::new(Binaries::built()?.swarmd())
+        .args(["dev", "--managers=1", "--workers=0", "--executor=sim"])
+        .stdout(terminal)
+        .spawn()?;
+    let mut lines = BufReader::new(output).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.starts_with("deploying")));
+    drop(lines);
+    let dir = std::env::temp_dir().join(format!("swarmd-dev-{}", dev.id()));
+    assert!(dir.exists());
+    signal(dev.id().try_into()?, Signal::SIGHUP);
+    let status = wait_for("swarmd dev to end", Duration::from_secs(60), || {
+        Ok(dev.try_wait()?)
+    })?;
+    assert!(status.success() && !dir.exists(), "{status}");
     Ok(())
 }

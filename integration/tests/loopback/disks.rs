@@ -10,16 +10,16 @@ use integration::{Cluster, Role};
 use crate::support::{SOON, processes, sleepers};
 
 /// Room for a manager's log with its files of 64 MiB, and little more.
-const DISK_MIB: u32 = 160;
+pub(crate) const DISK_MIB: u32 = 160;
 
 /// A file system of its own, unmounted when it is dropped.
-struct Disk {
+pub(crate) struct Disk {
     path: PathBuf,
 }
 
 impl Disk {
     /// Mounts one of this size, or says that it cannot and returns `None`.
-    fn mount(path: &Path, mib: u32) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn mount(path: &Path, mib: u32) -> anyhow::Result<Option<Self>> {
         if !nix::unistd::geteuid().is_root() {
             ensure!(std::env::var_os("CI").is_none(), "needs root");
             eprintln!("skipped: needs root");
@@ -42,7 +42,7 @@ impl Disk {
     }
 
     /// Takes all room there is.
-    fn fill(&self) -> anyhow::Result<()> {
+    pub(crate) fn fill(&self) -> anyhow::Result<()> {
         let mut file = fs::File::create(self.filling())?;
         let chunk = vec![0; 1 << 20];
         loop {
@@ -55,7 +55,7 @@ impl Disk {
     }
 
     /// Gives the room back.
-    fn empty(&self) -> anyhow::Result<()> {
+    pub(crate) fn empty(&self) -> anyhow::Result<()> {
         Ok(fs::remove_file(self.filling())?)
     }
 
@@ -73,7 +73,7 @@ impl Drop for Disk {
     }
 }
 
-fn run(program: &str, args: &[&str], path: &Path) -> anyhow::Result<()> {
+pub(crate) fn run(program: &str, args: &[&str], path: &Path) -> anyhow::Result<()> {
     let done = Command::new(program).args(args).arg(path).output();
     let done = done.with_context(|| format!("run {program}"))?;
     let said = String::from_utf8_lossy(&done.stderr);
@@ -272,51 +272,23 @@ fn a_read_only_state_directory_is_named() -> anyhow::Result<()> {
 }
 
 #[test]
-fn whatever_is_damaged_in_a_state_directory_is_named_and_can_be_restored() -> anyhow::Result<()> {
+fn what_cannot_be_rebuilt_in_a_state_directory_is_named_and_can_be_restored() -> anyhow::Result<()>
+{
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     cluster.stop(0)?;
     let dir = cluster.node(0).state_dir.clone();
-    // The file, what the sentence names, and what it advises.
-    let cases = [
-        ("VERSION", "VERSION", "restore it"),
-        ("cluster", "cluster file", "restore it"),
-        (
-            "certificates/swarm-node.crt",
-            "swarm-node.crt",
-            "restore the file",
-        ),
-        (
-            "certificates/swarm-node.key",
-            "swarm-node.key",
-            "restore the file",
-        ),
-        (
-            "certificates/swarm-root-ca.crt",
-            "swarm-root-ca.crt",
-            "restore the file",
-        ),
-        ("raft/member", "raft/member", "restore it"),
-    ];
-    for (file, named, advice) in cases {
-        let path = dir.join(file);
-        let kept = fs::read(&path)?;
-        fs::write(&path, "junk")?;
-        let said = cluster.swarmd(0, &["run"])?.refused(1)?;
-        let last = said.lines().last().unwrap_or_default();
-        eprintln!("{last}");
-        ensure!(
-            last.contains(named) && last.contains(advice),
-            "{file}: {said}"
-        );
-        fs::write(&path, kept)?;
-    }
+    let version = fs::read(dir.join("VERSION"))?;
+    fs::write(dir.join("VERSION"), "junk")?;
+    let said = cluster.swarmd(0, &["run"])?.refused(1)?;
+    ensure!(said.contains("VERSION file: restore it"), "{said}");
+    fs::write(dir.join("VERSION"), version)?;
     // What can be told again is not missed.
     fs::write(dir.join("state.json"), "junk")?;
     cluster.resume(0)?;
     cluster.stop(0)?;
     fs::rename(dir.join("raft"), dir.join("elsewhere"))?;
-    let said = cluster.swarmd(0, &["run"])?.refused(1)?;
+    let said = cluster.swarmd(0, &["run"])?.refused(5)?;
     let last = said.lines().last().unwrap_or_default();
     ensure!(
         last.contains("no replicated log") && last.contains("backup"),

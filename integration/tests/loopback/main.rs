@@ -1,17 +1,35 @@
 //! Clusters of real processes on loopback: no root, no containers, the process executor.
 
+mod absence;
 mod admission;
+mod audit;
+mod backups;
 mod clocks;
+mod commands;
+mod daemon;
 mod dev;
 mod disks;
+mod engine_api;
+mod engine_api_clients;
 mod faults;
 mod follow;
+mod forcing;
 mod idle;
 mod leaving;
+mod locks;
+mod managers;
 mod moving;
+mod recovery;
 mod refusals;
 mod roles;
+mod roots;
 mod scheduling;
+mod secrecy;
 mod seed;
 mod services;
+mod settings;
+mod shortages;
+mod stacks;
+mod stalls;
 mod support;
+mod upgrades;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use integration::{Cluster, Role};
 
-use crate::support::{SOON, sleepers};
+use crate::support::{SOON, processes, sleepers};
 
 /// Gives a node, which does not run, another address of its network.
 fn readdress(cluster: &mut Cluster, node: usize) {
@@ -120,4 +120,40 @@ fn two_of_three_managers_that_move_at_once_find_the_third_and_are_found() -> any
         })?;
     }
     wait_named(&cluster, &[0, 1, 2], 3)
+}
+
+#[test]
+fn all_managers_that_move_at_once_are_named_and_no_task_ends() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(3, 1)?;
+    sleepers(&cluster, 0, "steady", 4)?;
+    let before = processes(&cluster, "steady");
+    for node in 0..4 {
+        cluster.kill(node)?;
+        readdress(&mut cluster, node);
+    }
+    let first = cluster.node(0).address.clone();
+    for node in (0..4).rev() {
+        cluster.start(node, &["run", "--manager", &first])?;
+    }
+    for node in 0..4 {
+        cluster.ready(node)?;
+    }
+    wait_named(&cluster, &[0, 1, 2], 3)?;
+    cluster.wait_running(0, "steady", 4, SOON)?;
+    assert_eq!(processes(&cluster, "steady"), before);
+    Ok(())
+}
+
+#[test]
+fn a_worker_believes_a_manager_that_was_restored_at_the_address_of_another() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(2, 1)?;
+    for node in (0..3).rev() {
+        cluster.stop(node)?;
+    }
+    cluster.node_mut(0).address = cluster.node(1).address.clone();
+    cluster.start(0, &["run", "--force-new-cluster"])?;
+    cluster.ready(0)?;
+    cluster.resume(2)
 }

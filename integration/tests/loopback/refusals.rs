@@ -242,7 +242,7 @@ fn a_damaged_log_is_named_and_not_passed_over() -> anyhow::Result<()> {
         .context("find the end of the log")?;
     bytes[used / 2] ^= 0x10;
     fs::write(&file, &bytes)?;
-    let said = cluster.swarmd(0, &["run"])?.refused(1)?;
+    let said = cluster.swarmd(0, &["run"])?.refused(5)?;
     assert!(said.contains("raft"), "{said}");
     bytes[used / 2] ^= 0x10;
     fs::write(&file, &bytes)?;

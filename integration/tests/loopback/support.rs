@@ -30,6 +30,7 @@ pub(crate) fn sleepers(
         "--quiet",
         "--timeout",
         "30s",
+        "--update-monitor=200ms",
         "--name",
         name,
         "--replicas",

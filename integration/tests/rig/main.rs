@@ -1,9 +1,17 @@
 //! Clusters on hosts with their own Docker Engines. Skipped, with the reason, where a machine
 //! cannot make such hosts; see `integration/rig/hosts.sh`.
 
+mod addresses;
+mod cluster_view;
+mod connections;
 mod containers;
+mod ends;
+mod engine_api;
 mod engines;
 mod exec;
+mod hosts;
+mod import;
+mod machines;
 mod network;
 mod overlay;
 mod power;

@@ -9,17 +9,28 @@ use integration::Cluster;
 use crate::support::{SOON, cluster, service};
 
 /// Says who answers.
-const SERVER: &str = "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www";
+pub(crate) const SERVER: &str =
+    "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www";
 
 /// Questions enough that each of three tasks is meant at least once, but for one time in 30,000.
 const QUESTIONS: usize = 30;
 
-fn create(cluster: &Cluster, name: &str, flags: &[&str], command: &str) -> anyhow::Result<()> {
+pub(crate) fn create(
+    cluster: &Cluster,
+    name: &str,
+    flags: &[&str],
+    command: &str,
+) -> anyhow::Result<()> {
     service(cluster, 0, name, flags, &["sh", "-c", command])
 }
 
 /// What a task of a service on a node prints for a command.
-fn within(cluster: &Cluster, node: usize, service: &str, command: &str) -> anyhow::Result<String> {
+pub(crate) fn within(
+    cluster: &Cluster,
+    node: usize,
+    service: &str,
+    command: &str,
+) -> anyhow::Result<String> {
     let (rig, host) = (cluster.rig()?, node + 1);
     let container = rig.containers(host, service)?.pop();
     let container = container.with_context(|| format!("no task of {service} on host {host}"))?;
@@ -82,14 +93,17 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
     })?;
     assert_eq!(address(&cluster, 1, "web")?, had);
 
-    // Without its manager's process a node's tasks go on talking to each other.
+    // Without its manager's process a node's tasks go on talking to each other, also by name.
+    let running = cluster.rig()?.containers(3, "web")?;
     cluster.stop(2)?;
+    assert_eq!(answering(&cluster, 2, "www")?.len(), 3);
     let ping = format!("ping -c 1 -W 2 {}", had.trim_end_matches("/24"));
     within(&cluster, 2, "web", &ping)?;
     cluster.resume(2)?;
     cluster.wait("names on the node that is back", SOON, |cluster| {
         answering(cluster, 2, "www").map(|all| (all.len() == 3).then_some(()))
     })?;
+    assert_eq!(cluster.rig()?.containers(3, "web")?, running);
 
     cluster.cut_power(2)?;
     cluster.wait(
@@ -141,7 +155,11 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
     create(
         &cluster,
         "web",
-        &["--replicas=2", "--publish=8080:80"],
+        &[
+            "--replicas=2",
+            "--publish=8080:80",
+            "--publish=127.0.0.1:8081:80",
+        ],
         WITNESS,
     )?;
     cluster.ctl_ok(0, &["network", "create", "back"])?;
@@ -172,6 +190,17 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
                 "{said}"
             );
         }
+    }
+
+    // A port of localhost is there on every host, with or without a task, and for nobody else.
+    for node in 0..3 {
+        let ask = |address: &str| {
+            let url = format!("http://{address}:8081/cgi-bin/who");
+            cluster.rig()?.on(node + 1, &["wget", "-T2", "-qO-", &url])
+        };
+        ask("127.0.0.1")?;
+        ensure!(ask(&at(node)).is_err() && ask(&at((node + 1) % 3)).is_err());
+        ensure!(answering_outside(&cluster, node, 8081).is_err());
     }
 
     cluster.cut_power(2)?;

@@ -17,7 +17,9 @@ services:
       replicas: ${WEBS:-2}
   db:
     image: busybox
-    command: sleep 900
+    command: cat
+    stdin_open: true
+    logging: {options: {tag: db}}
     stop_signal: SIGKILL
     secrets: [password]
 secrets: {password: {file: password.txt}}
@@ -65,6 +67,13 @@ fn a_compose_file_is_deployed_changed_and_removed_under_one_name() -> anyhow::Re
             .docker(host, &["exec", &container, "sh", "-c", ask])?
             .ok()?;
         assert_eq!(said, "hunter2");
+        let tag = [
+            "inspect",
+            "-f",
+            "{{.HostConfig.LogConfig.Config.tag}}",
+            &container,
+        ];
+        assert_eq!(rig.docker(host, &tag)?.ok()?.trim(), "db");
     }
 
     let web = SHOP.split("  db:").next().unwrap_or_default();
@@ -82,10 +91,8 @@ fn a_compose_file_is_deployed_changed_and_removed_under_one_name() -> anyhow::Re
     assert_eq!(left, ["shop_web"]);
 
     std::fs::write(&file, SHOP.replace("welcome", "go away"))?;
-    let file = file.display().to_string();
-    let other = ["stack", "deploy", "--no-resolve-image", "-c", &file, "shop"];
-    let refused = cluster.ctl(0, &other)?.refused(1)?;
-    assert!(refused.contains("create another config"), "{refused}");
+    let said = deploy(&file, &["--detach"])?;
+    assert!(said.contains("created config shop_greeting.v2"), "{said}");
 
     cluster.ctl_ok(0, &["stack", "rm", "--quiet", "shop"])?;
     let shown = cluster.ctl_ok(0, &["network", "ls", "--format", "{{.Name}}"])?;

@@ -360,6 +360,12 @@ fn an_engine_that_is_asked_to_renews_its_certificate_and_its_containers_do_not_n
         "the engine has its new certificate after {:.2} s",
         start.elapsed().as_secs_f64()
     );
+    // It follows to a new root as well, and from there to the next.
+    for _ in 0..2 {
+        let root = cluster.ctl_ok(0, &["ca", "--rotate", "--timeout=120s"])?;
+        let trusted = std::fs::read_to_string(file.with_file_name("swarm-root-ca.crt"))?;
+        assert_eq!(trusted.trim(), root.trim());
+    }
     cluster.ctl_ok(
         0,
         &["service", "scale", "--quiet", "--timeout=60s", "steady=3"],

@@ -1,6 +1,6 @@
 //! Torments clusters of real processes and judges what their clients saw.
 //!
-//! A run forms a cluster, sets clients to work through all managers, does [faults](faults) to it
+//! A run forms a cluster, sets clients to work through all managers, does faults to it
 //! that its seed has chosen, heals everything, and then demands that the cluster comes together,
 //! that clients can write, that every service is as desired in its tables (the predicates of
 //! `invariants`) and in its processes, that no task ever had two processes, that no process ended
@@ -48,7 +48,7 @@ const FRESH_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Where the nodes are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ground {
+pub enum Hosting {
     /// On loopback: no privileges, no links to cut. With root, one disk can be filled.
     Loopback,
     /// On hosts of their own, with links.
@@ -61,7 +61,7 @@ pub struct Options {
     /// Chooses everything.
     pub seed: u64,
     /// Where.
-    pub ground: Ground,
+    pub ground: Hosting,
     /// How long faults are done.
     pub faults: Duration,
 }
@@ -77,7 +77,7 @@ pub struct Report {
     took: Duration,
 }
 
-impl fmt::Display for Ground {
+impl fmt::Display for Hosting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Loopback => "loopback",
@@ -86,7 +86,7 @@ impl fmt::Display for Ground {
     }
 }
 
-impl std::str::FromStr for Ground {
+impl std::str::FromStr for Hosting {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

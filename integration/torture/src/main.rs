@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use integration::{Binaries, Rig};
-use torture::{Ground, Options};
+use torture::{Hosting, Options};
 
 /// Torments a real cluster and judges what its clients saw.
 #[derive(Debug, Parser)]
@@ -19,7 +19,7 @@ struct Args {
     seed: Option<u64>,
     /// Only this ground; both in turn otherwise, where hosts can be made.
     #[arg(long)]
-    ground: Option<Ground>,
+    ground: Option<Hosting>,
     /// How long the faults of one cluster last, in seconds.
     #[arg(long, default_value_t = 60)]
     faults_secs: u64,
@@ -38,9 +38,9 @@ fn main() -> ExitCode {
 fn run(args: &Args) -> anyhow::Result<()> {
     let end = Instant::now() + Duration::from_secs(60 * args.minutes);
     let mut seed = args.seed.unwrap_or_else(seed_of_the_day);
-    let mut grounds = vec![Ground::Loopback];
+    let mut grounds = vec![Hosting::Loopback];
     match Rig::missing() {
-        None => grounds.push(Ground::Hosts),
+        None => grounds.push(Hosting::Hosts),
         Some(why) => eprintln!("no hosts on this machine, so no cut links: {why}"),
     }
     while Instant::now() < end {

@@ -10,7 +10,7 @@ use linearizability::models::{Objects, ObjectsInput, ObjectsOutput, Touch};
 use linearizability::{Model, Operation};
 
 /// A call of a client.
-pub type Call = Operation<ObjectsInput, ObjectsOutput>;
+pub(crate) type Call = Operation<ObjectsInput, ObjectsOutput>;
 
 /// Which objects a call was about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

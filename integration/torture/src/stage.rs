@@ -16,7 +16,7 @@ use crate::dice::Dice;
 use crate::disk::SmallDisk;
 use crate::faults::{Fault, Reach, Who};
 use crate::scene::{Doors, Opened};
-use crate::{Ground, record::Record};
+use crate::{Hosting, record::Record};
 
 /// A node that is asked something during a fault answers by then or counts as silent.
 const ASK_TIME_MAX: Duration = Duration::from_secs(2);
@@ -76,13 +76,13 @@ pub(crate) enum Remedy {
 impl Stage {
     /// A formed cluster whose size follows from the dice.
     pub(crate) fn form(
-        ground: Ground,
+        ground: Hosting,
         binaries: Binaries,
         dice: &mut Dice,
     ) -> anyhow::Result<Self> {
         let managers = [3, 3, 5][dice.index(3)];
         let workers = 2;
-        let on_hosts = ground == Ground::Hosts;
+        let on_hosts = ground == Hosting::Hosts;
         // Before the hosts, which see what is mounted when they are made.
         let disk = match SmallDisk::is_possible() {
             true => Some(SmallDisk::mount()?),

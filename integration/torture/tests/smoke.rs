@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use integration::{Binaries, Rig};
-use torture::{Ground, Options};
+use torture::{Hosting, Options};
 
 /// Seed where none is given. Every run does the same faults, at moments of its own.
 const SEED: u64 = 1;
 
-fn options(ground: Ground) -> Options {
+fn options(ground: Hosting) -> Options {
     let given = std::env::var("TORTURE_SEED").ok();
     let seed = given.and_then(|text| text.parse().ok()).unwrap_or(SEED);
     let secs = match std::env::var_os("CI") {
@@ -25,11 +25,11 @@ fn options(ground: Ground) -> Options {
 
 #[test]
 fn tormented_clusters_do_what_they_promise() -> anyhow::Result<()> {
-    let report = torture::run(&options(Ground::Loopback), Binaries::built()?)?;
+    let report = torture::run(&options(Hosting::Loopback), Binaries::built()?)?;
     eprintln!("{report}");
     match Rig::missing() {
         None => {
-            let report = torture::run(&options(Ground::Hosts), Binaries::built()?)?;
+            let report = torture::run(&options(Hosting::Hosts), Binaries::built()?)?;
             eprintln!("{report}");
             Ok(())
         }

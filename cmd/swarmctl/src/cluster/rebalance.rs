@@ -23,7 +23,7 @@ const CONTACT_LOST_MAX: Duration = Duration::from_secs(30);
 
 /// Flags of `cluster rebalance`.
 #[derive(Debug, Args)]
-pub struct RebalanceArgs {
+pub(crate) struct RebalanceArgs {
     /// Show which tasks would move and why, and move none
     #[arg(long, conflicts_with_all = ["detach", "timeout", "quiet"])]
     plan: bool,
@@ -47,7 +47,7 @@ pub struct RebalanceArgs {
 ///
 /// # Errors
 /// If the cluster refuses, time is over, or the user interrupts.
-pub async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
+pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
     let service_id = match &args.service {
         Some(name) => resolve::service(client, name).await?.id,
         None => String::new(),
@@ -179,6 +179,7 @@ fn text(answer: &RebalanceResponse) -> String {
             reason,
             ..
         } = skipped;
+        let reason = out::escape::line(reason);
         text.push_str(&format!("{service_name} is left as it is: {reason}\n"));
     }
     text

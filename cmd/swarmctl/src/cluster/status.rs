@@ -12,9 +12,11 @@ use crate::out::table::align;
 use crate::out::{self, human};
 use crate::show;
 
+const WARN_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// Flags of `cluster status`.
 #[derive(Debug, Args)]
-pub struct StatusArgs {
+pub(crate) struct StatusArgs {
     /// "json" or a Go template
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
@@ -24,27 +26,36 @@ pub struct StatusArgs {
 ///
 /// # Errors
 /// If that manager does not answer or the format makes no sense.
-pub async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
-    let status = call(
+pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
+    let status = ask(client).await?;
+    out::answer(&status, args.format.as_deref(), text, value)?;
+    if status.has_quorum {
+        crate::node::trouble::warn_of_all(client).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn ask(client: &Client) -> Result<StatusResponse> {
+    call(
         "ask for the status",
         client.cluster().status(StatusRequest {}),
     )
-    .await?;
-    out::answer(&status, args.format.as_deref(), text, value)
+    .await
 }
 
 fn text(s: &StatusResponse) -> String {
     let leader = s.members.iter().find(|m| m.node_id == s.leader_node_id);
     let leader = match (s.leader_node_id.as_str(), leader) {
         ("", _) => "none".to_owned(),
-        (id, Some(member)) => format!("{} ({id})", member.hostname),
+        (id, Some(member)) => format!("{} ({id})", out::escape::line(&member.hostname)),
         (id, None) => id.to_owned(),
     };
     let counts = s.counts.unwrap_or_default();
     let mut text = format!(
         "Cluster:   {}\nAnswering: {} (version {})\nLeader:    {leader}, term {}\n\
          Quorum:    {}\nLog:       {} committed, {} applied\nTables:    {}\nDisk:      {}\n\
-         Objects:   {} nodes, {} services, {} tasks, {} secrets, {} configs\n\n",
+         Objects:   {} nodes, {} services, {} tasks, {} secrets, {} configs\n\
+         Features:  {}\n\n",
         s.cluster_id,
         s.node_id,
         s.version,
@@ -63,12 +74,67 @@ fn text(s: &StatusResponse) -> String {
         counts.tasks,
         counts.secrets,
         counts.configs,
+        out::escape::line(&level(s)),
     );
-    let header = ["MANAGER", "ADDRESS", "ROLE", "REACHABLE", "LOG"];
+    let header = [
+        "MANAGER",
+        "ADDRESS",
+        "ROLE",
+        "REACHABLE",
+        "LOG",
+        "VERSION",
+        "LEVEL",
+        "HEALTH",
+    ];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
     rows.extend(s.members.iter().map(row));
     text.push_str(&align(&rows));
+    text.extend(problems(s).map(|problem| format!("\n{}", out::escape::line(&problem))));
     text
+}
+
+fn level(s: &StatusResponse) -> String {
+    match s.feature_level_waits_for.as_str() {
+        "" => format!("level {}", s.feature_level),
+        why => format!("level {}, {why}", s.feature_level),
+    }
+}
+
+fn name(m: &Member) -> &str {
+    if m.hostname.is_empty() {
+        &m.node_id
+    } else {
+        &m.hostname
+    }
+}
+
+/// A line for each problem of a manager.
+fn problems(s: &StatusResponse) -> impl Iterator<Item = String> {
+    s.members.iter().flat_map(|m| {
+        m.problems
+            .iter()
+            .map(move |p| format!("{}: {}", name(m), p.message).replace(char::is_control, " "))
+    })
+}
+
+/// Warns of the problems of managers, beside the output of another command.
+pub(crate) async fn warn(client: &Client) {
+    // A manager that hangs must not double the time until the command says so.
+    let status = tokio::time::timeout(WARN_TIME_MAX, ask(client)).await;
+    for problem in status.iter().flatten().flat_map(problems) {
+        out::note(&format!("warning: manager {problem}"));
+    }
+}
+
+fn health(m: &Member) -> String {
+    let kinds: Vec<_> = m.problems.iter().map(|p| p.kind.as_str()).collect();
+    match m.disk.as_ref().map(DiskStatus::state) {
+        _ if !kinds.is_empty() => kinds.join(","),
+        Some(State::Ok) => "ok".into(),
+        // Managers of level 1 tell of their disk alone.
+        Some(State::Full) => "disk-full".into(),
+        _ => "-".into(),
+    }
 }
 
 fn row(m: &Member) -> Vec<String> {
@@ -87,13 +153,8 @@ fn row(m: &Member) -> Vec<String> {
         ),
         false => known(m.match_index),
     };
-    let name = if m.hostname.is_empty() {
-        &m.node_id
-    } else {
-        &m.hostname
-    };
     vec![
-        name.clone(),
+        name(m).to_owned(),
         m.addr.clone(),
         word(m.role().as_str_name(), "ROLE_UNSPECIFIED"),
         match m.reachability() {
@@ -103,6 +164,13 @@ fn row(m: &Member) -> Vec<String> {
             Reachability::Unspecified => "-".into(),
         },
         log,
+        if m.version.is_empty() {
+            "-".into()
+        } else {
+            m.version.clone()
+        },
+        known(m.feature_level_max.into()),
+        health(m),
     ]
 }
 
@@ -115,7 +183,12 @@ fn word(name: &str, unspecified: &str) -> String {
 }
 
 fn tables(s: &StatusResponse) -> String {
+    let own = s.members.iter().filter(|m| m.node_id == s.node_id);
+    let has_diverged = own
+        .flat_map(|m| &m.problems)
+        .any(|p| p.kind == "log-diverged");
     match s.tables_differ_since {
+        _ if has_diverged => "differ from the leader's, as the log does".into(),
         0 => "as the leader's".into(),
         _ if s.leader_node_id == s.node_id => {
             "differed from those of an earlier leader: demote and promote again whichever manager \
@@ -134,6 +207,7 @@ fn disk(disk: &DiskStatus) -> String {
     let state = match disk.state() {
         State::Ok => "ok",
         State::Full => "full: writes are refused until there is room",
+        State::Stalled => "stalled",
         State::Failed => "failed",
         State::Unspecified => "unknown",
     };
@@ -159,6 +233,9 @@ fn value(s: &StatusResponse) -> Value {
                 Reachability::Unspecified => None,
             },
             "MatchIndex": Some(m.match_index).filter(|index| *index > 0),
+            "Version": Some(&m.version).filter(|version| !version.is_empty()),
+            "FeatureLevelMax": Some(m.feature_level_max).filter(|level| *level > 0),
+            "Problems": show::each(&m.problems, |p| json!({"Kind": p.kind, "Message": p.message})),
         })
     };
     let disk = s.disk.as_ref().map(|d| {
@@ -177,6 +254,7 @@ fn value(s: &StatusResponse) -> Value {
         "CommitIndex": s.commit_index,
         "AppliedIndex": s.applied_index,
         "FeatureLevel": s.feature_level,
+        "FeatureLevelWaitsFor": s.feature_level_waits_for,
         "TablesDifferSince": Some(s.tables_differ_since).filter(|version| *version > 0),
         "Version": s.version,
         "Disk": disk,

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use manager_client::root;
+use types::level::{POLICY_LABEL, Policy};
 use types::options::ClusterOptions;
 use wire::api::{self, ClusterSpec};
 
-use super::the_cluster;
+use super::{lock, the_cluster};
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -15,13 +17,19 @@ use crate::parse::{keyed, scalar};
 /// Flags of `cluster update`, as `docker swarm update` has them.
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
-pub struct UpdateArgs {
-    /// Ended tasks kept for each slot; -1 keeps all
+pub(crate) struct UpdateArgs {
+    /// Tasks kept for each slot, the present one included; -1 keeps all
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(-1..))]
     task_history_limit: Option<i64>,
     /// Life of node certificates
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     cert_expiry: Option<Duration>,
+    /// How long after its certificate's end a worker still comes back by itself (default: 720h)
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    cert_grace: Option<Duration>,
+    /// Who signs certificates for the root: protocol=cfssl,url=URL[,cacert=FILE]; "" for nobody
+    #[arg(long, value_name = "SPEC")]
+    external_ca: Vec<String>,
     /// Time between two heartbeats of a node
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     dispatcher_heartbeat: Option<Duration>,
@@ -49,8 +57,12 @@ pub struct UpdateArgs {
     /// Whether a service may displace one of lower priority
     #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
     preemption: Option<String>,
-    /// Lock managers when they restart
-    #[arg(long, value_name = "BOOL")]
+    /// When the feature level rises: "auto" (ten minutes after all managers know the next one),
+    /// "hold" (never; the way back stays open), or a number (to that level, as soon as all know it)
+    #[arg(long, value_name = "WHEN")]
+    feature_level: Option<Policy>,
+    /// Lock managers: after a restart they need the unlock key, which is printed
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     autolock: Option<bool>,
 }
 
@@ -58,9 +70,30 @@ pub struct UpdateArgs {
 ///
 /// # Errors
 /// If the cluster refuses them.
-pub async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
+pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
+    if let Some(Policy::UpTo(level)) = args.feature_level {
+        check_level(client, level).await?;
+    }
     let done = afresh(async || change(client, args).await).await?;
-    out::print(done)
+    out::print(done)?;
+    if args.autolock == Some(true) {
+        out::print(&lock::advice(&lock::the_key(client).await?))?;
+    }
+    Ok(())
+}
+
+/// Refuses a level that the cluster cannot come to with the programs that it has.
+async fn check_level(client: &Client, level: u32) -> Result<()> {
+    let status = super::status::ask(client).await?;
+    let known = status.members.iter().map(|m| m.feature_level_max).max();
+    let why = match (status.feature_level, known.unwrap_or_default()) {
+        (have, _) if level < have => format!("the cluster is at level {have}, which never falls"),
+        (have, known) if level > known.max(have) => {
+            "this manager does not know that level; upgrade the managers first".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(CliError::flag("feature-level", &level.to_string(), why))
 }
 
 async fn change(client: &Client, args: &UpdateArgs) -> Result<&'static str> {
@@ -92,6 +125,9 @@ fn changed(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {
     if let Some(expiry) = args.cert_expiry {
         let ca = spec.ca_config.get_or_insert_default();
         ca.node_cert_expiry = Some(scalar::wire_duration(expiry));
+    }
+    if !args.external_ca.is_empty() {
+        spec.ca_config.get_or_insert_default().external_cas = root::authorities(&args.external_ca)?;
     }
     if let Some(period) = args.dispatcher_heartbeat {
         let dispatcher = spec.dispatcher.get_or_insert_default();
@@ -139,5 +175,17 @@ fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
         options.preemption = switch == "on";
     }
     options.put(labels);
+    if let Some(grace) = args.cert_grace {
+        labels.insert(
+            pki::comeback::GRACE_LABEL.into(),
+            grace.as_secs().to_string(),
+        );
+    }
+    match args.feature_level {
+        None => None,
+        Some(Policy::Auto) => labels.remove(POLICY_LABEL),
+        Some(Policy::Hold) => labels.insert(POLICY_LABEL.into(), "hold".into()),
+        Some(Policy::UpTo(level)) => labels.insert(POLICY_LABEL.into(), level.to_string()),
+    };
     Ok(())
 }

@@ -19,11 +19,11 @@ const ON_THEIR_WAY_MAX: usize = 16;
 const UNWRITTEN_MAX: usize = 16;
 
 /// Passes standard input on to its end, as fast as the command takes it.
-pub struct Feed(mpsc::Sender<()>);
+pub(super) struct Feed(mpsc::Sender<()>);
 
 impl Feed {
     /// Begins with it. Reading cannot be given up: nobody waits for the thread.
-    pub fn begin(told: mpsc::Sender<ExecInput>) -> Self {
+    pub(super) fn begin(told: mpsc::Sender<ExecInput>) -> Self {
         let (taken, mut places) = mpsc::channel(ON_THEIR_WAY_MAX);
         let feed = Self(taken);
         (0..ON_THEIR_WAY_MAX).for_each(|_| feed.taken());
@@ -45,14 +45,14 @@ impl Feed {
     }
 
     /// The command took a piece.
-    pub fn taken(&self) {
+    pub(super) fn taken(&self) {
         let _never_full = self.0.try_send(());
     }
 }
 
 /// Where a piece of output goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum To {
+pub(super) enum To {
     /// Standard output.
     Stdout,
     /// Standard error.
@@ -60,14 +60,14 @@ pub enum To {
 }
 
 /// Writes what the command wrote.
-pub struct Writer {
+pub(super) struct Writer {
     pieces: mpsc::Sender<(To, Bytes)>,
     thread: JoinHandle<io::Result<()>>,
 }
 
 impl Writer {
     /// Begins with it.
-    pub fn begin() -> Self {
+    pub(super) fn begin() -> Self {
         let (pieces, mut queue) = mpsc::channel(UNWRITTEN_MAX);
         let thread = std::thread::spawn(move || {
             while let Some((to, data)) = queue.blocking_recv() {
@@ -86,7 +86,7 @@ impl Writer {
     }
 
     /// Has a piece written; returns whether anything is written any more.
-    pub async fn write(&self, to: To, data: Bytes) -> bool {
+    pub(super) async fn write(&self, to: To, data: Bytes) -> bool {
         self.pieces.send((to, data)).await.is_ok()
     }
 
@@ -94,7 +94,7 @@ impl Writer {
     ///
     /// # Errors
     /// If something could not be.
-    pub fn finish(self) -> io::Result<()> {
+    pub(super) fn finish(self) -> io::Result<()> {
         drop(self.pieces);
         let lost = |_| Err(io::Error::other("the thread that writes failed by a bug"));
         self.thread.join().unwrap_or_else(lost)

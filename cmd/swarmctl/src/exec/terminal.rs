@@ -13,14 +13,14 @@ use wire::swarm::v1::{ExecInput, TerminalSize};
 use crate::error::Result;
 
 /// The terminal passes every key on. It is as before when this is dropped.
-pub struct Raw(Termios);
+pub(super) struct Raw(Termios);
 
 impl Raw {
     /// Begins with it.
     ///
     /// # Errors
     /// If standard input is no terminal.
-    pub fn begin() -> Result<Self> {
+    pub(super) fn begin() -> Result<Self> {
         let before = tcgetattr(stdin()).map_err(std::io::Error::from)?;
         let mut raw = before.clone();
         cfmakeraw(&mut raw);
@@ -41,7 +41,7 @@ impl Drop for Raw {
 ///
 /// # Errors
 /// If the system refuses.
-pub fn signals() -> Result<mpsc::Receiver<i32>> {
+pub(super) fn signals() -> Result<mpsc::Receiver<i32>> {
     let (came, signals) = mpsc::channel(1);
     let kinds = [
         SignalKind::hangup(),
@@ -59,7 +59,7 @@ pub fn signals() -> Result<mpsc::Receiver<i32>> {
 }
 
 /// How much the terminal shows.
-pub fn size() -> TerminalSize {
+pub(super) fn size() -> TerminalSize {
     let (rows, columns) = Term::stdout().size();
     TerminalSize {
         rows: rows.into(),
@@ -68,7 +68,7 @@ pub fn size() -> TerminalSize {
 }
 
 /// Tells of every other size that the terminal gets.
-pub fn follow_size(told: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()> {
+pub(super) fn follow_size(told: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         let Ok(mut changes) = signal(SignalKind::window_change()) else {
             return;

@@ -5,6 +5,7 @@ use serde_json::json;
 use wire::api::raft_member_status::Reachability;
 use wire::api::{self, Node, NodeRole};
 
+use super::trouble;
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out;
@@ -14,7 +15,7 @@ use crate::resolve::Named;
 
 /// Flags of `node ls`.
 #[derive(Debug, Args)]
-pub struct LsArgs {
+pub(crate) struct LsArgs {
     #[command(flatten)]
     list: ListArgs,
 }
@@ -29,7 +30,7 @@ const TABLE: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t{{.Sta
 ///
 /// # Errors
 /// If a filter or the format makes no sense, or the cluster cannot be asked.
-pub async fn run(client: &Client, args: &LsArgs) -> Result<()> {
+pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let given = Filters::parse(&args.list.filter, &FILTERS)?;
     let filters = api::list_nodes_request::Filters {
         id_prefixes: given.get("id").to_vec(),
@@ -62,7 +63,9 @@ pub async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     )
     .await;
     let own = status.map(|s| s.node_id).unwrap_or_default();
-    out::print(&listing(&nodes, &own).render(&args.list)?)
+    out::list(&listing(&nodes, &own), &args.list)?;
+    trouble::warn(&nodes);
+    Ok(())
 }
 
 fn listing(nodes: &[Node], own: &str) -> Listing {
@@ -79,6 +82,7 @@ fn listing(nodes: &[Node], own: &str) -> Listing {
             ("Self", "SELF"),
             ("TLSStatus", "TLS STATUS"),
             ("Addr", "ADDRESS"),
+            ("NetworkTrouble", "NETWORK TROUBLE"),
         ],
         table: Some(TABLE),
         rows: nodes.iter().map(|node| row(node, own)).collect(),
@@ -116,6 +120,10 @@ fn row(node: &Node, own: &str) -> Row {
         .map(|s| s.state());
     row.insert("TLSStatus".into(), tls_status(issued).into());
     row.insert("Addr".into(), status.map_or("", |s| s.addr.as_str()).into());
+    row.insert(
+        "NetworkTrouble".into(),
+        trouble::of(node).unwrap_or_default().into(),
+    );
     row
 }
 

@@ -1,10 +1,12 @@
 //! `node …`.
 
 mod ls;
+pub(crate) mod trouble;
 mod update;
 
 use clap::Subcommand;
 use wire::api;
+use wire::swarm::v1::AdmitRequest;
 
 use crate::client::{Client, call};
 use crate::error::Result;
@@ -14,7 +16,7 @@ use crate::{out, resolve, show};
 
 /// Commands about nodes.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// List nodes
     #[command(alias = "list")]
     Ls(ls::LsArgs),
@@ -40,8 +42,19 @@ pub enum Command {
     Demote(update::RoleArgs),
     /// Ask nodes for new certificates and wait until they have them
     RotateCertificate(update::RoleArgs),
+    /// Let in nodes that joined after the backup from which the cluster was restored, as workers
+    Admit {
+        /// All that have called within the last minute
+        #[arg(long)]
+        all: bool,
+        /// Whole ids, as the nodes' logs name them
+        #[arg(required_unless_present = "all", value_name = "ID")]
+        node_ids: Vec<String>,
+    },
     /// Change availability, role and labels
     Update(update::UpdateArgs),
+    /// Move all tasks off nodes and wait until they have stopped there
+    Drain(update::DrainArgs),
     /// Remove nodes that are down
     #[command(alias = "remove")]
     Rm {
@@ -58,9 +71,12 @@ pub enum Command {
 ///
 /// # Errors
 /// If it cannot be done.
-pub async fn run(client: &Client, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Ls(args) => ls::run(client, &args).await,
+        Command::Ls(args) => {
+            crate::cluster::status::warn(client).await;
+            ls::run(client, &args).await
+        }
         Command::Inspect { nodes, args } => {
             let mut found = Vec::new();
             for name in &nodes {
@@ -89,7 +105,9 @@ pub async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Promote(args) => update::role(client, &args, api::NodeRole::Manager).await,
         Command::Demote(args) => update::role(client, &args, api::NodeRole::Worker).await,
         Command::RotateCertificate(args) => update::rotate(client, &args).await,
+        Command::Admit { all, node_ids } => admit(client, AdmitRequest { node_ids, all }).await,
         Command::Update(args) => update::run(client, &args).await,
+        Command::Drain(args) => update::drain(client, &args).await,
         Command::Rm { force, nodes } => {
             let mut errors = Vec::new();
             for name in &nodes {
@@ -101,6 +119,14 @@ pub async fn run(client: &Client, command: Command) -> Result<()> {
             all_of(errors)
         }
     }
+}
+
+async fn admit(client: &Client, request: AdmitRequest) -> Result<()> {
+    let done = call("admit nodes", client.authority().admit(request)).await?;
+    if done.node_ids.is_empty() {
+        out::note("No node was waiting to be admitted.");
+    }
+    done.node_ids.iter().try_for_each(|id| out::print(id))
 }
 
 async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {

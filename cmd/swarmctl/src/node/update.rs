@@ -24,7 +24,7 @@ const ROLE_TIMEOUT: &str = "30s";
 
 /// Flags of `node promote`, `node demote` and `node rotate-certificate`.
 #[derive(Debug, Args)]
-pub struct RoleArgs {
+pub(crate) struct RoleArgs {
     /// Do not wait until it has happened
     #[arg(short, long)]
     detach: bool,
@@ -38,8 +38,8 @@ pub struct RoleArgs {
 }
 
 /// Flags of `node update`.
-#[derive(Debug, Args)]
-pub struct UpdateArgs {
+#[derive(Debug, Default, Args)]
+pub(crate) struct UpdateArgs {
     /// Whether the node takes tasks: drain moves those away that it has
     #[arg(long, value_parser = ["active", "pause", "drain"])]
     availability: Option<String>,
@@ -63,11 +63,22 @@ pub struct UpdateArgs {
     node: String,
 }
 
+/// Flags of `node drain`.
+#[derive(Debug, Args)]
+#[command(after_help = "`swarmctl node update --availability active NODE` ends it.")]
+pub(crate) struct DrainArgs {
+    #[command(flatten)]
+    wait: WaitArgs,
+    /// Host names or ids
+    #[arg(required = true, value_name = "NODE")]
+    nodes: Vec<String>,
+}
+
 /// Gives nodes a role; waits until their certificates say so.
 ///
 /// # Errors
 /// If the cluster refuses, or a role is not in force in time.
-pub async fn role(client: &Client, args: &RoleArgs, role: NodeRole) -> Result<()> {
+pub(super) async fn role(client: &Client, args: &RoleArgs, role: NodeRole) -> Result<()> {
     let one = async |name: &str| afresh(async || role_one(client, name, args, role).await).await;
     each(&args.nodes, one).await
 }
@@ -168,7 +179,7 @@ async fn wait_for_node(
 ///
 /// # Errors
 /// If the cluster refuses, or a node has none in time.
-pub async fn rotate(client: &Client, args: &RoleArgs) -> Result<()> {
+pub(super) async fn rotate(client: &Client, args: &RoleArgs) -> Result<()> {
     let one = async |name: &str| rotate_one(client, name, args).await;
     each(&args.nodes, one).await
 }
@@ -205,18 +216,12 @@ fn in_force(node: &Node, role: NodeRole) -> bool {
 ///
 /// # Errors
 /// If the cluster refuses, or tasks do not stop in time.
-pub async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
+pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let drains = args.availability.as_deref() == Some("drain");
     if args.wait && !drains {
         return Err(CliError::Usage("--wait needs --availability drain".into()));
     }
-    let node = afresh(async || {
-        let node = resolve::node(client, &args.node).await?;
-        let spec = changed(node.spec.clone().unwrap_or_default(), args)?;
-        send(client, &node, spec, "update").await.map(|()| node)
-    });
-    let node = node.await?;
-    out::print(&args.node)?;
+    let node = update(client, args).await?;
     if args.wait {
         let filters = api::list_tasks_request::Filters {
             node_ids: vec![node.id],
@@ -230,6 +235,48 @@ pub async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         removed::gone(client, filters, &what, &wait).await?;
     }
     Ok(())
+}
+
+/// Drains nodes, then waits for the tasks of all of them.
+///
+/// # Errors
+/// If the cluster refuses, or tasks do not stop in time.
+pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
+    let mut filters = api::list_tasks_request::Filters::default();
+    // A name that is mistyped drains none.
+    for name in &args.nodes {
+        filters.node_ids.push(resolve::node(client, name).await?.id);
+    }
+    for name in &args.nodes {
+        let drained = UpdateArgs {
+            availability: Some("drain".to_owned()),
+            node: name.clone(),
+            ..UpdateArgs::default()
+        };
+        update(client, &drained).await?;
+    }
+    let what = format!("node {}", args.nodes.join(", "));
+    removed::gone(client, filters, &what, &args.wait).await
+}
+
+async fn update(client: &Client, args: &UpdateArgs) -> Result<Node> {
+    let node = afresh(async || {
+        let node = resolve::node(client, &args.node).await?;
+        let spec = changed(node.spec.clone().unwrap_or_default(), args)?;
+        send(client, &node, spec, "update").await.map(|()| node)
+    });
+    let node = node.await?;
+    out::print(&args.node)?;
+    for meant in args
+        .label_add
+        .iter()
+        .filter_map(|label| label.strip_prefix("node.labels."))
+    {
+        out::note(&format!(
+            "warning: constraints add node.labels. by themselves; the label meant may be {meant}"
+        ));
+    }
+    Ok(node)
 }
 
 fn changed(mut spec: NodeSpec, args: &UpdateArgs) -> Result<NodeSpec> {

@@ -12,11 +12,11 @@ use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out::human;
 use crate::parse::filter::Filters;
-use crate::{resolve, show};
+use crate::{list, resolve, show};
 
 /// Which of the two.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
     /// Never shown again.
     Secret,
     /// Can be read.
@@ -24,7 +24,8 @@ pub enum Kind {
 }
 
 /// One to be created.
-pub struct New {
+#[derive(Default)]
+pub(crate) struct New {
     /// Name.
     pub name: String,
     /// Labels.
@@ -37,8 +38,34 @@ pub struct New {
     pub templating: Option<String>,
 }
 
+impl New {
+    /// As a config.
+    pub(crate) fn config(&self) -> api::ConfigSpec {
+        api::ConfigSpec {
+            annotations: Some(api::Annotations {
+                name: self.name.clone(),
+                labels: self.labels.clone(),
+                ..<_>::default()
+            }),
+            data: self.data.clone().into(),
+            templating: self.templating.clone().map(driver),
+        }
+    }
+
+    /// As a secret.
+    pub(crate) fn secret(&self) -> api::SecretSpec {
+        let config = self.config();
+        api::SecretSpec {
+            annotations: config.annotations,
+            data: config.data,
+            templating: config.templating,
+            driver: self.driver.clone().map(driver),
+        }
+    }
+}
+
 /// One that exists.
-pub struct Entry {
+pub(crate) struct Entry {
     /// Id.
     pub id: String,
     /// Name.
@@ -56,7 +83,7 @@ pub struct Entry {
 }
 
 macro_rules! entry {
-    ($from:ty, $driver:expr, $extra:expr) => {
+    ($from:ty, $driver:expr, $show:expr) => {
         impl From<$from> for Entry {
             fn from(object: $from) -> Self {
                 let spec = object.spec.unwrap_or_default();
@@ -64,15 +91,12 @@ macro_rules! entry {
                 let moment = |of: fn(&api::Meta) -> Option<&prost_types::Timestamp>| {
                     human::moment(object.meta.as_ref().and_then(of))
                 };
-                let shown = show::annotations(spec.annotations.as_ref());
                 Self {
                     id: object.id,
                     driver: $driver(&spec),
                     created: moment(|m| m.created_at.as_ref()),
                     updated: moment(|m| m.updated_at.as_ref()),
-                    spec: $extra(shown, &spec)
-                        .maybe("Templating", spec.templating.as_ref().map(show::driver))
-                        .done(),
+                    spec: $show(&spec),
                     name: annotations.name,
                     labels: annotations.labels,
                     meta: object.meta,
@@ -89,14 +113,12 @@ entry!(
         .as_ref()
         .map(|d| d.name.clone())
         .unwrap_or_default(),
-    |shown: show::Fields, spec: &api::SecretSpec| {
-        shown.maybe("Driver", spec.driver.as_ref().map(show::driver))
-    }
+    show::payload::secret_spec
 );
 entry!(
     api::Config,
     |_: &api::ConfigSpec| String::new(),
-    |shown: show::Fields, spec: &api::ConfigSpec| shown.with("Data", STANDARD.encode(&spec.data))
+    show::payload::config_spec
 );
 
 fn driver(name: String) -> api::Driver {
@@ -108,7 +130,7 @@ fn driver(name: String) -> api::Driver {
 
 impl Entry {
     /// The object as JSON. For people the value of a config is its text, not base64.
-    pub fn shown(&self, for_people: bool) -> Value {
+    pub(crate) fn shown(&self, for_people: bool) -> Value {
         let mut spec = self.spec.clone();
         if for_people
             && let Some(Value::String(data)) = spec.get_mut("Data")
@@ -127,7 +149,7 @@ impl Kind {
     ///
     /// # Errors
     /// If there is none or several.
-    pub async fn find(self, client: &Client, name: &str) -> Result<Entry> {
+    pub(crate) async fn find(self, client: &Client, name: &str) -> Result<Entry> {
         match self {
             Self::Secret => resolve::secret(client, name).await.map(Entry::from),
             Self::Config => resolve::config(client, name).await.map(Entry::from),
@@ -138,7 +160,7 @@ impl Kind {
     ///
     /// # Errors
     /// If the cluster cannot be asked.
-    pub async fn list(self, client: &Client, filters: &Filters) -> Result<Vec<Entry>> {
+    pub(crate) async fn list(self, client: &Client, filters: &Filters) -> Result<Vec<Entry>> {
         let ids = filters.get("id").to_vec();
         let names = filters.get("name").to_vec();
         let labels = filters.labels("label")?;
@@ -164,12 +186,8 @@ impl Kind {
                     labels,
                     ..Default::default()
                 };
-                let request = api::ListConfigsRequest {
-                    filters: Some(filters),
-                };
-                let mut control = client.control();
-                let listed = call("list the configs", control.list_configs(request)).await?;
-                Ok(listed.configs.into_iter().map(Entry::from).collect())
+                let listed = list::configs(client, filters).await?;
+                Ok(listed.into_iter().map(Entry::from).collect())
             }
         }
     }
@@ -178,92 +196,88 @@ impl Kind {
     ///
     /// # Errors
     /// If the cluster refuses.
-    pub async fn create(self, client: &Client, new: New) -> Result<String> {
-        let annotations = Some(api::Annotations {
-            name: new.name.clone(),
-            labels: new.labels,
-            ..<_>::default()
-        });
-        let (data, templating) = (new.data.into(), new.templating.map(driver));
+    pub(crate) async fn create(self, client: &Client, new: &New) -> Result<String> {
         let attempt = format!("create {} {}", self.name(), new.name);
         match self {
             Self::Secret => {
-                let driver = new.driver.map(driver);
-                let spec = api::SecretSpec {
-                    annotations,
-                    data,
-                    templating,
-                    driver,
+                let request = api::CreateSecretRequest {
+                    spec: Some(new.secret()),
                 };
-                let request = api::CreateSecretRequest { spec: Some(spec) };
                 let created = call(&attempt, client.control().create_secret(request)).await?;
                 Ok(created.secret.unwrap_or_default().id)
             }
             Self::Config => {
-                let spec = api::ConfigSpec {
-                    annotations,
-                    data,
-                    templating,
+                let request = api::CreateConfigRequest {
+                    spec: Some(new.config()),
                 };
-                let request = api::CreateConfigRequest { spec: Some(spec) };
                 let created = call(&attempt, client.control().create_config(request)).await?;
                 Ok(created.config.unwrap_or_default().id)
             }
         }
     }
 
-    /// Makes sure that one that exists is the same, but for its labels, which are renewed.
+    /// Whether one that exists has this value. Managers never show a secret, but they compare the
+    /// value of an update before its version: one of version 0 tells, and changes nothing.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked.
+    pub(crate) async fn has_value(self, client: &Client, found: &Entry, new: &New) -> Result<bool> {
+        match self
+            .update(client, &found.id, Some(api::Version { index: 0 }), new)
+            .await
+        {
+            Err(error) if error.to_string().contains("only updates to Labels") => Ok(false),
+            Err(error) if !error.is_outdated() => Err(error),
+            _ => Ok(true),
+        }
+    }
+
+    /// Gives one that exists the labels of `new`.
     ///
     /// # Errors
     /// If its value is another one: that cannot change.
-    pub async fn renew(self, client: &Client, found: &Entry, new: New) -> Result<()> {
+    pub(crate) async fn relabel(self, client: &Client, found: &Entry, new: &New) -> Result<()> {
+        if found.labels == new.labels {
+            return Ok(());
+        }
         let version = found.meta.as_ref().and_then(|meta| meta.version);
-        let annotations = Some(api::Annotations {
-            name: new.name.clone(),
-            labels: new.labels,
-            ..<_>::default()
-        });
-        let (data, templating) = (new.data.into(), new.templating.map(driver));
-        let id = found.id.clone();
+        self.update(client, &found.id, version, new).await
+    }
+
+    async fn update(
+        self,
+        client: &Client,
+        id: &str,
+        version: Option<api::Version>,
+        new: &New,
+    ) -> Result<()> {
         let attempt = format!("keep {} {}", self.name(), new.name);
         match self {
             Self::Secret => {
-                let spec = api::SecretSpec {
-                    annotations,
-                    data,
-                    templating,
-                    ..<_>::default()
-                };
                 let request = api::UpdateSecretRequest {
-                    secret_id: id,
+                    secret_id: id.to_owned(),
                     secret_version: version,
-                    spec: Some(spec),
+                    spec: Some(new.secret()),
                 };
-                let renewed = call(&attempt, client.control().update_secret(request)).await;
-                renewed.map(drop)
+                call(&attempt, client.control().update_secret(request)).await?;
             }
             Self::Config => {
-                let spec = api::ConfigSpec {
-                    annotations,
-                    data,
-                    templating,
-                };
                 let request = api::UpdateConfigRequest {
-                    config_id: id,
+                    config_id: id.to_owned(),
                     config_version: version,
-                    spec: Some(spec),
+                    spec: Some(new.config()),
                 };
-                let renewed = call(&attempt, client.control().update_config(request)).await;
-                renewed.map(drop)
+                call(&attempt, client.control().update_config(request)).await?;
             }
         }
+        Ok(())
     }
 
     /// Removes one.
     ///
     /// # Errors
     /// If there is none, or services use it.
-    pub async fn remove(self, client: &Client, name: &str) -> Result<()> {
+    pub(crate) async fn remove(self, client: &Client, name: &str) -> Result<()> {
         let id = self.find(client, name).await?.id;
         let attempt = format!("remove {} {name}", self.name());
         match self {
@@ -283,7 +297,7 @@ impl Kind {
     }
 
     /// What users call it.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Secret => "secret",
             Self::Config => "config",

@@ -1,8 +1,10 @@
 //! Sending a changed spec; `service scale` and `service rollback`.
 
 use clap::Args;
+pub(crate) use manager_client::check::check;
 use wire::api::{self, update_service_request::Rollback};
 use wire::swarm::v1::PlanServiceRequest;
+use wire::swarm::v1::proposed_change::Change;
 
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
@@ -10,22 +12,22 @@ use crate::out::inspect::all_of;
 use crate::resolve::{self, Named};
 use crate::spec::mode;
 use crate::wait::{self, Target, WaitArgs};
-use crate::{out, resolve::service};
+use crate::{hints, out, resolve::service};
 
 /// A change of a service, ready to be sent.
-pub struct Update {
+pub(crate) struct Update {
     name: String,
     request: api::UpdateServiceRequest,
 }
 
 impl Update {
     /// Gives a service another spec.
-    pub fn spec(service: &api::Service, spec: api::ServiceSpec) -> Self {
+    pub(crate) fn spec(service: &api::Service, spec: api::ServiceSpec) -> Self {
         Self::new(service, spec, Rollback::None)
     }
 
     /// Takes a service back; the cluster wants a valid spec all the same.
-    pub fn rollback(service: &api::Service) -> Self {
+    pub(crate) fn rollback(service: &api::Service) -> Self {
         Self::new(
             service,
             service.spec.clone().unwrap_or_default(),
@@ -49,7 +51,7 @@ impl Update {
 
 impl Update {
     /// The request that asks what the change would do.
-    pub fn plan(self) -> PlanServiceRequest {
+    pub(crate) fn plan(self) -> PlanServiceRequest {
         let rollback = self.request.rollback() == Rollback::Previous;
         PlanServiceRequest {
             service_id: self.request.service_id,
@@ -63,19 +65,46 @@ impl Update {
 ///
 /// # Errors
 /// If the cluster refuses it.
-pub async fn send(client: &Client, update: Update) -> Result<Target> {
+pub(crate) async fn send(client: &Client, update: Update) -> Result<Target> {
     let verb = match update.request.rollback() {
         Rollback::None => "update",
         Rollback::Previous => "roll back",
     };
     let attempt = format!("{verb} service {}", update.name);
-    let updated = call(&attempt, client.control().update_service(update.request)).await?;
+    super::level::check(client, &attempt, update.request.spec.as_ref()).await?;
+    let updated = call(&attempt, client.control().update_service(update.request))
+        .await
+        .map_err(hints::with_flags)?;
     Ok(Target::of(&updated.service.unwrap_or_default()))
+}
+
+/// Tells who watches what is doubtful about services that were just changed, and waits for them.
+///
+/// # Errors
+/// If one does not converge.
+pub(crate) async fn follow(client: &Client, targets: Vec<Target>, args: &WaitArgs) -> Result<()> {
+    for target in targets.iter().filter(|_| !args.detach && !args.quiet) {
+        // The change is made: that nobody has warnings to give is no failure.
+        for warning in warnings(client, &target.id).await.unwrap_or_default() {
+            out::note(&format!("warning: {warning}"));
+        }
+    }
+    wait::converge(client, targets, args).await
+}
+
+async fn warnings(client: &Client, id: &str) -> Option<Vec<String>> {
+    let spec = service(client, id).await.ok()?.spec?;
+    Some(
+        check(client, vec![Change::Service(spec)])
+            .await
+            .ok()?
+            .warnings,
+    )
 }
 
 /// Flags of `service rollback`.
 #[derive(Debug, Args)]
-pub struct RollbackArgs {
+pub(crate) struct RollbackArgs {
     #[command(flatten)]
     wait: WaitArgs,
     /// Name or id
@@ -86,7 +115,7 @@ pub struct RollbackArgs {
 ///
 /// # Errors
 /// If there is no spec to go back to, or the service does not converge.
-pub async fn rollback(client: &Client, args: &RollbackArgs) -> Result<()> {
+pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<()> {
     let service = resolve::service(client, &args.service).await?;
     let target = send(client, Update::rollback(&service)).await?;
     out::print(&target.name)?;
@@ -95,7 +124,7 @@ pub async fn rollback(client: &Client, args: &RollbackArgs) -> Result<()> {
 
 /// Flags of `service scale`.
 #[derive(Debug, Args)]
-pub struct ScaleArgs {
+pub(crate) struct ScaleArgs {
     #[command(flatten)]
     wait: WaitArgs,
     /// Service and number of tasks
@@ -116,7 +145,7 @@ fn pair(text: &str) -> std::result::Result<(String, u64), String> {
 ///
 /// # Errors
 /// If one could not be scaled or does not converge.
-pub async fn scale(client: &Client, args: &ScaleArgs) -> Result<()> {
+pub(crate) async fn scale(client: &Client, args: &ScaleArgs) -> Result<()> {
     let mut targets = Vec::new();
     let mut errors = Vec::new();
     for (name, replicas) in &args.scales {
@@ -128,7 +157,7 @@ pub async fn scale(client: &Client, args: &ScaleArgs) -> Result<()> {
             Err(error) => errors.push(error),
         }
     }
-    if let Err(error) = wait::converge(client, targets, &args.wait).await {
+    if let Err(error) = follow(client, targets, &args.wait).await {
         errors.push(error);
     }
     all_of(errors)

@@ -1,23 +1,23 @@
 //! `service logs SERVICE|TASK`.
 
-mod lines;
+mod end;
 mod names;
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use docker_json::lines::{Assembler, Line};
 use tonic::{Code, Status};
 use types::Timestamp;
 use wire::{Seen, api};
 
-use self::lines::{Assembler, Line};
 use self::names::{Names, Prefix};
 use crate::client::{CALL_TIMEOUT, Client, lost};
 use crate::error::{CliError, Result};
-use crate::out::{self, human};
+use crate::out::{self, escape, human};
 use crate::parse::scalar;
-use crate::resolve;
+use crate::resolve::{self, Found};
 
 /// How the status begins that ends a stream with lines missing.
 const INCOMPLETE: &str = "warning: incomplete log stream";
@@ -28,10 +28,16 @@ const RESUME_MAX: Duration = Duration::from_secs(60);
 /// Pause before a stream that broke is taken up again.
 const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
+/// After this long without output, whoever follows looks whether more can come.
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// Output that is held to be sorted by time; more is sorted in parts of this size.
+const HELD_BYTES_MAX: usize = 64 << 20;
+
 /// Flags of `service logs`.
 #[derive(Debug, Args)]
-pub struct LogsArgs {
-    /// Go on with new output
+pub(crate) struct LogsArgs {
+    /// Go on with new output, until the task or job has ended
     #[arg(short, long)]
     follow: bool,
     /// Number of lines from the end of each task's output
@@ -43,7 +49,7 @@ pub struct LogsArgs {
     /// Show times
     #[arg(short, long)]
     timestamps: bool,
-    /// Show only the output
+    /// Show only the output, with all its control characters
     #[arg(long)]
     raw: bool,
     /// Leave task ids out
@@ -133,14 +139,20 @@ const ATTEMPT: &str = "read the logs";
 ///
 /// # Errors
 /// If there is no such service or task, or the manager cannot be asked.
-pub async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
+    let selector = selector(client, &args.target).await?;
     let mut reading = Reading {
+        follows: args.follow && !end::is_reached(client, &selector).await,
         client: client.clone(),
-        selector: selector(client, &args.target).await?,
+        selector,
         args,
         printer: Printer {
             names: Names::new(client.clone()),
             args,
+            held: Vec::new(),
+            held_bytes: 0,
+            escapes: !args.raw && std::io::stdout().is_terminal(),
+            escapes_errors: !args.raw && std::io::stderr().is_terminal(),
         },
         assembler: Assembler::default(),
         seen: Seen::new(human::now(), args.tail == Tail::All),
@@ -148,8 +160,9 @@ pub async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
     };
     let ended = reading.until_over().await;
     for line in std::mem::take(&mut reading.assembler).finish() {
-        reading.printer.print(&line).await?;
+        reading.printer.take(line).await?;
     }
+    reading.printer.flush().await?;
     match ended {
         Err(End::Status(status)) if status.message().starts_with(INCOMPLETE) => {
             out::note(status.message());
@@ -184,6 +197,8 @@ struct Reading<'a> {
     assembler: Assembler,
     seen: Seen,
     is_first: bool,
+    /// More output may come.
+    follows: bool,
 }
 
 impl Reading<'_> {
@@ -192,7 +207,13 @@ impl Reading<'_> {
         let mut troubled: Option<Instant> = None;
         loop {
             let lines = self.seen.count();
+            let followed = self.follows;
             let ended = self.one_stream().await;
+            if followed && !self.follows {
+                // One last stream, which ends by itself, brings what was still on its way.
+                self.seen.interrupted();
+                continue;
+            }
             if self.seen.count() > lines {
                 troubled = None;
             }
@@ -223,14 +244,21 @@ impl Reading<'_> {
         let mut stream = answer.map_err(|e| End::Status(lost(e)))?.into_inner();
         self.is_first = false;
         loop {
-            let batch = stream.message().await.map_err(|e| End::Status(lost(e)))?;
+            let Ok(batch) = tokio::time::timeout(SILENCE, stream.message()).await else {
+                if self.follows && end::is_reached(&self.client, &self.selector).await {
+                    self.follows = false;
+                    return Ok(());
+                }
+                continue;
+            };
+            let batch = batch.map_err(|e| End::Status(lost(e)))?;
             let Some(batch) = batch else { return Ok(()) };
             for message in batch.messages {
                 if !self.seen.is_new(&message) {
                     continue;
                 }
                 for line in self.assembler.take(message) {
-                    self.printer.print(&line).await?;
+                    self.printer.take(line).await?;
                 }
             }
         }
@@ -247,7 +275,7 @@ impl Reading<'_> {
             selector: Some(self.selector.clone()),
             options: Some(api::LogSubscriptionOptions {
                 streams: Vec::new(),
-                follow: self.args.follow,
+                follow: self.follows,
                 tail,
                 since: since.and_then(wire::convert::timestamp),
             }),
@@ -260,38 +288,57 @@ fn may_go_on(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Aborted)
 }
 
-/// A service comes before a task of the same name.
 async fn selector(client: &Client, target: &str) -> Result<api::LogSelector> {
-    match resolve::service(client, target).await {
-        Ok(service) => {
-            let service_ids = vec![service.id];
-            return Ok(api::LogSelector {
-                service_ids,
-                ..<_>::default()
-            });
+    let mut selector = api::LogSelector::default();
+    let spec = match resolve::service_or_task(client, target).await? {
+        Found::Service(service) => {
+            selector.service_ids.push(service.id);
+            service.spec.and_then(|spec| spec.task)
         }
-        Err(CliError::NoSuch { .. }) => {}
-        Err(error) => return Err(error),
+        Found::Task(task) => {
+            selector.task_ids.push(task.id);
+            task.spec
+        }
+    };
+    let driver = spec.and_then(|spec| spec.log_driver);
+    if driver.is_some_and(|driver| driver.name == "none") {
+        out::note(&format!(
+            "warning: {target} has the logging driver none, which keeps no output"
+        ));
     }
-    match resolve::task(client, target).await {
-        Ok(task) => Ok(api::LogSelector {
-            task_ids: vec![task.id],
-            ..<_>::default()
-        }),
-        Err(CliError::NoSuch { .. }) => Err(CliError::NoSuch {
-            kind: "service or task",
-            wanted: target.to_owned(),
-        }),
-        Err(error) => Err(error),
-    }
+    Ok(selector)
 }
 
 struct Printer<'a> {
     names: Names,
     args: &'a LogsArgs,
+    /// Lines that wait to be sorted: nodes send those of one task after the other.
+    held: Vec<Line>,
+    held_bytes: usize,
+    /// A terminal is shown text and colours only; a file or pipe gets the bytes as they are.
+    escapes: bool,
+    escapes_errors: bool,
 }
 
 impl Printer<'_> {
+    async fn take(&mut self, line: Line) -> Result<()> {
+        self.held_bytes += size_of::<Line>() + line.data.len() + line.attrs.len();
+        self.held.push(line);
+        if self.args.follow || self.held_bytes > HELD_BYTES_MAX {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        self.held.sort_by_key(|line| line.at);
+        self.held_bytes = 0;
+        for line in std::mem::take(&mut self.held) {
+            self.print(&line).await?;
+        }
+        Ok(())
+    }
+
     async fn print(&mut self, line: &Line) -> Result<()> {
         let mut text = Vec::new();
         if self.args.timestamps {
@@ -306,9 +353,17 @@ impl Printer<'_> {
             text.extend_from_slice(self.names.prefix(&line.context, prefix).await.as_bytes());
         }
         if self.args.details && !line.attrs.is_empty() {
-            text.extend_from_slice(format!("{} ", line.attrs).as_bytes());
+            text.extend_from_slice(format!("{} ", escape::line(&line.attrs)).as_bytes());
         }
-        text.extend_from_slice(&line.data);
+        let escapes = if line.stderr {
+            self.escapes_errors
+        } else {
+            self.escapes
+        };
+        match escapes {
+            true => text.extend(escape::coloured(&String::from_utf8_lossy(&line.data)).bytes()),
+            false => text.extend_from_slice(&line.data),
+        }
         text.push(b'\n');
         if line.stderr {
             std::io::stderr().write_all(&text)?;

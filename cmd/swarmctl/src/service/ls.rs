@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use serde_json::json;
 use types::Timestamp;
 use wire::api::list_service_statuses_response::ServiceStatus;
 use wire::api::service_spec::Mode;
@@ -12,6 +11,7 @@ use wire::api::{self, Service};
 
 use crate::client::{Client, call};
 use crate::error::Result;
+use crate::list;
 use crate::out::listing::{ListArgs, Listing, Row};
 use crate::out::{self, human};
 use crate::parse::filter::Filters;
@@ -20,9 +20,13 @@ use crate::resolve::Named;
 use crate::show::rows::short;
 use crate::spec::{mode, options};
 
+/// Marks paused updates; scripts that ask for a field get it without the mark.
+const TABLE: &str = "{{.ID}}\t{{.Name}}\t{{.Mode}}\t\
+    {{.Replicas}}{{if eq .Paused true}} (update paused){{end}}\t{{.Image}}\t{{.Ports}}";
+
 /// Flags of `service ls`.
 #[derive(Debug, Args)]
-pub struct LsArgs {
+pub(crate) struct LsArgs {
     #[command(flatten)]
     pub list: ListArgs,
 }
@@ -31,22 +35,25 @@ pub struct LsArgs {
 ///
 /// # Errors
 /// If a filter or the format makes no sense, or the cluster cannot be asked.
-pub async fn run(client: &Client, args: &LsArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let filters = Filters::parse(&args.list.filter, &["id", "name", "label", "mode"])?;
-    let request = api::ListServicesRequest {
-        filters: Some(api::list_services_request::Filters {
-            id_prefixes: filters.get("id").to_vec(),
-            name_prefixes: filters.get("name").to_vec(),
-            labels: filters.labels("label")?,
-            ..Default::default()
-        }),
+    let wanted = api::list_services_request::Filters {
+        id_prefixes: filters.get("id").to_vec(),
+        name_prefixes: filters.get("name").to_vec(),
+        labels: filters.labels("label")?,
+        ..Default::default()
     };
-    let listed = call("list the services", client.control().list_services(request)).await?;
-    let mut services = listed.services;
-    let modes = filters.get("mode");
-    services.retain(|s| modes.is_empty() || modes.iter().any(|m| m == mode_name(s)));
-    services.sort_by(|a, b| (a.name(), &a.id).cmp(&(b.name(), &b.id)));
-    let ids = services.iter().map(|s| s.id.clone()).collect();
+    let (modes, now) = (filters.get("mode"), human::now());
+    let mut services = Vec::new();
+    let take = |service: Service| {
+        if modes.is_empty() || modes.iter().any(|m| m == mode_name(&service)) {
+            services.push(Listed::of(&service, args.list.no_trunc, now));
+        }
+    };
+    list::each_service(client, wanted, take).await?;
+    services.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+    let with_counts = services.iter().filter(|_| !args.list.quiet);
+    let ids = with_counts.map(|s| s.id.clone()).collect();
     let request = api::ListServiceStatusesRequest { services: ids };
     let counted = call(
         "count the tasks",
@@ -58,47 +65,85 @@ pub async fn run(client: &Client, args: &LsArgs) -> Result<()> {
         .into_iter()
         .map(|s| (s.service_id.clone(), s))
         .collect();
-    out::print(&listing(&services, &counts, args.list.no_trunc).render(&args.list)?)
+    out::print_rendered(&render(services, &counts, &args.list, now)?)
+}
+
+fn is_paused(service: &Service) -> bool {
+    use api::update_status::UpdateState::{Paused, RollbackPaused};
+    let state = service.update_status.as_ref().map(api::UpdateStatus::state);
+    matches!(state, Some(Paused | RollbackPaused))
 }
 
 fn mode_name(service: &Service) -> &'static str {
     mode::name(service.spec.as_ref().and_then(|s| s.mode.as_ref()))
 }
 
-fn listing(
-    services: &[Service],
-    counts: &BTreeMap<String, ServiceStatus>,
-    no_trunc: bool,
-) -> Listing {
-    let (none, now) = (ServiceStatus::default(), human::now());
-    let row = |service: &Service| {
+/// What the list shows of a service. All are held for sorting, and whole ones are large.
+struct Listed {
+    id: String,
+    name: String,
+    mode: Option<Mode>,
+    /// Most tasks on one node; 0 for any number.
+    most: u64,
+    next_run: Option<Timestamp>,
+    image: String,
+    ports: String,
+    labels: String,
+    is_paused: bool,
+}
+
+impl Listed {
+    fn of(service: &Service, no_trunc: bool, now: Timestamp) -> Self {
+        let spec = service.spec.as_ref();
         let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
         let ports: Vec<_> = ports.iter().map(port::shown).collect();
-        let labels = service.spec.as_ref().map(|s| options::read(s).1);
-        let labels: Vec<_> = labels
+        let labels: Vec<_> = spec
             .iter()
-            .flatten()
+            .flat_map(|spec| options::read(spec).1)
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
-        let id = if no_trunc {
-            service.id.clone()
+        let placement = spec.and_then(|s| s.task.as_ref()?.placement.as_ref());
+        Self {
+            id: service.id.clone(),
+            name: service.name().to_owned(),
+            mode: spec.and_then(|s| s.mode),
+            most: placement.map_or(0, |p| p.max_replicas),
+            next_run: options::next_run(service, now),
+            image: image(service, no_trunc),
+            ports: ports.join(", "),
+            labels: labels.join(","),
+            is_paused: is_paused(service),
+        }
+    }
+}
+
+fn render(
+    services: Vec<Listed>,
+    counts: &BTreeMap<String, ServiceStatus>,
+    args: &ListArgs,
+    now: Timestamp,
+) -> Result<String> {
+    let none = ServiceStatus::default();
+    let row = |service: Listed| {
+        let status = counts.get(&service.id).unwrap_or(&none);
+        let replicas = with_next_run(replicas(&service, status), service.next_run, now);
+        let id = if args.no_trunc {
+            service.id
         } else {
             short(&service.id)
         };
         let mut row = Row::new();
         row.insert("ID".into(), id.into());
-        row.insert("Name".into(), service.name().into());
-        row.insert("Mode".into(), mode_name(service).into());
-        let status = counts.get(&service.id).unwrap_or(&none);
-        let next = options::next_run(service, now);
-        let replicas = with_next_run(replicas(service, status), next, now);
+        row.insert("Name".into(), service.name.into());
+        row.insert("Mode".into(), mode::name(service.mode.as_ref()).into());
         row.insert("Replicas".into(), replicas.into());
-        row.insert("Image".into(), image(service, no_trunc).into());
-        row.insert("Ports".into(), json!(ports.join(", ")));
-        row.insert("Labels".into(), json!(labels.join(",")));
+        row.insert("Image".into(), service.image.into());
+        row.insert("Ports".into(), service.ports.into());
+        row.insert("Labels".into(), service.labels.into());
+        row.insert(out::object::unprinted("Paused"), service.is_paused.into());
         row
     };
-    Listing {
+    let listing = Listing {
         columns: &[
             ("ID", "ID"),
             ("Name", "NAME"),
@@ -107,18 +152,17 @@ fn listing(
             ("Image", "IMAGE"),
             ("Ports", "PORTS"),
         ],
-        extra: &[("Labels", "LABELS")],
-        table: None,
-        rows: services.iter().map(row).collect(),
-    }
+        extra: &[("Labels", "LABELS"), ("Paused", "PAUSED")],
+        table: Some(TABLE),
+        rows: Vec::new(),
+    };
+    Ok(listing.render_rows(services.into_iter().map(row), args)?)
 }
 
-fn replicas(service: &Service, status: &ServiceStatus) -> String {
-    let spec = service.spec.as_ref();
+fn replicas(service: &Listed, status: &ServiceStatus) -> String {
     let (running, desired) = (status.running_tasks, status.desired_tasks);
-    let placement = spec.and_then(|s| s.task.as_ref()?.placement.as_ref());
-    let most = placement.map_or(0, |p| p.max_replicas);
-    match spec.and_then(|s| s.mode.as_ref()) {
+    let most = service.most;
+    match &service.mode {
         Some(Mode::ReplicatedJob(job)) => {
             let (completed, total) = (status.completed_tasks, job.total_completions);
             format!("{running}/{desired} ({completed}/{total} completed)")
@@ -212,7 +256,9 @@ mod tests {
                 ..<_>::default()
             },
         )];
-        let text = listing(&services, &counts.into(), false).render(&ListArgs::default());
+        let now = Timestamp::ZERO;
+        let listed = vec![Listed::of(&services[0], false, now)];
+        let text = render(listed, &counts.into(), &ListArgs::default(), now);
         assert_eq!(
             text.unwrap(),
             "ID             NAME   MODE         REPLICAS   IMAGE     PORTS\n\
@@ -244,7 +290,8 @@ mod tests {
             completed_tasks: 3,
             ..<_>::default()
         };
-        let text = replicas(&service("job", Mode::ReplicatedJob(job)), &status);
+        let job = service("job", Mode::ReplicatedJob(job));
+        let text = replicas(&Listed::of(&job, false, Timestamp::ZERO), &status);
         assert_eq!(text, "1/2 (3/5 completed)");
     }
 }

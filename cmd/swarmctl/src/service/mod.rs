@@ -1,14 +1,15 @@
 //! `service …`.
 
-pub mod change;
-pub mod create;
-mod logs;
-pub mod ls;
-mod pin;
+pub(crate) mod change;
+pub(crate) mod create;
+mod level;
+pub(crate) mod logs;
+pub(crate) mod ls;
+pub(crate) mod pin;
 mod plan;
-pub mod ps;
-pub mod rm;
-pub mod update;
+pub(crate) mod ps;
+pub(crate) mod rm;
+pub(crate) mod update;
 
 use clap::Subcommand;
 use serde_json::Value;
@@ -19,12 +20,11 @@ use crate::error::Result;
 use crate::out::human;
 use crate::out::inspect::{self, InspectArgs};
 use crate::spec::options;
-use crate::task::query;
-use crate::{resolve, show};
+use crate::{list, resolve, show};
 
 /// Commands about services.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Create a service and wait until it runs
     Create(Box<create::CreateArgs>),
     /// Change a service and wait until the change has arrived
@@ -33,7 +33,7 @@ pub enum Command {
     Plan(Box<update::UpdateArgs>),
     /// Set the number of tasks of one or more services (SERVICE=N)
     Scale(change::ScaleArgs),
-    /// Go back to the spec before the last update
+    /// Go back to the spec before the last update; a second rollback undoes the first
     Rollback(change::RollbackArgs),
     /// List services
     #[command(alias = "list")]
@@ -60,7 +60,7 @@ impl Command {
     ///
     /// # Errors
     /// If a value cannot be read, naming its flag.
-    pub fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         match self {
             Self::Create(args) => args.check(),
             Self::Update(args) => args.plan.check().and_then(|()| args.check()),
@@ -74,9 +74,9 @@ impl Command {
 ///
 /// # Errors
 /// If it cannot be done.
-pub async fn run(client: &Client, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Create(args) => create::run(client, &args).await,
+        Command::Create(args) => create::run(client, *args).await,
         Command::Update(args) => update::run(client, &args).await,
         Command::Plan(args) => update::run(client, &args.rehearsed()).await,
         Command::Scale(args) => change::scale(client, &args).await,
@@ -109,7 +109,7 @@ async fn look_at(client: &Client, name: &str) -> Result<Value> {
             service_ids: vec![service.id.clone()],
             ..<_>::default()
         };
-        tasks = query::stream(client, &own, true).await?;
+        tasks = list::tasks(client, &own, true).await?;
     }
     Ok(show::service::service(&service, &tasks))
 }

@@ -1,30 +1,37 @@
 //! Pins the image of a service to what its tag means now, so that every node runs the same and a
 //! tag that moved is a change. What a registry does not tell is no reason to stop.
 
-use tonic::Code;
 use wire::api::{Platform, ServiceSpec};
 use wire::swarm::v1::{ResolveImageRequest, ResolveImageResponse};
 
 use crate::client::{Client, call};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::spec::args::SpecArgs;
 use crate::spec::build::container_mut;
 use crate::{out, registry};
 
 /// An image as a spec is to name it.
 #[derive(Debug, PartialEq)]
-pub struct Pinned {
+pub(crate) struct Pinned {
     image: String,
     /// What it was built for; `None` leaves what the spec says.
     platforms: Option<Vec<Platform>>,
 }
 
 impl Pinned {
+    /// The image as the user named it.
+    pub(crate) fn as_named(image: &str) -> Self {
+        Self {
+            image: image.to_owned(),
+            platforms: Some(Vec::new()),
+        }
+    }
+
     /// Puts it into a spec.
     ///
     /// # Errors
     /// If tasks are no containers.
-    pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
+    pub(crate) fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         let task = spec.task.get_or_insert_default();
         container_mut(task)?.image.clone_from(&self.image);
         match &self.platforms {
@@ -45,11 +52,13 @@ impl Pinned {
 ///
 /// # Errors
 /// If there is nobody to ask: the machine has no manager.
-pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) -> Result<Pinned> {
-    let as_named = Pinned {
-        image: image.to_owned(),
-        platforms: Some(Vec::new()),
-    };
+pub(crate) async fn image(
+    client: &Client,
+    image: &str,
+    before: &str,
+    args: &SpecArgs,
+) -> Result<Pinned> {
+    let as_named = Pinned::as_named(image);
     if args.no_resolve_image {
         return Ok(as_named);
     }
@@ -88,11 +97,7 @@ async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<Resolv
     };
     let attempt = format!("look up image {image}");
     match call(&attempt, client.images().resolve(request)).await {
-        // A manager of an earlier version.
-        Err(CliError::Call {
-            code: Code::Unimplemented,
-            ..
-        }) => Ok(ResolveImageResponse::default()),
+        Err(error) if error.is_unimplemented() => Ok(ResolveImageResponse::default()),
         found => found,
     }
 }

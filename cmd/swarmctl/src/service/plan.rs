@@ -19,7 +19,7 @@ const FIELDS_MAX: usize = 200;
 /// Flags of every command that can be rehearsed.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Rehearsal")]
-pub struct PlanArgs {
+pub(crate) struct PlanArgs {
     /// Show what would change and where the tasks would go, and change nothing
     #[arg(long)]
     pub dry_run: bool,
@@ -36,7 +36,7 @@ impl PlanArgs {
     ///
     /// # Errors
     /// If there is a format and nothing to show.
-    pub fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         match &self.format {
             Some(format) if !self.dry_run => {
                 let why = "it is the format of what --dry-run shows, give that too";
@@ -51,7 +51,7 @@ impl PlanArgs {
 ///
 /// # Errors
 /// If the change would be refused, or the format makes no sense.
-pub async fn show(
+pub(super) async fn show(
     client: &Client,
     attempt: &str,
     request: PlanServiceRequest,
@@ -65,7 +65,11 @@ pub async fn show(
 ///
 /// # Errors
 /// If it is at another one.
-pub fn check_version(service: Option<&api::Service>, name: &str, args: &PlanArgs) -> Result<()> {
+pub(super) fn check_version(
+    service: Option<&api::Service>,
+    name: &str,
+    args: &PlanArgs,
+) -> Result<()> {
     let Some(wanted) = args.check_version else {
         return Ok(());
     };

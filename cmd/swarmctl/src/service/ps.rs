@@ -10,7 +10,7 @@ use crate::task::query::{self, Query};
 
 /// Flags of `service ps`.
 #[derive(Debug, Args)]
-pub struct PsArgs {
+pub(crate) struct PsArgs {
     #[command(flatten)]
     pub query: query::QueryArgs,
     /// Names or ids
@@ -22,7 +22,7 @@ pub struct PsArgs {
 ///
 /// # Errors
 /// If a service does not exist, or a filter or the format makes no sense.
-pub async fn run(client: &Client, args: &PsArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, args: &PsArgs) -> Result<()> {
     let mut query = Query::new(client, &args.query).await?;
     let mut missing = Vec::new();
     for name in &args.services {

@@ -12,7 +12,7 @@ use crate::wait::{WaitArgs, removed};
 
 /// Flags of `service rm`.
 #[derive(Debug, Args)]
-pub struct RmArgs {
+pub(crate) struct RmArgs {
     #[command(flatten)]
     pub wait: WaitArgs,
     /// Names or ids
@@ -24,7 +24,7 @@ pub struct RmArgs {
 ///
 /// # Errors
 /// If one could not be removed or its tasks did not stop in time.
-pub async fn run(client: &Client, args: &RmArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
     let mut filters = api::list_tasks_request::Filters::default();
     let mut errors = Vec::new();
     for name in &args.services {

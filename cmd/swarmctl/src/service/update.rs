@@ -5,7 +5,7 @@ use wire::api::ServiceSpec;
 use wire::api::task_spec::Runtime;
 
 use super::change::{self, Update};
-use super::create::{attach_registry_auth, ids};
+use super::create::ids;
 use super::pin::{self, Pinned};
 use super::plan::{self, PlanArgs};
 use crate::client::{Client, afresh};
@@ -17,7 +17,7 @@ use crate::parse::words;
 use crate::spec::args::SpecArgs;
 use crate::spec::build::{self, Changes, container_mut};
 use crate::spec::{edit, options};
-use crate::wait::{self, WaitArgs};
+use crate::wait::WaitArgs;
 use crate::{out, resolve};
 
 /// What may stand beside `--rollback`, which takes the whole spec from before the last update.
@@ -42,7 +42,7 @@ fn unless_rollback(arg: Arg) -> Arg {
 /// Flags of `service update`.
 #[derive(Debug, Args)]
 #[command(mut_args(unless_rollback))]
-pub struct UpdateArgs {
+pub(crate) struct UpdateArgs {
     /// New image
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
@@ -73,7 +73,7 @@ pub struct UpdateArgs {
 ///
 /// # Errors
 /// If a value makes no sense, the cluster refuses, or the service does not converge.
-pub async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
+pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let image = match &args.image {
         Some(image) => {
             let service = resolve::service(client, &args.service).await?;
@@ -97,7 +97,7 @@ pub async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         false => afresh(send).await?,
     };
     out::print(&target.name)?;
-    wait::converge(client, vec![target], &args.wait).await
+    change::follow(client, vec![target], &args.wait).await
 }
 
 /// The change, made from the service as it is now.
@@ -125,7 +125,7 @@ async fn changed(client: &Client, args: &UpdateArgs, image: Option<&Pinned>) -> 
 }
 
 /// The image of a service that runs containers.
-pub fn image_of(spec: Option<&ServiceSpec>) -> &str {
+pub(crate) fn image_of(spec: Option<&ServiceSpec>) -> &str {
     match spec.and_then(|s| s.task.as_ref()?.runtime.as_ref()) {
         Some(Runtime::Container(container)) => &container.image,
         _ => "",
@@ -135,7 +135,7 @@ pub fn image_of(spec: Option<&ServiceSpec>) -> &str {
 impl UpdateArgs {
     /// The same change, only rehearsed.
     #[must_use]
-    pub fn rehearsed(mut self) -> Self {
+    pub(crate) fn rehearsed(mut self) -> Self {
         self.plan.dry_run = true;
         self
     }
@@ -144,7 +144,7 @@ impl UpdateArgs {
     ///
     /// # Errors
     /// If a value cannot be read, naming its flag.
-    pub fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         let container = wire::api::ContainerSpec::default();
         let task = wire::api::TaskSpec {
             runtime: Some(Runtime::Container(container)),
@@ -170,7 +170,7 @@ fn own_flags(spec: &mut ServiceSpec, args: &UpdateArgs) -> Result<()> {
         container.args = words::split(line).map_err(refuse)?;
     }
     if args.spec.with_registry_auth {
-        attach_registry_auth(spec)?;
+        crate::registry::attach(spec)?;
     }
     Ok(())
 }

@@ -1,19 +1,21 @@
 //! `stack deploy -c FILE STACK`.
 
-use std::io::Read;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use compose::Stack;
 
+use super::check;
 use super::made::services;
 use super::parts::{Switches, Wanted};
+use super::prepared::{Prepared, name_of};
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::out;
 use crate::resolve::Named;
 use crate::service::rm::{self, RmArgs};
 use crate::wait::{self, WaitArgs};
+use crate::{input, out};
 
 /// Where a compose file is looked for if none is named.
 const FILES_DEFAULT: [&str; 4] = [
@@ -25,7 +27,7 @@ const FILES_DEFAULT: [&str; 4] = [
 
 /// Flags of `stack deploy`.
 #[derive(Debug, Args)]
-pub struct DeployArgs {
+pub(crate) struct DeployArgs {
     /// Compose file, or "-"; later ones add to earlier ones and override them (default:
     /// compose.yaml or docker-compose.yml)
     #[arg(short, long = "compose-file", value_name = "FILE")]
@@ -35,7 +37,7 @@ pub struct DeployArgs {
     prune: bool,
     #[command(flatten)]
     switches: Switches,
-    /// Show the commands that would do the same, and change nothing
+    /// Check the stack, show the commands that would create it, and change nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -46,68 +48,97 @@ pub struct DeployArgs {
 }
 
 impl DeployArgs {
-    /// Whether nothing is to be changed. Nobody is asked then.
-    pub fn is_rehearsal(&self) -> bool {
+    /// Whether nothing is to be changed. No cluster is needed then.
+    pub(crate) fn is_rehearsal(&self) -> bool {
         self.dry_run
     }
 
-    /// Shows the commands that would do the same.
+    /// Checks the stack, against the cluster if there is one, and shows the commands that would
+    /// create it.
     ///
     /// # Errors
-    /// If a file makes no sense.
-    pub fn rehearse(&self) -> Result<()> {
-        let (stack, _) = read(self)?;
-        let commands = stack.commands();
-        commands.iter().try_for_each(|line| out::print(line))
+    /// If a file makes no sense, or a part would be refused.
+    pub(crate) async fn rehearse(&self, client: Result<Client>) -> Result<()> {
+        let (stack, mut prepared) = read(self)?;
+        let unasked = match client {
+            Ok(client) => match look_up(&client, self, &mut prepared).await {
+                Ok(()) => check::with_cluster(&client, &mut prepared)
+                    .await
+                    .map(|()| None)?,
+                Err(error) if error.says_no_manager() || error.is_passing() => Some(error),
+                Err(error) => return Err(error),
+            },
+            Err(error) => Some(error),
+        };
+        if let Some(why) = unasked {
+            out::note(&format!("checking the files alone: {why}"));
+            check::locally(<_>::default(), &Prepared::new(prepared.wanted))?;
+        }
+        stack
+            .commands()
+            .iter()
+            .try_for_each(|line| out::print(line))
     }
 }
 
-/// Creates and changes what differs, then waits for all services together.
+/// Checks the whole stack, creates and changes what differs, then waits for all services together.
 ///
 /// # Errors
 /// If a file makes no sense, the cluster refuses a part, or a service does not converge.
-pub async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
-    let (stack, wanted) = read(args)?;
-    wanted.find_others(client).await?;
-    let pruned = match args.prune {
-        true => prune(client, args, &stack).await,
-        false => Ok(()),
+pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
+    let (_, mut prepared) = read(args)?;
+    look_up(client, args, &mut prepared).await?;
+    prepared.pin_images(client, &args.switches).await?;
+    check::with_cluster(client, &mut prepared).await?;
+    let pruning = RmArgs {
+        // Nobody waits for their tasks.
+        wait: WaitArgs {
+            detach: true,
+            ..WaitArgs::default()
+        },
+        services: prepared
+            .pruned
+            .iter()
+            .map(|s| s.name().to_owned())
+            .collect(),
     };
-    let targets = wanted.make(client).await?;
+    let pruned = rm::run(client, &pruning).await;
+    let targets = prepared.make(client).await?;
     pruned?;
     wait::converge(client, targets, &args.wait).await
 }
 
-/// Removes services that are not declared any more. Nobody waits for their tasks.
-async fn prune(client: &Client, args: &DeployArgs, stack: &Stack) -> Result<()> {
-    let found = services(client, Some(&args.stack)).await?;
-    let is_declared = |name: &str| stack.services.iter().any(|service| service.name == name);
-    let gone = found.iter().map(Named::name);
-    let gone = gone.filter(|name| !is_declared(name));
-    let services: Vec<_> = gone.map(str::to_owned).collect();
-    if services.is_empty() {
-        return Ok(());
+async fn look_up(client: &Client, args: &DeployArgs, prepared: &mut Prepared) -> Result<()> {
+    if args.prune {
+        let declared: BTreeSet<_> = prepared.wanted.services.iter().map(name_of).collect();
+        prepared.pruned = services(client, Some(&args.stack)).await?;
+        prepared
+            .pruned
+            .retain(|service| !declared.contains(service.name()));
     }
-    let wait = WaitArgs {
-        detach: true,
-        ..args.wait.clone()
-    };
-    rm::run(client, &RmArgs { wait, services }).await
+    prepared.look_up(client).await
 }
 
 /// Reads the files. What cannot be is refused before anything is made.
-fn read(args: &DeployArgs) -> Result<(Stack, Wanted)> {
+fn read(args: &DeployArgs) -> Result<(Stack, Prepared)> {
     let mut stack = declared(args)?;
     if !stack.ignored.is_empty() {
         let ignored = stack.ignored.join(", ");
         out::note(&format!("not supported and left out: {ignored}"));
     }
+    for service in &mut stack.services {
+        service.skip_missing_files(Path::exists);
+    }
     let wanted = Wanted::read(&mut stack, &args.switches)?;
-    Ok((stack, wanted))
+    Ok((stack, Prepared::new(wanted)))
 }
 
 fn declared(args: &DeployArgs) -> Result<Stack> {
-    let mut paths = args.compose_files.clone();
+    let mut paths: Vec<_> = args
+        .compose_files
+        .iter()
+        .flat_map(|given| split(given))
+        .collect();
     if paths.is_empty() {
         let mut known = FILES_DEFAULT.iter().map(PathBuf::from);
         let found = known.find(|path| path.exists());
@@ -130,16 +161,32 @@ fn declared(args: &DeployArgs) -> Result<Stack> {
     };
     let lookup = |name: &str| std::env::var(name).ok();
     let document = compose::read(&texts, &lookup).map_err(refuse)?;
+    warn_of_unset(&document.unset, &dir);
     Stack::of(&document, &args.stack, &dir).map_err(refuse)
 }
 
-fn text(path: &Path) -> Result<String> {
-    let read = match path.as_os_str() == "-" {
-        true => {
-            let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text).map(|_| text)
-        }
-        false => std::fs::read_to_string(path),
+/// `-c a.yml,b.yml` names two files, as with docker, unless there is one of that name.
+fn split(given: &Path) -> Vec<PathBuf> {
+    match given.to_str() {
+        Some(list) if !given.exists() => list.split(',').map(PathBuf::from).collect(),
+        _ => vec![given.to_owned()],
+    }
+}
+
+fn warn_of_unset(names: &[String], dir: &Path) {
+    let hint = match dir.join(".env").exists() {
+        true => " (.env is not read; `set -a; . ./.env` exports what it has)",
+        false => "",
     };
-    read.map_err(|error| CliError::Failed(format!("cannot read {}: {error}", path.display())))
+    if !names.is_empty() {
+        out::note(&format!(
+            "warning: not set, and taken as empty: {}{hint}",
+            names.join(", ")
+        ));
+    }
+}
+
+fn text(path: &Path) -> Result<String> {
+    input::text(path)
+        .map_err(|error| CliError::Failed(format!("cannot read {}: {error}", path.display())))
 }

@@ -6,7 +6,7 @@ use compose::STACK_LABEL;
 use tokio::time::{Instant, sleep};
 use wire::api;
 
-use crate::client::{Client, call};
+use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out::inspect::all_of;
 use crate::parse::filter::Filters;
@@ -14,7 +14,7 @@ use crate::payload::Kind;
 use crate::resolve::Named;
 use crate::service::rm::{self, RmArgs};
 use crate::wait::WaitArgs;
-use crate::{network, out};
+use crate::{list, network, out};
 
 /// How long a network may be in use after its services were removed: as long as tasks usually take
 /// to stop, and then some.
@@ -27,17 +27,13 @@ const NETWORK_RETRY_PAUSE: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// If the cluster cannot be asked.
-pub async fn services(client: &Client, stack: Option<&str>) -> Result<Vec<api::Service>> {
+pub(super) async fn services(client: &Client, stack: Option<&str>) -> Result<Vec<api::Service>> {
     let value = stack.unwrap_or_default().to_owned();
     let filters = api::list_services_request::Filters {
         labels: [(STACK_LABEL.to_owned(), value)].into(),
         ..Default::default()
     };
-    let request = api::ListServicesRequest {
-        filters: Some(filters),
-    };
-    let listed = call("list the services", client.control().list_services(request)).await?;
-    Ok(listed.services)
+    list::services(client, filters).await
 }
 
 /// The networks of a stack, by name.
@@ -46,23 +42,15 @@ async fn networks(client: &Client, stack: &str) -> Result<Vec<String>> {
         labels: [(STACK_LABEL.to_owned(), stack.to_owned())].into(),
         ..Default::default()
     };
-    let request = api::ListNetworksRequest {
-        filters: Some(filters),
-        appdata: None,
-    };
-    let listed = call("list the networks", client.control().list_networks(request)).await?;
-    Ok(listed
-        .networks
-        .iter()
-        .map(|n| n.name().to_owned())
-        .collect())
+    let listed = list::networks(client, filters).await?;
+    Ok(listed.iter().map(|n| n.name().to_owned()).collect())
 }
 
 /// Removes services, then what they used.
 ///
 /// # Errors
 /// If there is no such stack, or something of it stays.
-pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()> {
+pub(super) async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()> {
     let services = services(client, Some(stack)).await?;
     let services: Vec<_> = services.iter().map(|s| s.name().to_owned()).collect();
     let networks = networks(client, stack).await?;

@@ -3,27 +3,31 @@
 use clap::Args;
 use serde_json::{Value, json};
 use types::Timestamp;
+use wire::api::{Service, Task, TaskState};
 use wire::swarm::v1::{
     ExplainRequest, ExplainResponse, FilterVerdict, NodeRefusal, NodeScore, PastTask, Stage,
 };
 
 use crate::client::{Client, call};
-use crate::error::Result;
+use crate::error::{CliError, Result};
+use crate::out::escape::line;
 use crate::out::table::align;
 use crate::out::{self, human};
+use crate::resolve::{self, Found, Named};
 use crate::show::rows::short;
-use crate::{resolve, show};
+use crate::{list, show};
 
 /// Flags of `task explain`.
 #[derive(Debug, Args)]
-pub struct ExplainArgs {
+pub(crate) struct ExplainArgs {
     /// Nodes named as examples for each reason
     #[arg(long, value_name = "N", default_value_t = 3)]
     examples: u32,
     /// "json" or a Go template
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Id, or SERVICE.SLOT
+    /// Id or SERVICE.SLOT of a task; or a service, for the first of its tasks that does not run
+    #[arg(value_name = "TASK|SERVICE")]
     task: String,
 }
 
@@ -31,8 +35,11 @@ pub struct ExplainArgs {
 ///
 /// # Errors
 /// If there is no such task or the format makes no sense.
-pub async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
-    let task = resolve::task(client, &args.task).await?;
+pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
+    let task = match resolve::service_or_task(client, &args.task).await? {
+        Found::Task(task) => *task,
+        Found::Service(service) => most_telling(client, &service).await?,
+    };
     let request = ExplainRequest {
         task_id: task.id,
         examples_max: args.examples,
@@ -41,6 +48,23 @@ pub async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     let explained = call(&attempt, client.cluster().explain(request)).await?;
     let text = |explained: &ExplainResponse| text(explained, human::now());
     out::answer(&explained, args.format.as_deref(), text, value)
+}
+
+/// A task that waits; else one that runs; else the last one that ended.
+async fn most_telling(client: &Client, service: &Service) -> Result<Task> {
+    let rank = |task: &Task| {
+        let state = task.status.as_ref()?.state();
+        let is_over = task.desired_state() > TaskState::Complete || state > TaskState::Running;
+        let created = human::moment(task.meta.as_ref()?.created_at.as_ref());
+        Some((
+            is_over,
+            state == TaskState::Running,
+            task.slot,
+            std::cmp::Reverse(created),
+        ))
+    };
+    let first = list::first_task(client, &service.id, rank).await?;
+    first.ok_or_else(|| CliError::Failed(format!("service {} has no tasks", service.name())))
 }
 
 fn text(e: &ExplainResponse, now: Timestamp) -> String {
@@ -52,13 +76,13 @@ fn text(e: &ExplainResponse, now: Timestamp) -> String {
         show::task::state(e.desired_state()),
     );
     if !e.node_id.is_empty() {
-        let node = format!("{} ({})", e.node_hostname, short(&e.node_id));
+        let node = format!("{} ({})", line(&e.node_hostname), short(&e.node_id));
         text.push_str(&format!("Node:      {node}\n"));
     }
     text.push_str(&format!(
         "Waits for: {}\nReason:    {}\n",
         stage(e.waiting_for()),
-        e.summary
+        line(&e.summary)
     ));
     let not_before = Timestamp(u64::try_from(e.not_before_ns).unwrap_or(0));
     if not_before > now {
@@ -66,7 +90,10 @@ fn text(e: &ExplainResponse, now: Timestamp) -> String {
         text.push_str(&format!("Next try:  in {left}\n"));
     }
     if !e.requirements.is_empty() {
-        text.push_str(&format!("Needs:     {}\n", e.requirements.join(", ")));
+        text.push_str(&format!(
+            "Needs:     {}\n",
+            line(&e.requirements.join(", "))
+        ));
     }
     text.push_str(&placement(e));
     section(
@@ -98,7 +125,11 @@ fn placement(e: &ExplainResponse) -> String {
         text.push_str(&format!("Ranked by: {}{priority}\n", e.strategy));
     }
     if let Some(node) = e.nearest.as_ref().and_then(|n| n.node.as_ref()) {
-        text.push_str(&format!("Nearest:   {}: {}\n", node.hostname, node.reason));
+        text.push_str(&format!(
+            "Nearest:   {}: {}\n",
+            line(&node.hostname),
+            line(&node.reason)
+        ));
     }
     let refused = |f: &&FilterVerdict| f.nodes_refused > 0;
     let refusals = e.filters.iter().filter(refused).map(|filter| {

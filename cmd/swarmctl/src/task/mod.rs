@@ -1,7 +1,7 @@
 //! `task …`, and the lists of tasks that other commands show.
 
 mod explain;
-pub mod query;
+pub(crate) mod query;
 
 use clap::Subcommand;
 use wire::api;
@@ -13,7 +13,7 @@ use crate::{out, resolve, show};
 
 /// Commands about tasks.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// List the tasks of all services
     #[command(alias = "list")]
     Ls(query::QueryArgs),
@@ -40,7 +40,7 @@ pub enum Command {
 ///
 /// # Errors
 /// If it cannot be done.
-pub async fn run(client: &Client, command: Command) -> Result<()> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Ls(args) => {
             let query = query::Query::new(client, &args).await?;
@@ -57,7 +57,10 @@ pub async fn run(client: &Client, command: Command) -> Result<()> {
             }
             inspect::print(found, &args)
         }
-        Command::Explain(args) => explain::run(client, &args).await,
+        Command::Explain(args) => {
+            crate::cluster::status::warn(client).await;
+            explain::run(client, &args).await
+        }
         Command::Rm { tasks } => {
             let mut errors = Vec::new();
             for name in &tasks {

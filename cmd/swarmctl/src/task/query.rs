@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use wire::api::{self, Task, TaskState};
-use wire::swarm::v1::StreamTasksRequest;
 
-use crate::client::{Client, call, lost};
-use crate::error::{CliError, Result};
-use crate::out;
+use crate::client::Client;
+use crate::error::Result;
 use crate::out::human;
 use crate::out::listing::ListArgs;
 use crate::parse::filter::Filters;
 use crate::resolve::{self, Named};
-use crate::show::rows::{self, Served, View};
+use crate::show::rows::{self, Listed, Served, View};
+use crate::{list, out};
 
 const FILTERS: [&str; 7] = [
     "id",
@@ -27,7 +26,7 @@ const FILTERS: [&str; 7] = [
 
 /// Flags of every command that lists tasks.
 #[derive(Debug, Args)]
-pub struct QueryArgs {
+pub(crate) struct QueryArgs {
     #[command(flatten)]
     pub list: ListArgs,
     /// Do not turn ids into names
@@ -36,7 +35,7 @@ pub struct QueryArgs {
 }
 
 /// Which tasks are wanted.
-pub struct Query {
+pub(crate) struct Query {
     /// What the manager filters by.
     pub filters: api::list_tasks_request::Filters,
     /// Beginnings of names as tables show them, which the manager does not know.
@@ -49,7 +48,7 @@ impl Query {
     ///
     /// # Errors
     /// If a filter makes no sense or names something that does not exist.
-    pub async fn new(client: &Client, args: &QueryArgs) -> Result<Self> {
+    pub(crate) async fn new(client: &Client, args: &QueryArgs) -> Result<Self> {
         let given = Filters::parse(&args.list.filter, &FILTERS)?;
         let mut filters = api::list_tasks_request::Filters {
             id_prefixes: given.get("id").to_vec(),
@@ -81,16 +80,25 @@ impl Query {
     ///
     /// # Errors
     /// If the cluster cannot be asked or the format makes no sense.
-    pub async fn print(&self, client: &Client, args: &QueryArgs) -> Result<()> {
-        let mut tasks = stream(client, &self.filters, args.list.quiet).await?;
+    pub(crate) async fn print(&self, client: &Client, args: &QueryArgs) -> Result<()> {
+        let mut current = BTreeSet::new();
         if self.outdated_only {
-            let current = api::list_tasks_request::Filters {
+            let filters = api::list_tasks_request::Filters {
                 up_to_date: true,
                 ..self.filters.clone()
             };
-            let current = stream(client, &current, true).await?;
-            let current: BTreeSet<_> = current.into_iter().map(|t| t.id).collect();
-            tasks.retain(|t| !current.contains(&t.id));
+            list::each_task(client, &filters, true, |task| _ = current.insert(task.id)).await?;
+        }
+        let (mut tasks, mut firsts) = (Vec::new(), FirstOfRun::new());
+        let take = |task: Task| {
+            if !current.contains(&task.id) {
+                note_first(&mut firsts, &task);
+                tasks.push(Listed::from(task));
+            }
+        };
+        match args.list.quiet {
+            true => list::each_task(client, &self.filters, true, take).await?,
+            false => list::each_task_in_brief(client, &self.filters, take).await?,
         }
         let mut view = View {
             services: BTreeMap::new(),
@@ -101,7 +109,7 @@ impl Query {
         };
         let by_ids = args.list.quiet || args.no_resolve;
         if !by_ids || !self.names.is_empty() {
-            view.services = services(client, &tasks).await?;
+            view.services = services(client, &tasks, firsts).await?;
         }
         if !self.names.is_empty() {
             let begins = |name: String| self.names.iter().any(|prefix| name.starts_with(prefix));
@@ -111,54 +119,57 @@ impl Query {
             view.services.clear();
         } else {
             let named = |n: api::Node| (n.id.clone(), n.name().to_owned());
-            view.nodes = nodes(client).await?.into_iter().map(named).collect();
+            let ids = list::by_ids(tasks.iter().map(|task| &task.node_id));
+            let nodes = list::nodes(client, ids).await?;
+            note_down_nodes(&mut tasks, &nodes);
+            view.nodes = nodes.into_iter().map(named).collect();
         }
-        out::print(&rows::listing(tasks, &view).render(&args.list)?)
+        out::print_rendered(&rows::render(tasks, &view, &args.list)?)
     }
 }
 
-/// All tasks that pass the filters; a `summary` leaves their specs out.
-///
-/// # Errors
-/// If the cluster cannot be asked.
-pub async fn stream(
+/// Says of tasks on nodes that are down that their state is only the last one known.
+fn note_down_nodes(tasks: &mut [Listed], nodes: &[api::Node]) {
+    let is_down = |node: &&api::Node| {
+        let status = node.status.as_ref();
+        status.is_some_and(|s| s.state() == api::node_status::State::Down)
+    };
+    let down: BTreeSet<_> = nodes.iter().filter(is_down).map(|n| &n.id).collect();
+    for task in tasks.iter_mut().filter(|t| down.contains(&t.node_id)) {
+        task.note_node_down();
+    }
+}
+
+/// For each job, the first task of its newest run: it tells when that began.
+type FirstOfRun = BTreeMap<String, Task>;
+
+fn note_first(firsts: &mut FirstOfRun, task: &Task) {
+    let rank = |task: &Task| {
+        let created = human::moment(task.meta.as_ref()?.created_at.as_ref());
+        Some((task.job_iteration?.index, std::cmp::Reverse(created)))
+    };
+    if rank(task) > firsts.get(&task.service_id).and_then(rank) {
+        firsts.insert(task.service_id.clone(), task.clone());
+    }
+}
+
+async fn services(
     client: &Client,
-    filters: &api::list_tasks_request::Filters,
-    summary: bool,
-) -> Result<Vec<Task>> {
-    const ATTEMPT: &str = "list the tasks";
-    let request = StreamTasksRequest {
-        filters: Some(filters.clone()),
-        summary,
+    tasks: &[Listed],
+    mut firsts: FirstOfRun,
+) -> Result<BTreeMap<String, Served>> {
+    if tasks.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let filters = api::list_services_request::Filters {
+        id_prefixes: list::by_ids(tasks.iter().map(|task| &task.service_id)),
         ..<_>::default()
     };
-    let mut pages = call(ATTEMPT, client.cluster().stream_tasks(request)).await?;
-    let mut tasks = Vec::new();
-    loop {
-        match pages.message().await {
-            Ok(Some(page)) => tasks.extend(page.tasks),
-            Ok(None) => return Ok(tasks),
-            Err(status) => return Err(CliError::call(ATTEMPT, &lost(status))),
-        }
-    }
-}
-
-async fn services(client: &Client, tasks: &[Task]) -> Result<BTreeMap<String, Served>> {
-    let request = api::ListServicesRequest::default();
-    let listed = call("list the services", client.control().list_services(request)).await?;
-    Ok(listed
-        .services
-        .into_iter()
-        .map(|s| (s.id.clone(), Served::of(&s, tasks)))
-        .collect())
-}
-
-/// All nodes.
-///
-/// # Errors
-/// If the cluster cannot be asked.
-pub async fn nodes(client: &Client) -> Result<Vec<api::Node>> {
-    let request = api::ListNodesRequest::default();
-    let listed = call("list the nodes", client.control().list_nodes(request)).await?;
-    Ok(listed.nodes)
+    let mut all = BTreeMap::new();
+    let take = |service: api::Service| {
+        let served = Served::of(&service, firsts.remove(&service.id).as_slice());
+        all.insert(service.id, served);
+    };
+    list::each_service(client, filters, take).await?;
+    Ok(all)
 }

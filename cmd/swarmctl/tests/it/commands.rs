@@ -18,15 +18,15 @@ use crate::fake::{Outcome, Script, ended, open, run, run_at, run_unread};
 const CREATE: &str = "/docker.swarmkit.v1.Control/CreateService";
 const UPDATE: &str = "/docker.swarmkit.v1.Control/UpdateService";
 const GET: &str = "/docker.swarmkit.v1.Control/GetService";
-const LIST: &str = "/docker.swarmkit.v1.Control/ListServices";
+pub(crate) const LIST: &str = "/docker.swarmkit.v1.Control/ListServices";
 const LIST_TASKS: &str = "/docker.swarmkit.v1.Control/ListTasks";
-const WATCH: &str = "/swarm.v1.Cluster/WatchService";
+pub(crate) const WATCH: &str = "/swarm.v1.Cluster/WatchService";
 const STATUS: &str = "/swarm.v1.Cluster/Status";
 const TASKS: &str = "/swarm.v1.Cluster/StreamTasks";
-const NODES: &str = "/docker.swarmkit.v1.Control/ListNodes";
+pub(crate) const NODES: &str = "/docker.swarmkit.v1.Control/ListNodes";
 const REMOVE: &str = "/docker.swarmkit.v1.Control/RemoveService";
 const RESOLVE: &str = "/swarm.v1.Images/Resolve";
-const LOGS: &str = "/docker.swarmkit.v1.Logs/SubscribeLogs";
+pub(crate) const LOGS: &str = "/docker.swarmkit.v1.Logs/SubscribeLogs";
 const ID: &str = "0123456789abcdefghijklmno";
 
 fn version(index: u64) -> Option<Version> {
@@ -65,7 +65,7 @@ fn web() -> Service {
     }))
 }
 
-fn creates() -> Script {
+pub(crate) fn creates() -> Script {
     Script::default().unary(CREATE, |request: CreateServiceRequest| {
         Ok(CreateServiceResponse {
             service: Some(service(request.spec)),
@@ -73,9 +73,8 @@ fn creates() -> Script {
     })
 }
 
-fn with_web(script: Script) -> Script {
-    let script = script.unary(GET, |request: GetServiceRequest| {
-        assert!(request.insert_defaults);
+pub(crate) fn with_web(script: Script) -> Script {
+    let script = script.unary(GET, |_: GetServiceRequest| {
         Ok(GetServiceResponse {
             service: Some(web()),
         })
@@ -88,7 +87,7 @@ fn with_web(script: Script) -> Script {
     })
 }
 
-fn progress(phase: Phase, running: u64) -> ServiceProgress {
+pub(crate) fn progress(phase: Phase, running: u64) -> ServiceProgress {
     ServiceProgress {
         service_id: ID.into(),
         service_name: "web".into(),
@@ -360,7 +359,8 @@ async fn an_update_that_is_paused_fails_with_its_reason() {
     assert_eq!(
         outcome.stderr,
         "swarmctl: service web: the update is paused: task x failed: exit code 1; when that is \
-         mended, `swarmctl service update web` goes on\n"
+         mended, `swarmctl service update web` goes on; \
+         `swarmctl service rollback web` goes back\n"
     );
 }
 
@@ -431,7 +431,7 @@ async fn logs_are_joined_to_lines_and_missing_ones_are_a_warning() {
     );
 }
 
-fn line(task: &str, secs: i64, data: &str) -> LogMessage {
+pub(crate) fn line(task: &str, secs: i64, data: &str) -> LogMessage {
     LogMessage {
         context: Some(LogContext {
             task_id: task.into(),
@@ -565,7 +565,7 @@ async fn a_rollback_is_asked_for_alone() {
 }
 
 /// A task of the service, on a node.
-fn task(id: &str, slot: u64) -> Task {
+pub(crate) fn task(id: &str, slot: u64) -> Task {
     let mut status = TaskStatus::default();
     status.set_state(TaskState::Running);
     Task {
@@ -578,7 +578,7 @@ fn task(id: &str, slot: u64) -> Task {
     }
 }
 
-fn with_tasks(script: Script, tasks: Vec<Task>) -> Script {
+pub(crate) fn with_tasks(script: Script, tasks: Vec<Task>) -> Script {
     script.stream(TASKS, move |_: StreamTasksRequest, _| {
         let tasks = tasks.clone();
         Box::pin(futures_util::stream::iter([Ok(StreamTasksResponse {
@@ -654,6 +654,37 @@ async fn removing_does_not_wait_for_nodes_that_are_down() {
 }
 
 #[tokio::test]
+async fn removing_follows_what_the_leader_counts_also_when_another_takes_over() {
+    use wire::swarm::v1::{RemovalProgress, WatchRemovalRequest};
+    let left = |tasks_running, tasks_unknown| RemovalProgress {
+        tasks_running,
+        tasks_unknown,
+        down_hostnames: vec!["w1".into()],
+    };
+    let script = with_web(Script::default()).unary(REMOVE, |_: RemoveServiceRequest| {
+        Ok(RemoveServiceResponse {})
+    });
+    let news = move |request: WatchRemovalRequest, call| {
+        assert_eq!(request.service_ids, [ID]);
+        match call {
+            0 => ended(Vec::new(), Status::unavailable("no manager leads")),
+            _ => open(vec![left(3, 0), left(3, 0), left(1, 2), left(0, 2)]),
+        }
+    };
+    let script = script.stream("/swarm.v1.Cluster/WatchRemoval", news);
+    let outcome = run(script, &["service", "rm", "web"]).await;
+    assert_eq!(outcome.code, 0, "{outcome:?}");
+    let told: Vec<_> = outcome.stderr.lines().collect();
+    assert!(told[0].contains("no manager leads"), "{outcome:?}");
+    let counted = [
+        "removed: 3 tasks still run",
+        "removed: 1 task still runs; 2 tasks may still run on w1, which is down",
+        "removed: 2 tasks may still run on w1, which is down",
+    ];
+    assert_eq!(told[1..], counted);
+}
+
+#[tokio::test]
 async fn a_wait_without_leader_says_so_and_goes_on() {
     let script = with_web(Script::default()).unary(REMOVE, |_: RemoveServiceRequest| {
         Ok(RemoveServiceResponse {})
@@ -670,4 +701,44 @@ async fn a_wait_without_leader_says_so_and_goes_on() {
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
     assert!(outcome.stderr.contains("no manager leads"), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn removing_does_not_compare_each_task_with_every_other() {
+    let script = with_web(Script::default())
+        .unary(REMOVE, |_: RemoveServiceRequest| {
+            Ok(RemoveServiceResponse {})
+        })
+        .unary(
+            NODES,
+            |_: ListNodesRequest| Ok(ListNodesResponse::default()),
+        )
+        .stream(TASKS, |_: StreamTasksRequest, call| {
+            let slots = (0..20_000).filter(|_| call < 2);
+            let tasks = slots.map(|slot| task(&slot.to_string(), slot)).collect();
+            let page = StreamTasksResponse {
+                tasks,
+                version: None,
+            };
+            Box::pin(futures_util::stream::iter([Ok(page)]))
+        });
+    let outcome = run(script, &["service", "rm", "web"]).await;
+    assert_eq!(
+        (outcome.code, outcome.stderr.as_str()),
+        (0, "removed: 20000 tasks still run\n")
+    );
+}
+
+#[tokio::test]
+async fn a_change_whose_connection_breaks_is_not_called_undone() {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("control.sock");
+    let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            stream.readable().await.unwrap();
+        }
+    });
+    let said = run_at(&socket, &["network", "create", "a"]).await.stderr;
+    assert!(said.contains("may or may not have been done"), "{said}");
 }

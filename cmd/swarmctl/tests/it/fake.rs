@@ -19,18 +19,18 @@ type Handler =
     Arc<dyn Fn(http::Request<Body>) -> BoxFuture<http::Response<Body>, Infallible> + Send + Sync>;
 
 /// What a server-streaming method sends.
-pub type Sent<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(crate) type Sent<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A command that takes longer hangs.
 const DEADLINE: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// Methods by path.
 #[derive(Default, Clone)]
-pub struct Script(BTreeMap<&'static str, Handler>);
+pub(crate) struct Script(BTreeMap<&'static str, Handler>);
 
 impl Script {
     /// Answers a unary method.
-    pub fn unary<Q, A>(
+    pub(crate) fn unary<Q, A>(
         mut self,
         path: &'static str,
         answer: impl Fn(Q) -> Result<A, Status> + Clone + Send + Sync + 'static,
@@ -55,7 +55,7 @@ impl Script {
     }
 
     /// Answers a server-streaming method; `answer` gets the number of the call, from 0.
-    pub fn stream<Q, A>(
+    pub(crate) fn stream<Q, A>(
         mut self,
         path: &'static str,
         answer: impl Fn(Q, usize) -> Sent<A> + Clone + Send + Sync + 'static,
@@ -84,26 +84,26 @@ impl Script {
 }
 
 /// Messages, and then nothing for ever.
-pub fn open<T: Send + 'static>(messages: Vec<T>) -> Sent<T> {
+pub(crate) fn open<T: Send + 'static>(messages: Vec<T>) -> Sent<T> {
     Box::pin(stream::iter(messages.into_iter().map(Ok)).chain(stream::pending()))
 }
 
 /// Messages, and then the end with a status.
-pub fn ended<T: Send + 'static>(messages: Vec<T>, status: Status) -> Sent<T> {
+pub(crate) fn ended<T: Send + 'static>(messages: Vec<T>, status: Status) -> Sent<T> {
     let end = stream::once(async move { Err(status) });
     Box::pin(stream::iter(messages.into_iter().map(Ok)).chain(end))
 }
 
 /// How a command ended.
 #[derive(Debug)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub code: i32,
     pub stdout: String,
     pub stderr: String,
 }
 
 /// Runs the program against a manager with this script.
-pub async fn run(script: Script, line: &[&str]) -> Outcome {
+pub(crate) async fn run(script: Script, line: &[&str]) -> Outcome {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("control.sock");
     let listener = UnixListener::bind(&socket).unwrap();
@@ -114,7 +114,7 @@ pub async fn run(script: Script, line: &[&str]) -> Outcome {
 }
 
 /// Runs the program against a manager with this script; its output is closed from the start.
-pub async fn run_unread(script: Script, line: &[&str]) -> Outcome {
+pub(crate) async fn run_unread(script: Script, line: &[&str]) -> Outcome {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("control.sock");
     let listener = UnixListener::bind(&socket).unwrap();
@@ -142,7 +142,7 @@ pub async fn run_unread(script: Script, line: &[&str]) -> Outcome {
 }
 
 /// Runs the program with a socket that may not be there.
-pub async fn run_at(socket: &PathBuf, line: &[&str]) -> Outcome {
+pub(crate) async fn run_at(socket: &PathBuf, line: &[&str]) -> Outcome {
     let output = Command::new(env!("CARGO_BIN_EXE_swarmctl"))
         .args(line)
         .env("SWARM_SOCKET", socket)

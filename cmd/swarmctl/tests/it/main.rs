@@ -4,3 +4,5 @@ mod commands;
 mod completions;
 #[cfg(test)]
 mod fake;
+mod foreign_text;
+mod stacks;

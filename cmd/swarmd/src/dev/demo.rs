@@ -13,17 +13,17 @@ use super::nodes::Nodes;
 use crate::cli::DevArgs;
 
 /// Name of the demo service.
-pub const NAME: &str = "helloworld";
+pub(super) const NAME: &str = "helloworld";
 
 /// Its replicas.
-pub const REPLICAS: u64 = 10;
+pub(super) const REPLICAS: u64 = 10;
 
 /// What each task runs: it says hello and ends at once when it is told to.
 const SCRIPT: &str = "trap 'exit 0' TERM; i=0; while :; do i=$((i+1)); \
                       echo \"hello $i from task $TASK on $NODE\"; sleep 2 & wait $!; done";
 
 /// How the deployment went.
-pub enum Outcome {
+pub(super) enum DemoOutcome {
     /// All replicas run.
     Converged,
     /// They did not in time; with the present reason.
@@ -63,7 +63,7 @@ fn spec(image: &str) -> api::ServiceSpec {
 }
 
 /// Creates the service and shows it converge.
-pub async fn deploy(nodes: &Nodes, args: &DevArgs) -> anyhow::Result<Outcome> {
+pub(super) async fn deploy(nodes: &Nodes, args: &DevArgs) -> anyhow::Result<DemoOutcome> {
     let channel = channel(nodes).await?;
     let mut control = ControlClient::new(channel.clone());
     let request = api::CreateServiceRequest {
@@ -75,8 +75,8 @@ pub async fn deploy(nodes: &Nodes, args: &DevArgs) -> anyhow::Result<Outcome> {
     let mut blocked = String::new();
     let watch = watch(channel, service_id, &mut blocked);
     match tokio::time::timeout(Duration::from_secs(args.timeout), watch).await {
-        Ok(watched) => watched.map(|()| Outcome::Converged),
-        Err(_) => Ok(Outcome::TimedOut(blocked)),
+        Ok(watched) => watched.map(|()| DemoOutcome::Converged),
+        Err(_) => Ok(DemoOutcome::TimedOut(blocked)),
     }
 }
 
@@ -101,7 +101,7 @@ async fn watch(channel: Channel, id: String, blocked: &mut String) -> anyhow::Re
             ),
         };
         if line != shown {
-            println!("  {line}");
+            say!("  {line}");
             shown = line;
         }
         if progress.converged {
@@ -113,7 +113,7 @@ async fn watch(channel: Channel, id: String, blocked: &mut String) -> anyhow::Re
 
 /// Removes every service, also those that were made meanwhile, and waits until their tasks are
 /// gone.
-pub async fn remove(nodes: &Nodes) -> anyhow::Result<()> {
+pub(super) async fn remove(nodes: &Nodes) -> anyhow::Result<()> {
     let mut control = ControlClient::new(channel(nodes).await?);
     let all = control.list_services(api::ListServicesRequest::default());
     for service in all.await?.into_inner().services {
@@ -142,7 +142,6 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
     use crate::dev::nodes::free_address;
-    use crate::run;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn services_that_were_made_meanwhile_are_removed_as_well() {
@@ -164,7 +163,9 @@ mod tests {
             panic!("another command");
         };
         // In this process, instead of a child.
-        let mut first = run::begin(args.node, Start::Init).await.unwrap();
+        let (mut first, ..) = crate::api::begin(args.node, Start::Init.into())
+            .await
+            .unwrap();
         first.ready(|_| {}).await.unwrap();
         let mut control = ControlClient::new(channel(&nodes).await.unwrap());
         for name in [NAME, "another"] {

@@ -1,5 +1,10 @@
 //! `dev`: a throw-away cluster on loopback, as child processes, with a demo service.
 
+/// As `println!`, but a closed terminal must not keep the cluster from being taken down.
+macro_rules! say {
+    ($($arg:tt)*) => { crate::report::say(format_args!($($arg)*)) };
+}
+
 mod demo;
 mod nodes;
 
@@ -11,11 +16,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::DevArgs;
 use crate::exit;
-use demo::Outcome;
+use demo::DemoOutcome;
 use nodes::Nodes;
 
 /// Starts the cluster, shows it converge, and takes it down again.
-pub fn dev(args: &DevArgs) -> anyhow::Result<ExitCode> {
+pub(crate) fn dev(args: &DevArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
@@ -26,16 +31,18 @@ pub fn dev(args: &DevArgs) -> anyhow::Result<ExitCode> {
 
 async fn run(args: &DevArgs) -> anyhow::Result<ExitCode> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
+    let mut hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
     let mut nodes = Nodes::new(args)?;
     let result = tokio::select! {
         result = show(args, &mut nodes) => result,
         _ = tokio::signal::ctrl_c() => Ok(exit::DONE),
         _ = terminate.recv() => Ok(exit::DONE),
+        _ = hangup.recv() => Ok(exit::DONE),
     };
-    println!("taking the cluster down");
+    say!("taking the cluster down");
     let removed = tokio::time::timeout(Duration::from_secs(20), demo::remove(&nodes)).await;
     if !matches!(removed, Ok(Ok(()))) {
-        println!("not every service could be removed in time; tasks may still run");
+        say!("not every service could be removed in time; tasks may still run");
     }
     nodes.stop().await?;
     result
@@ -43,12 +50,12 @@ async fn run(args: &DevArgs) -> anyhow::Result<ExitCode> {
 
 async fn show(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
     nodes.start().await?;
-    println!("deploying {}: {} replicas", demo::NAME, demo::REPLICAS);
+    say!("deploying {}: {} replicas", demo::NAME, demo::REPLICAS);
     let outcome = demo::deploy(nodes, args).await?;
     match &outcome {
-        Outcome::Converged => println!("{}: {} of {1} running", demo::NAME, demo::REPLICAS),
-        Outcome::TimedOut(why) => {
-            println!(
+        DemoOutcome::Converged => say!("{}: {} of {1} running", demo::NAME, demo::REPLICAS),
+        DemoOutcome::TimedOut(why) => {
+            say!(
                 "{} did not converge within {} s: {why}",
                 demo::NAME,
                 args.timeout
@@ -56,20 +63,22 @@ async fn show(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
         }
     }
     if args.exit {
-        let converged = matches!(outcome, Outcome::Converged);
+        let converged = matches!(outcome, DemoOutcome::Converged);
         return Ok(if converged {
             exit::DONE
         } else {
-            exit::not_converged()
+            ExitCode::from(exit::NOT_READY)
         });
     }
-    println!();
-    println!("type next, in another terminal:");
-    println!("  export SWARM_SOCKET={}", nodes.control_socket().display());
-    println!("  swarmctl node ls");
-    println!("  swarmctl service ps {}", demo::NAME);
-    println!("  swarmctl service scale {}=20", demo::NAME);
-    println!("  swarmctl service logs {}", demo::NAME);
-    println!("end with Ctrl-C");
+    say!("");
+    say!("type next, in another terminal:");
+    say!("  export SWARM_SOCKET={}", nodes.control_socket().display());
+    say!("  swarmctl node ls");
+    say!("  swarmctl service ps {}", demo::NAME);
+    say!("  swarmctl service scale {}=20", demo::NAME);
+    say!("  swarmctl service logs {}", demo::NAME);
+    let api = crate::api::default_socket(&nodes.control_socket());
+    say!("  docker -H unix://{} service ls", api.display());
+    say!("end with Ctrl-C");
     nodes.watch().await
 }

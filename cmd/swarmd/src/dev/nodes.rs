@@ -24,7 +24,7 @@ struct Running {
 }
 
 /// All nodes of the cluster.
-pub struct Nodes {
+pub(super) struct Nodes {
     root: PathBuf,
     executor: &'static str,
     log_level: String,
@@ -37,7 +37,7 @@ type Output = Lines<BufReader<ChildStdout>>;
 
 impl Nodes {
     /// Makes the directory of a cluster that is not there yet.
-    pub fn new(args: &DevArgs) -> anyhow::Result<Self> {
+    pub(super) fn new(args: &DevArgs) -> anyhow::Result<Self> {
         let root = std::env::temp_dir().join(format!("swarmd-dev-{}", std::process::id()));
         // It must be new: the directory of temporary files is open to other users.
         std::fs::DirBuilder::new()
@@ -55,7 +55,7 @@ impl Nodes {
     }
 
     /// Control socket of the first manager.
-    pub fn control_socket(&self) -> PathBuf {
+    pub(super) fn control_socket(&self) -> PathBuf {
         self.dir("manager-1").join("control.sock")
     }
 
@@ -64,12 +64,13 @@ impl Nodes {
     }
 
     /// Starts all nodes, one after the other.
-    pub async fn start(&mut self) -> anyhow::Result<()> {
-        println!(
+    pub(super) async fn start(&mut self) -> anyhow::Result<()> {
+        say!(
             "starting {} managers and {} workers",
-            self.managers, self.workers
+            self.managers,
+            self.workers
         );
-        println!("everything is in {}", self.root.display());
+        say!("everything is in {}", self.root.display());
         let listen = free_address()?;
         let mut output = self.spawn("manager-1", &["init", "--listen-addr", &listen])?;
         let lines = self.until_ready("manager-1", &mut output).await?;
@@ -106,10 +107,16 @@ impl Nodes {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         let log = std::fs::File::create(dir.join("log")).context("cannot write the node's log")?;
         let exe = std::env::current_exe().context("cannot find this program")?;
+        // Settings in the environment are those of this machine's real node.
+        let environment =
+            std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("SWARMD_"));
         let mut child = Command::new(exe)
+            .env_clear()
+            .envs(environment)
             .args(args)
             .args(["--hostname", name, "--executor", self.executor])
             .args(["--log-level", &self.log_level])
+            .arg("--max-absence=0")
             .arg("--state-dir")
             .arg(dir.join("state"))
             .arg("--control-socket")
@@ -133,7 +140,7 @@ impl Nodes {
         let mut lines = Vec::new();
         while let Some(line) = output.next_line().await? {
             if line.starts_with("node ready") {
-                println!("  {name}: {line}");
+                say!("  {name}: {line}");
                 return Ok(lines);
             }
             lines.push(line);
@@ -143,11 +150,11 @@ impl Nodes {
     }
 
     /// Waits until a node ends by itself, which none should.
-    pub async fn watch(&mut self) -> anyhow::Result<ExitCode> {
+    pub(super) async fn watch(&mut self) -> anyhow::Result<ExitCode> {
         loop {
             for node in &mut self.running {
                 if let Some(status) = node.child.try_wait()? {
-                    println!("{} ended: {status}", node.name);
+                    say!("{} ended: {status}", node.name);
                     node.child.wait().await?;
                 }
             }
@@ -157,7 +164,7 @@ impl Nodes {
     }
 
     /// Ends all nodes and removes their directories.
-    pub async fn stop(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
         for node in &self.running {
             signal(&node.child, Signal::SIGTERM);
         }
@@ -166,7 +173,7 @@ impl Nodes {
                 .await
                 .is_err()
             {
-                println!("{} did not end in time and is killed", node.name);
+                say!("{} did not end in time and is killed", node.name);
                 node.child.kill().await?;
             }
         }
@@ -202,7 +209,7 @@ fn last_line(log: &Path) -> String {
 
 /// A free port of the loopback address. Another process may take it before the node does; then
 /// the node says so.
-pub fn free_address() -> anyhow::Result<String> {
+pub(super) fn free_address() -> anyhow::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("no free port on 127.0.0.1")?;
     Ok(listener.local_addr()?.to_string())
 }

@@ -6,12 +6,16 @@ use wire::api::{self, LogContext};
 
 use crate::client::{Client, call};
 use crate::error::Result;
+use crate::out::escape;
 use crate::resolve::Named;
 use crate::show::rows::{Served, short};
 
+/// No prefix is padded further, whatever one node calls itself.
+const WIDTH_MAX: usize = 200;
+
 /// How prefixes are shown.
 #[derive(Debug, Clone, Copy)]
-pub struct Prefix {
+pub(super) struct Prefix {
     /// With the id of the task.
     pub task_ids: bool,
     /// Ids are not shortened.
@@ -21,7 +25,7 @@ pub struct Prefix {
 }
 
 /// Names that were looked up; what cannot be found is shown by its id.
-pub struct Names {
+pub(super) struct Names {
     client: Client,
     services: BTreeMap<String, Option<Served>>,
     nodes: BTreeMap<String, String>,
@@ -31,7 +35,7 @@ pub struct Names {
 
 impl Names {
     /// Nothing is known.
-    pub fn new(client: Client) -> Self {
+    pub(super) fn new(client: Client) -> Self {
         Self {
             client,
             services: BTreeMap::new(),
@@ -42,7 +46,7 @@ impl Names {
     }
 
     /// The beginning of a line; padded to the longest seen so far.
-    pub async fn prefix(&mut self, context: &LogContext, how: Prefix) -> String {
+    pub(super) async fn prefix(&mut self, context: &LogContext, how: Prefix) -> String {
         let id = |id: &str| {
             if how.whole_ids {
                 id.to_owned()
@@ -69,8 +73,8 @@ impl Names {
             };
             (task, node)
         };
-        let name = format!("{task}@{node}");
-        self.width = self.width.max(name.chars().count());
+        let name = escape::line(&format!("{task}@{node}"));
+        self.width = self.width.max(name.chars().count()).min(WIDTH_MAX);
         format!("{name:<0$}    | ", self.width)
     }
 

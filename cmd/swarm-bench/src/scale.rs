@@ -1,0 +1,148 @@
+//! `swarm-bench scale`: what the everyday commands cost as a cluster grows.
+//!
+//! Each size has a cluster of its own, with pretended containers; managers take no tasks. The
+//! commands are those of `swarmctl`, given to the leader.
+
+mod meter;
+mod report;
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use futures_util::future::try_join_all;
+
+use crate::{Format, cluster, figures};
+use meter::Meter;
+use report::{Report, Run};
+
+/// Clients that create and remove many services together.
+const CLIENTS: usize = 6;
+
+/// Services that are inspected, one after the other.
+const NAMES: usize = 100;
+
+/// Steps of the rolling update, whatever the size.
+const UPDATE_STEPS: u64 = 100;
+
+/// Arguments.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Sizes of one large service, rising; 0 for none.
+    #[arg(long, value_delimiter = ',', default_value = "1000,10000,100000")]
+    tasks: Vec<u64>,
+    /// Numbers of services of one task each, rising; 0 for none.
+    #[arg(long, value_delimiter = ',', default_value = "100,1000,10000")]
+    services: Vec<u64>,
+    /// Managers.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
+    managers: u8,
+    /// Agents that run the tasks.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=200))]
+    agents: u8,
+    /// Seconds between the last removal and the last look at the managers' memory.
+    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    rest: u64,
+    /// Longest time for one command, in seconds.
+    #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    timeout: u64,
+    /// Do not wait with `service rm`, but by counting: that of 0.1.0 does not end at large sizes.
+    #[arg(long)]
+    detach_rm: bool,
+}
+
+/// Runs the benchmark and prints what it found.
+///
+/// # Errors
+/// If a command fails or is late, a cost grows faster than the size, or the leader changes.
+pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
+    let (tasks, services) = (sizes(&args.tasks)?, sizes(&args.services)?);
+    let mut report = Report::default();
+    for size in tasks {
+        report.tasks.push(one_service(args, size).await?);
+    }
+    for size in services {
+        report.services.push(many_services(args, size).await?);
+    }
+    figures::print(&report, format, Report::print_table)?;
+    let faults = report.faults();
+    ensure!(faults.is_empty(), "{}", faults.join("; "));
+    Ok(())
+}
+
+fn sizes(given: &[u64]) -> anyhow::Result<Vec<u64>> {
+    ensure!(
+        given.is_sorted_by(|a, b| a < b),
+        "the sizes {given:?} do not rise"
+    );
+    Ok(given.iter().copied().filter(|size| *size > 0).collect())
+}
+
+async fn one_service(args: &Args, size: u64) -> anyhow::Result<Run> {
+    let mut meter = Meter::new(args, size).await?;
+    let create = format!(
+        "service create -q --name big --replicas {size} --no-resolve-image --update-monitor 1ms \
+         pretended sleep 100000"
+    );
+    meter.command("service create", &create).await?;
+    for line in [
+        "service ls",
+        "service ps big",
+        "service ps -q big",
+        "task ls",
+        "task inspect big.1",
+    ] {
+        meter.command(line, line).await?;
+    }
+    let at_once = size.div_ceil(UPDATE_STEPS);
+    let update = format!("service update -q --force --update-parallelism {at_once} big");
+    meter.command("service update --force", &update).await?;
+    remove(&mut meter, args, &["big".to_owned()]).await?;
+    meter.finish(Duration::from_secs(args.rest)).await
+}
+
+async fn many_services(args: &Args, size: u64) -> anyhow::Result<Run> {
+    let mut meter = Meter::new(args, size).await?;
+    let names: Vec<_> = (0..size).map(|number| format!("s{number}")).collect();
+    // Through the API: a process for each would cost more than what is measured.
+    let begun = meter.begin()?;
+    let create = async |names: &[String]| {
+        let mut client = cluster::control(meter.leader()).await?;
+        for name in names {
+            cluster::create(&mut client, cluster::sleepers(name, "pretended", 1)).await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all(shares(&names).map(create)).await?;
+    let last = names.last().map_or("", String::as_str);
+    meter.until_all_run(size).await?;
+    meter.end("create all", begun, 0)?;
+    meter.command("service ls", "service ls").await?;
+    let some: Vec<_> = names.iter().cycle().take(NAMES).cloned().collect();
+    let inspect = format!("service inspect {}", some.join(" "));
+    meter
+        .command("service inspect, 100 names", &inspect)
+        .await?;
+    let ps = format!("service ps {last}");
+    meter.command("service ps of one", &ps).await?;
+    meter.command("task ls", "task ls").await?;
+    remove(&mut meter, args, &names).await?;
+    meter.finish(Duration::from_secs(args.rest)).await
+}
+
+/// Removes services, and waits until the last record of their tasks is gone.
+async fn remove(meter: &mut Meter, args: &Args, names: &[String]) -> anyhow::Result<()> {
+    let line = |names: &[String]| {
+        let detach = args.detach_rm;
+        format!("service rm -q --detach={detach} {}", names.join(" "))
+    };
+    let begun = meter.begin()?;
+    let lines: Vec<_> = shares(names).map(line).collect();
+    let peaks = try_join_all(lines.iter().map(|line| meter.swarmctl(line))).await?;
+    meter.until_no_task().await?;
+    meter.end("service rm", begun, peaks.into_iter().max().unwrap_or(0))
+}
+
+/// What each client has to do.
+fn shares(names: &[String]) -> impl Iterator<Item = &[String]> {
+    names.chunks(names.len().div_ceil(CLIENTS).max(1))
+}

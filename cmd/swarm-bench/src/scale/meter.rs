@@ -1,0 +1,170 @@
+//! Gives commands to one cluster, and notes what each costs its client and the leader.
+
+use std::io::{Read, Seek};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use integration::{Cluster, Node, cpu_secs, resident_bytes};
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
+use wire::api;
+
+use super::Args;
+use super::report::{Cost, Run};
+use crate::cluster;
+use crate::figures::mib;
+
+/// How often the memory of a client is looked at.
+const LOOK: Duration = Duration::from_millis(5);
+
+/// How often the leader is asked how far it is, which costs it something too.
+const ASK: Duration = Duration::from_millis(250);
+
+/// A cluster that is being measured.
+pub(super) struct Meter {
+    testbed: Cluster,
+    managers: usize,
+    leader: usize,
+    term: u64,
+    limit: Duration,
+    run: Run,
+}
+
+/// How things stood when a command began.
+pub(super) struct Begun {
+    at: Instant,
+    clients_cpu_secs: f64,
+    leader_cpu_secs: f64,
+}
+
+impl Meter {
+    /// Forms a cluster.
+    pub(super) async fn new(args: &Args, size: u64) -> anyhow::Result<Self> {
+        let mut testbed = cluster::with_executor("sim")?;
+        let managers = usize::from(args.managers);
+        testbed.form_with(managers, args.agents.into(), &["--availability", "drain"])?;
+        let leader = cluster::leader(&testbed, 0).await?;
+        let mut meter = Self {
+            term: cluster::status(testbed.node(leader)).await?.term,
+            testbed,
+            managers,
+            leader,
+            limit: Duration::from_secs(args.timeout),
+            run: Run::default(),
+        };
+        meter.run.size = size;
+        meter.run.managers_before_mib = meter.managers_mib()?;
+        Ok(meter)
+    }
+
+    /// The manager that led at first.
+    pub(super) fn leader(&self) -> &Node {
+        self.testbed.node(self.leader)
+    }
+
+    /// Measures one command.
+    pub(super) async fn command(&mut self, name: &'static str, line: &str) -> anyhow::Result<()> {
+        let begun = self.begin()?;
+        let peak = self.swarmctl(line).await?;
+        self.end(name, begun, peak)
+    }
+
+    /// Begins to measure.
+    pub(super) fn begin(&self) -> anyhow::Result<Begun> {
+        // Of children that have ended; the nodes have not.
+        let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
+        let micros = (usage.user_time() + usage.system_time()).num_microseconds();
+        Ok(Begun {
+            at: Instant::now(),
+            clients_cpu_secs: micros as f64 / 1e6,
+            leader_cpu_secs: cpu_secs(self.testbed.pid(self.leader)?)?,
+        })
+    }
+
+    /// Notes what was spent since, with the most memory that a client had.
+    pub(super) fn end(
+        &mut self,
+        command: &'static str,
+        begun: Begun,
+        client_bytes: u64,
+    ) -> anyhow::Result<()> {
+        let now = self.begin()?;
+        self.run.costs.push(Cost {
+            command,
+            secs: (now.at - begun.at).as_secs_f64(),
+            client_cpu_secs: now.clients_cpu_secs - begun.clients_cpu_secs,
+            client_mib: mib(client_bytes),
+            leader_cpu_secs: now.leader_cpu_secs - begun.leader_cpu_secs,
+            leader_mib: mib(resident_bytes(self.testbed.pid(self.leader)?)?),
+        });
+        Ok(())
+    }
+
+    /// Runs a command to its end, and returns the most memory that it was seen to have.
+    pub(super) async fn swarmctl(&self, line: &str) -> anyhow::Result<u64> {
+        let words: Vec<_> = line.split_whitespace().collect();
+        let shown = words[..words.len().min(2)].join(" ");
+        let mut said = tempfile::tempfile()?;
+        let command = self.testbed.ctl_command(self.leader, &words);
+        let mut child = tokio::process::Command::from(command)
+            .stdout(Stdio::null())
+            .stderr(said.try_clone()?)
+            .kill_on_drop(true)
+            .spawn()?;
+        let pid = i32::try_from(child.id().unwrap_or_default())?;
+        let (began, mut peak) = (Instant::now(), 0);
+        let status = loop {
+            peak = peak.max(resident_bytes(pid).unwrap_or(0));
+            match tokio::time::timeout(LOOK, child.wait()).await {
+                Ok(status) => break status?,
+                Err(_) if began.elapsed() < self.limit => {}
+                Err(_) => bail!("not within {} s: {shown}", self.limit.as_secs()),
+            }
+        };
+        let mut why = String::new();
+        said.rewind()?;
+        said.take(2_000).read_to_string(&mut why)?;
+        ensure!(status.success(), "{shown}: {}", why.trim());
+        Ok(peak)
+    }
+
+    /// Waits until so many services have their one task running.
+    pub(super) async fn until_all_run(&self, count: u64) -> anyhow::Result<()> {
+        let mut client = cluster::control(self.leader()).await?;
+        let all = cluster::until("all tasks run", self.limit, async || {
+            tokio::time::sleep(ASK).await;
+            let listed = client.list_tasks(api::ListTasksRequest::default()).await?;
+            let states = listed.get_ref().tasks.iter().flat_map(|task| &task.status);
+            let running = states.filter(|status| status.state() == api::TaskState::Running);
+            Ok((running.count() as u64 == count).then_some(()))
+        });
+        all.await
+    }
+
+    /// Waits until the tables hold no task.
+    pub(super) async fn until_no_task(&self) -> anyhow::Result<()> {
+        let gone = cluster::until("all tasks are gone", self.limit, async || {
+            let counts = cluster::status(self.leader()).await?.counts;
+            let is_over = counts.is_some_and(|counts| counts.tasks == 0);
+            if !is_over {
+                tokio::time::sleep(ASK).await;
+            }
+            Ok(is_over.then_some(()))
+        });
+        gone.await
+    }
+
+    /// Lets the cluster rest, and says what was measured.
+    pub(super) async fn finish(mut self, rest: Duration) -> anyhow::Result<Run> {
+        self.run.elections = cluster::status(self.leader()).await?.term - self.term;
+        tokio::time::sleep(rest).await;
+        self.run.managers_after_mib = self.managers_mib()?;
+        Ok(self.run)
+    }
+
+    fn managers_mib(&self) -> anyhow::Result<Vec<f64>> {
+        let resident = |node| Ok(mib(resident_bytes(self.testbed.pid(node)?)?));
+        (0..self.managers).map(resident).collect()
+    }
+}

@@ -1,0 +1,165 @@
+//! What was measured at each size, how it grows from one to the next, and what grows too fast.
+
+use serde::Serialize;
+
+/// Most that a cost may grow by when the size grows by ten.
+const GROWTH_MAX: f64 = 12.0;
+
+/// Less processor time counts as this much: the kernel tells it in hundredths of a second.
+const CPU_SECS_MIN: f64 = 0.1;
+
+/// Less memory counts as this much: a short command may end before it is looked at.
+const MIB_MIN: f64 = 10.0;
+
+/// What one command cost.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct Cost {
+    pub(super) command: &'static str,
+    pub(super) secs: f64,
+    pub(super) client_cpu_secs: f64,
+    /// The most that it was seen to have.
+    pub(super) client_mib: f64,
+    pub(super) leader_cpu_secs: f64,
+    /// When the command was over.
+    pub(super) leader_mib: f64,
+}
+
+/// One cluster.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Run {
+    pub(super) size: u64,
+    pub(super) costs: Vec<Cost>,
+    pub(super) elections: u64,
+    pub(super) managers_before_mib: Vec<f64>,
+    /// When everything was removed and they have rested.
+    pub(super) managers_after_mib: Vec<f64>,
+}
+
+/// All clusters, the smaller ones first.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    pub(super) tasks: Vec<Run>,
+    pub(super) services: Vec<Run>,
+}
+
+impl Cost {
+    /// What is judged: its name, how much it is, and the least that can be measured.
+    fn figures(&self) -> [(&'static str, f64, f64); 4] {
+        [
+            ("client's CPU", self.client_cpu_secs, CPU_SECS_MIN),
+            ("client's memory", self.client_mib, MIB_MIN),
+            ("leader's CPU", self.leader_cpu_secs, CPU_SECS_MIN),
+            ("leader's memory", self.leader_mib, MIB_MIN),
+        ]
+    }
+}
+
+/// How the figures of a command grow from the run before, as if the size had grown by ten.
+fn growth(runs: &[Run], run: usize, command: usize) -> Option<[(&'static str, f64); 4]> {
+    let (small, large) = (runs.get(run.checked_sub(1)?)?, runs.get(run)?);
+    let tenfolds = (large.size as f64 / small.size as f64).log10();
+    let before = small.costs.get(command)?.figures();
+    let after = large.costs.get(command)?.figures();
+    Some(std::array::from_fn(|at| {
+        let ((name, before, least), (_, after, _)) = (before[at], after[at]);
+        let ratio = after.max(least) / before.max(least);
+        (name, ratio.powf(1.0 / tenfolds))
+    }))
+}
+
+impl Report {
+    fn series(&self) -> [(&'static str, &[Run]); 2] {
+        [("tasks", &self.tasks), ("services", &self.services)]
+    }
+
+    /// What must not be, in words.
+    pub(super) fn faults(&self) -> Vec<String> {
+        let mut faults = Vec::new();
+        for (unit, runs) in self.series() {
+            for (at, run) in runs.iter().enumerate() {
+                let size = run.size;
+                if run.elections > 0 {
+                    faults.push(format!("the leader was unseated at {size} {unit}"));
+                }
+                for (index, Cost { command, .. }) in run.costs.iter().enumerate() {
+                    let grown = growth(runs, at, index).into_iter().flatten();
+                    faults.extend(grown.filter(|(_, by)| *by > GROWTH_MAX).map(|(what, by)| {
+                        format!("{command}: the {what} grows by {by:.1} towards {size} {unit}")
+                    }));
+                }
+            }
+        }
+        faults
+    }
+
+    /// Prints a table for each cluster.
+    pub(super) fn print_table(&self) {
+        for (unit, runs) in self.series() {
+            for (at, run) in runs.iter().enumerate() {
+                println!(
+                    "{:<28}  time s  client: CPU s     MiB  leader: CPU s     MiB   their growth",
+                    format!("{} {unit}", run.size)
+                );
+                for (index, c) in run.costs.iter().enumerate() {
+                    let grown = growth(runs, at, index).into_iter().flatten();
+                    let grown: String = grown.map(|(_, by)| format!("{by:>6.1}")).collect();
+                    println!(
+                        "{:<28}{:>8.2}{:>15.2}{:>8.0}{:>15.2}{:>8.0}{grown}",
+                        c.command,
+                        c.secs,
+                        c.client_cpu_secs,
+                        c.client_mib,
+                        c.leader_cpu_secs,
+                        c.leader_mib
+                    );
+                }
+                println!(
+                    "{} elections; managers had {:.0?} MiB before, {:.0?} MiB after\n",
+                    run.elections, run.managers_before_mib, run.managers_after_mib
+                );
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faults(runs: &[(u64, f64)], elections: u64) -> Vec<String> {
+        let run = |&(size, client_cpu_secs): &(u64, f64)| Run {
+            size,
+            costs: vec![Cost {
+                command: "service rm",
+                client_cpu_secs,
+                ..Cost::default()
+            }],
+            elections,
+            ..Run::default()
+        };
+        let report = Report {
+            tasks: runs.iter().map(run).collect(),
+            services: Vec::new(),
+        };
+        report.faults()
+    }
+
+    #[test]
+    fn growth_is_judged_for_a_tenfold_whatever_the_sizes_are() {
+        assert_eq!(faults(&[(100, 1.0), (1_000, 11.9)], 0), [""; 0]);
+        assert_eq!(faults(&[(100, 1.0), (10_000, 140.0)], 0), [""; 0]);
+        assert_eq!(
+            faults(&[(100, 1.0), (200, 2.0), (400, 8.0)], 0),
+            ["service rm: the client's CPU grows by 100.0 towards 400 tasks"]
+        );
+    }
+
+    #[test]
+    fn what_is_too_little_to_measure_does_not_fail_and_an_election_does() {
+        assert_eq!(faults(&[(100, 0.0), (1_000, 0.5)], 0), [""; 0]);
+        assert_eq!(
+            faults(&[(100, 1.0)], 1),
+            ["the leader was unseated at 100 tasks"]
+        );
+    }
+}

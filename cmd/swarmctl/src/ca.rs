@@ -1,0 +1,107 @@
+//! `ca`: the root certificate and its rotation.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use manager_client::root;
+use wire::api;
+
+use crate::client::{Client, afresh, call};
+use crate::cluster::the_cluster;
+use crate::error::{CliError, Result};
+use crate::parse::scalar;
+use crate::wait::WaitArgs;
+
+/// Flags of `ca`: those of `docker swarm ca`, and `--abort`.
+#[derive(Debug, Args)]
+pub(crate) struct CaArgs {
+    /// Replace the root, by a new one of the cluster's own unless one is given
+    #[arg(long)]
+    rotate: bool,
+    /// Go back to the old root, while nodes still trust it
+    #[arg(long, conflicts_with = "rotate")]
+    abort: bool,
+    /// The new root certificate, PEM
+    #[arg(long, value_name = "FILE", requires = "rotate")]
+    ca_cert: Option<PathBuf>,
+    /// Its private key, PEM
+    #[arg(long, value_name = "FILE", requires = "ca_cert")]
+    ca_key: Option<PathBuf>,
+    /// Who signs certificates for it: protocol=cfssl,url=URL
+    #[arg(long, value_name = "SPEC", requires = "ca_cert")]
+    external_ca: Vec<String>,
+    /// Life of node certificates
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration, requires = "rotate")]
+    cert_expiry: Option<Duration>,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+/// Shows the root, after its rotation if that is asked for.
+///
+/// # Errors
+/// If the cluster refuses, or the time to wait is over.
+pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
+    if !args.rotate && !args.abort {
+        return root::show(client).await;
+    }
+    let given = api::CaConfig {
+        signing_ca_cert: root::file("ca-cert", args.ca_cert.as_deref())?,
+        signing_ca_key: root::file("ca-key", args.ca_key.as_deref())?,
+        external_cas: root::authorities(&args.external_ca)?,
+        node_cert_expiry: args.cert_expiry.map(scalar::wire_duration),
+        force_rotate: 0,
+    };
+    let outgoing = afresh(async || change(client, args.abort, given.clone()).await).await?;
+    match args.wait.detach {
+        true => Ok(()),
+        false => root::follow(client, &args.wait, outgoing.as_deref()).await,
+    }
+}
+
+/// Returns the root that is on its way out, if one is.
+async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<Option<Vec<u8>>> {
+    let cluster = the_cluster(client).await?;
+    let (roots, mut spec) = (
+        cluster.root_ca.unwrap_or_default(),
+        cluster.spec.unwrap_or_default(),
+    );
+    let old = spec.ca_config.take().unwrap_or_default();
+    if abort {
+        let too_late =
+            || CliError::Failed("there is no rotation that can still be taken back".into());
+        new.signing_ca_cert = outgoing(roots).ok_or_else(too_late)?;
+    }
+    new.force_rotate = old
+        .force_rotate
+        .wrapping_add(new.signing_ca_cert.is_empty().into());
+    new.node_cert_expiry = new.node_cert_expiry.or(old.node_cert_expiry);
+    // Those of the old root stay, for the way back; those of the new one are the ones given.
+    let is_replaced = |authority: &api::ExternalCa| {
+        !abort && pki::successor::is_same(&authority.ca_cert, &new.signing_ca_cert)
+    };
+    let kept: Vec<_> = old
+        .external_cas
+        .into_iter()
+        .filter(|a| !is_replaced(a))
+        .collect();
+    new.external_cas.extend(kept);
+    spec.ca_config = Some(new);
+    let request = api::UpdateClusterRequest {
+        cluster_id: cluster.id,
+        cluster_version: cluster.meta.and_then(|meta| meta.version),
+        spec: Some(spec),
+        rotation: None,
+    };
+    let updated = call("rotate the root", client.control().update_cluster(request)).await?;
+    Ok(updated
+        .cluster
+        .and_then(|cluster| cluster.root_ca)
+        .and_then(outgoing))
+}
+
+/// The trusted root, while a rotation can still go back to it.
+fn outgoing(roots: api::RootCa) -> Option<Vec<u8>> {
+    (roots.root_rotation?.ca_cert != roots.ca_cert).then_some(roots.ca_cert)
+}

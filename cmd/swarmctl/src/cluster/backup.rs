@@ -1,0 +1,89 @@
+//! `cluster backup`.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use clap::Args;
+use wire::swarm::v1::BackupRequest;
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out;
+
+const ATTEMPT: &str = "take a backup";
+
+/// Arguments of `cluster backup`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    /// Where to write it, "-" for standard output (default: swarm-TIME.backup)
+    file: Option<PathBuf>,
+}
+
+/// Takes a backup. A file is replaced only by a whole one.
+///
+/// # Errors
+/// If the cluster gives none, or it cannot be written.
+pub(super) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
+    let path = args.file.unwrap_or_else(dated_name);
+    let to_stdout = path == Path::new("-");
+    if to_stdout && io::stdout().is_terminal() {
+        return Err(CliError::Usage(
+            "a backup is not written to a terminal; name a file".into(),
+        ));
+    }
+    let bytes = fetch(client).await?;
+    // Not `Output`: a reader that went away has no backup, and that is a failure.
+    let failed = |error| CliError::Failed(format!("cannot write {}: {error}", path.display()));
+    if to_stdout {
+        let mut stdout = io::stdout();
+        return stdout
+            .write_all(&bytes)
+            .and_then(|()| stdout.flush())
+            .map_err(failed);
+    }
+    save(&path, &bytes).map_err(failed)?;
+    out::print(&path.display().to_string())
+}
+
+fn dated_name() -> PathBuf {
+    let now = prost_types::Timestamp {
+        nanos: 0,
+        ..SystemTime::now().into()
+    };
+    format!("swarm-{now}.backup").replace(':', "").into()
+}
+
+async fn fetch(client: &Client) -> Result<Vec<u8>> {
+    let mut chunks = call(ATTEMPT, client.cluster().backup(BackupRequest {})).await?;
+    let mut bytes = Vec::new();
+    while let Some(chunk) = call(ATTEMPT, async {
+        chunks.message().await.map(tonic::Response::new)
+    })
+    .await?
+    {
+        bytes.extend_from_slice(&chunk.data);
+    }
+    match wire::backup::checked(&bytes) {
+        Some(_) => Ok(bytes),
+        None => Err(CliError::Failed(format!(
+            "cannot {ATTEMPT}: it broke off; try again"
+        ))),
+    }
+}
+
+/// Writes a file that only its owner can read, durably and all at once.
+fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    // Through a link, not over it.
+    let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
+    if path.exists() && !path.is_file() {
+        return Err(io::Error::other("it is no plain file; name one, or `-`"));
+    }
+    let dir = path.parent().unwrap_or(&path);
+    let mut file = tempfile::NamedTempFile::new_in(dir)?;
+    file.write_all(bytes)?;
+    file.as_file().sync_all()?;
+    file.persist(&path)?;
+    File::open(dir)?.sync_all()
+}

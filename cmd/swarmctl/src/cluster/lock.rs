@@ -1,0 +1,155 @@
+//! `cluster unlock` and `cluster unlock-key`.
+
+use std::io::{self, BufRead, IsTerminal, Read};
+use std::time::Duration;
+
+use clap::Args;
+use console::Term;
+use seal::Key;
+use wire::api;
+use wire::swarm::v1::{GetKeyRequest, UnlockRequest};
+
+use super::{status, the_cluster};
+use crate::client::{Client, afresh, call};
+use crate::error::{CliError, Result};
+use crate::out;
+
+/// Twenty times a key; stops an endless input.
+const INPUT_BYTES_MAX: u64 = 1024;
+
+/// How long an unlocked manager may take to read its log, and how often it is asked.
+const START_MAX: Duration = Duration::from_secs(60);
+const LOOK_PERIOD: Duration = Duration::from_millis(50);
+
+const AUTOLOCK_OFF: &str =
+    "there is no unlock key, since autolock is off; `swarmctl cluster update --autolock` makes one";
+
+/// Flags of `cluster unlock-key`.
+#[derive(Debug, Args)]
+pub(crate) struct UnlockKeyArgs {
+    /// Make a new key; keep the old one for managers that are off, and for older backups
+    #[arg(long)]
+    rotate: bool,
+    /// Show only the key
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// Gives the manager its key, and waits until it answers.
+///
+/// # Errors
+/// If it is not locked, or the key is not its own.
+pub(super) async fn unlock(client: &Client) -> Result<()> {
+    let failed = |why: &dyn std::fmt::Display| CliError::Failed(format!("cannot unlock: {why}"));
+    match status::ask(client).await {
+        Ok(_) => return Err(failed(&"this manager is not locked")),
+        Err(error) if error.says_locked() => {}
+        Err(error) => return Err(error),
+    }
+    let text = read_key().map_err(|error| failed(&error))?;
+    let key: Key = text.parse().map_err(|error| failed(&error))?;
+    let unlock_key = key.expose().to_vec().into();
+    call("unlock", client.lock().unlock(UnlockRequest { unlock_key })).await?;
+    let started = async {
+        // Its socket is gone for a moment. A demoted one comes back as a worker.
+        while status::ask(client)
+            .await
+            .is_err_and(|e| !e.says_no_manager())
+        {
+            tokio::time::sleep(LOOK_PERIOD).await;
+        }
+    };
+    tokio::time::timeout(START_MAX, started).await.map_err(|_| {
+        let text = "the key is right, but the manager does not answer yet; see `swarmd status` \
+                    and its log";
+        CliError::NotConverged(text.into())
+    })
+}
+
+/// From the terminal without an echo, or the first line of standard input.
+fn read_key() -> io::Result<String> {
+    let terminal = Term::stderr();
+    if io::stdin().is_terminal() && terminal.is_term() {
+        terminal.write_str("Unlock key: ")?;
+        return terminal.read_secure_line();
+    }
+    let mut lines = io::stdin().lock().take(INPUT_BYTES_MAX).lines();
+    let line = lines.find(|line| !line.as_ref().is_ok_and(|line| line.trim().is_empty()));
+    line.unwrap_or_else(|| Err(io::Error::other("no key was given on standard input")))
+}
+
+/// Shows the key, or a new one.
+///
+/// # Errors
+/// If the cluster has none or cannot be asked.
+pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<()> {
+    if args.rotate {
+        afresh(async || rotate(client).await).await?;
+    }
+    let key = match the_key(client).await {
+        Err(error) if error.is_passing() && !args.rotate => own_key(client).await.ok_or(error)?,
+        key => key?,
+    };
+    match (args.quiet, args.rotate) {
+        (true, _) => out::print(&key),
+        (false, false) => out::print(&advice(&key)),
+        (false, true) => out::print(&format!(
+            "Successfully rotated manager unlock key.\n\n{}\nKeep the old one for managers that \
+             are off now, and for backups that were taken with it.",
+            advice(&key)
+        )),
+    }
+}
+
+/// The key of the cluster, as operators keep it.
+pub(super) async fn the_key(client: &Client) -> Result<String> {
+    let request = api::GetUnlockKeyRequest {};
+    let answer = call("read the unlock key", client.ca().get_unlock_key(request)).await?;
+    let key = Key::from_slice(&answer.unlock_key).map(|key| key.expose_text());
+    key.ok_or_else(|| CliError::Failed(AUTOLOCK_OFF.into()))
+}
+
+/// The key of the manager that is asked: there may be no leader because the others are locked.
+async fn own_key(client: &Client) -> Option<String> {
+    let answer = call(
+        "read the unlock key",
+        client.lock().get_key(GetKeyRequest {}),
+    )
+    .await;
+    let key = Key::from_slice(&answer.ok()?.unlock_key)?;
+    out::note("no leader answers; this is the last key that this manager has heard of");
+    Some(key.expose_text())
+}
+
+/// The key, and what it is for.
+pub(super) fn advice(key: &str) -> String {
+    format!(
+        "A manager that restarts is locked until `swarmctl cluster unlock` is given this \
+         key:\n\n    {key}\n\nKeep it away from the managers. Without it, neither they nor a \
+         backup can be read."
+    )
+}
+
+async fn rotate(client: &Client) -> Result<()> {
+    let cluster = the_cluster(client).await?;
+    if !locks(cluster.spec.as_ref()) {
+        return Err(CliError::Failed(AUTOLOCK_OFF.into()));
+    }
+    let request = api::UpdateClusterRequest {
+        cluster_id: cluster.id,
+        cluster_version: cluster.meta.and_then(|meta| meta.version),
+        spec: cluster.spec,
+        rotation: Some(api::KeyRotation {
+            manager_unlock_key: true,
+            ..api::KeyRotation::default()
+        }),
+    };
+    let mut control = client.control();
+    call("rotate the unlock key", control.update_cluster(request)).await?;
+    Ok(())
+}
+
+fn locks(spec: Option<&api::ClusterSpec>) -> bool {
+    let config = spec.and_then(|spec| spec.encryption_config);
+    config.is_some_and(|config| config.auto_lock_managers)
+}

@@ -1,0 +1,89 @@
+//! The command line as help, manual pages and completions show it.
+
+use clap::{Arg, Command, CommandFactory};
+
+use crate::cli::Cli;
+
+/// Each is shown by the command that it begins with.
+const EXAMPLES: &str = "\
+service create --name web --replicas 3 --publish 8080:80 nginx
+service create --name backup --mode replicated-job --schedule '0 3 * * *' alpine date
+service update --image nginx:1.27 --update-order start-first web
+service update --env-add LEVEL=debug --publish-rm 80 web
+service plan --replicas 20 web
+service scale web=10 api=2
+service ls --format '{{.Name}} {{.Replicas}}'
+service ps --filter desired-state=running web
+service inspect --format '{{json .Spec.Labels}}' web
+service logs --follow --tail 10 web
+logs --since 10m web.2
+exec -it web sh
+task explain web
+node drain w1
+node update --availability active --label-add disk=ssd w1
+stack deploy -c compose.yaml -c production.yaml shop
+stack deploy --dry-run --prune shop
+secret create password ./password.txt
+config create site ./nginx.conf
+network create --subnet 10.1.0.0/24 backend
+import --dry-run --secrets
+import --secrets --skip db
+ca --rotate
+ca --rotate --ca-cert root.pem --ca-key root-key.pem
+join-token --rotate worker";
+
+/// All commands, with their examples.
+pub(crate) fn command() -> Command {
+    Cli::command().mut_subcommands(|command| completed(command, ""))
+}
+
+fn completed(mut command: Command, parents: &str) -> Command {
+    let path = format!("{parents}{} ", command.get_name());
+    let examples = EXAMPLES.lines().filter(|line| line.starts_with(&path));
+    let examples: String = examples
+        .map(|line| format!("\n  swarmctl {line}"))
+        .collect();
+    if !examples.is_empty() && !command.has_subcommands() {
+        let before = command.get_after_help().map(|text| format!("{text}\n\n"));
+        command = command.after_help(format!("{}Examples:{examples}", before.unwrap_or_default()));
+    }
+    // An argument would stand under the heading of the flags that are declared before it.
+    let unheaded = |arg: Arg| match arg.is_positional() {
+        true => arg.help_heading(None),
+        false => arg,
+    };
+    command
+        .mut_args(unheaded)
+        .mut_subcommands(|inner| completed(inner, &path))
+}
+
+/// The innermost command that words name, and the names that lead to it.
+pub(crate) fn named<'a>(mut command: &'a Command, words: &[String]) -> (&'a Command, String) {
+    let mut path = Vec::new();
+    for word in words {
+        if let Some(inner) = command.find_subcommand(word) {
+            path.push(inner.get_name());
+            command = inner;
+        }
+    }
+    (command, path.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_example_is_read_and_shown() {
+        for example in EXAMPLES.lines() {
+            let words = crate::parse::words::split(&format!("swarmctl {example}")).unwrap();
+            assert!(Cli::read(&words).is_ok(), "{example}");
+            let help = named(&command(), &words)
+                .0
+                .clone()
+                .render_help()
+                .to_string();
+            assert!(help.contains(example), "{help}");
+        }
+    }
+}

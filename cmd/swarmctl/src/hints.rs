@@ -1,0 +1,177 @@
+//! What people meant who typed what Docker has elsewhere. The parser's own tips go by spelling, and
+//! answer `--publish` with `--publish-rm`.
+
+use std::ffi::OsStr;
+
+use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use crate::error::CliError;
+use crate::help;
+
+/// Commands that are elsewhere, by the words typed; the first that matches counts.
+const COMMANDS: [(&[&str], &str); 14] = [
+    (&["swarm init", "init"], "swarmd init"),
+    (&["swarm join", "join"], "swarmd join"),
+    (&["swarm leave", "leave"], "swarmd leave"),
+    (&["swarm join-token"], "swarmctl join-token"),
+    (&["swarm update"], "swarmctl cluster update"),
+    (&["swarm", "info", "status"], "swarmctl cluster status"),
+    (&["ps"], "swarmctl task ls"),
+    (&["ls", "services"], "swarmctl service ls"),
+    (&["run", "create"], "swarmctl service create"),
+    (&["scale"], "swarmctl service scale"),
+    (&["rm"], "swarmctl service rm"),
+    (&["inspect"], "swarmctl service inspect"),
+    (&["restart"], "swarmctl service update --force"),
+    (&["deploy", "up", "compose"], "swarmctl stack deploy"),
+];
+
+/// Flags of `docker run`, and what services have instead.
+const FLAGS: [(&[&str], &str); 11] = [
+    (&["-v", "--volume", "--tmpfs"], "mount"),
+    (&["-m", "--memory"], "limit-memory"),
+    (&["--memory-reservation"], "reserve-memory"),
+    (&["--cpus"], "limit-cpu"),
+    (&["--restart"], "restart-condition"),
+    (&["--add-host"], "host"),
+    (&["--net"], "network"),
+    (&["-p", "--port"], "publish"),
+    (&["-e"], "env"),
+    (&["-l"], "label"),
+    (&["-i", "--interactive"], "stdin-open"),
+];
+
+/// Paths in the refusals of managers, and the flags that set them.
+const PATHS: [(&str, &str); 9] = [
+    ("annotations.name:", "--name"),
+    ("mode.replicated.replicas:", "--replicas"),
+    ("task.placement.constraints", "--constraint"),
+    ("task.placement.preferences", "--placement-pref"),
+    ("task.container.env", "--env"),
+    ("task.container.mounts", "--mount"),
+    ("task.networks", "--network"),
+    ("endpoint.ports", "--publish"),
+    ("options.schedule.cron", "--schedule"),
+];
+
+/// Replaces the parser's tip where it is known what was meant.
+pub(crate) fn improve(
+    error: clap::Error,
+    root: &Command,
+    line: &[impl AsRef<OsStr>],
+) -> clap::Error {
+    let words = line
+        .iter()
+        .skip(1)
+        .map(|word| word.as_ref().to_string_lossy().into_owned());
+    let words: Vec<_> = words.collect();
+    let context = |kind| match error.get(kind) {
+        Some(ContextValue::String(text)) => text.as_str(),
+        _ => "",
+    };
+    let arg = context(ContextKind::InvalidArg);
+    let better = match error.kind() {
+        ErrorKind::InvalidSubcommand => {
+            command(root, &words, context(ContextKind::InvalidSubcommand))
+        }
+        ErrorKind::UnknownArgument => flag(help::named(root, &words).0, arg),
+        ErrorKind::ValueValidation if error.to_string().contains("invalid digit") => {
+            let value = context(ContextKind::InvalidValue);
+            Some(format!(
+                "invalid value {value:?} for '{arg}': expected a whole number such as 3"
+            ))
+        }
+        _ => None,
+    };
+    match better {
+        Some(text) => clap::Error::raw(error.kind(), text + "\n"),
+        None => error,
+    }
+}
+
+fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
+    let (before, typed) = words.split_at(words.iter().position(|word| word == unknown)?);
+    if !["", "service"].contains(&help::named(root, before).1.as_str()) {
+        return None;
+    }
+    let typed = typed.join(" ") + " ";
+    COMMANDS.iter().find_map(|(habits, meant)| {
+        let habit = habits
+            .iter()
+            .find(|habit| typed.starts_with(&format!("{habit} ")))?;
+        Some(format!("there is no command '{habit}': use `{meant}`"))
+    })
+}
+
+fn flag(command: &Command, unknown: &str) -> Option<String> {
+    let known = FLAGS.iter().find(|(habits, _)| habits.contains(&unknown));
+    let name = known.map_or(unknown.trim_start_matches('-'), |(_, name)| name);
+    let forms = [
+        name.trim_end_matches("-add").to_owned(),
+        format!("{name}-add"),
+    ];
+    let mut longs = command.get_arguments().filter_map(|arg| arg.get_long());
+    let meant = longs.find(|long| forms.iter().any(|form| form == long))?;
+    Some(format!("unexpected argument '{unknown}': use --{meant}"))
+}
+
+/// Adds to a refusal of a service which flags it is about.
+pub(crate) fn with_flags(mut error: CliError) -> CliError {
+    if let CliError::Call {
+        why,
+        code: tonic::Code::InvalidArgument,
+        ..
+    } = &mut error
+    {
+        let named = PATHS.iter().filter(|(path, _)| why.contains(path));
+        let flags: Vec<_> = named.map(|(_, flag)| *flag).collect();
+        if !flags.is_empty() {
+            why.push_str(&format!(" (set by {})", flags.join(", ")));
+        }
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Cli;
+
+    fn refusal(line: &str) -> clap::Error {
+        Cli::read(&line.split(' ').collect::<Vec<_>>()).unwrap_err()
+    }
+
+    #[test]
+    fn habits_are_answered_with_what_was_meant() {
+        for (line, meant) in [
+            ("service update --publish 80:80 a", "use --publish-add"),
+            ("service update -e A=b a", "use --env-add"),
+            ("service create --env-add A=b a", "use --env"),
+            ("service create -v /d:/d a", "use --mount"),
+            ("service create --memory=1G a", "use --limit-memory"),
+            (
+                "service create --replicas=abc a",
+                "a whole number such as 3",
+            ),
+            ("node update --label a=b n", "use --label-add"),
+            ("swarm init --advertise-addr a", "`swarmd init`"),
+            ("swarm join-token worker", "`swarmctl join-token`"),
+            ("-s a.sock scale web=3", "`swarmctl service scale`"),
+        ] {
+            let error = refusal(&format!("swarmctl {line}"));
+            assert!(error.to_string().trim_end().ends_with(meant), "{error}");
+            assert_eq!(error.exit_code(), 2);
+        }
+    }
+
+    #[test]
+    fn every_command_that_is_proposed_exists() {
+        for (_, meant) in COMMANDS.iter().filter(|(_, c)| c.starts_with("swarmctl")) {
+            assert_eq!(
+                refusal(&format!("{meant} --help")).kind(),
+                ErrorKind::DisplayHelp
+            );
+        }
+    }
+}

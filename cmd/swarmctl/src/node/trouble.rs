@@ -1,0 +1,52 @@
+//! What nodes report as wrong with their networks.
+
+use std::time::Duration;
+
+use types::network_status::TROUBLE_LABEL;
+use wire::api::{self, Node};
+
+use crate::client::Client;
+use crate::out;
+use crate::resolve::Named;
+
+/// Nodes that get a line of their own.
+const LINES_MAX: usize = 10;
+
+/// The list needs a leader, and the status of a cluster must not wait for one.
+const ASK_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// What a node reports; nothing while it is down, since that is out of date.
+pub(crate) fn of(node: &Node) -> Option<&str> {
+    let is_up = node.status.as_ref()?.state() != api::node_status::State::Down;
+    let labels = &node.description.as_ref()?.engine.as_ref()?.labels;
+    Some(labels.get(TROUBLE_LABEL).filter(|_| is_up)?)
+}
+
+/// Warns of the troubles of these nodes.
+pub(crate) fn warn(nodes: &[Node]) {
+    let mut troubled = nodes
+        .iter()
+        .filter_map(|node| Some((node.name(), of(node)?)));
+    for (name, trouble) in troubled.by_ref().take(LINES_MAX) {
+        out::note(&format!("warning: node {name}: {trouble}"));
+    }
+    if let more @ 1.. = troubled.count() {
+        let all = "swarmctl node ls --format '{{.Hostname}} {{.NetworkTrouble}}'";
+        out::note(&format!("warning: and {more} more, see `{all}`"));
+    }
+}
+
+/// Warns of the troubles of all nodes, if the cluster tells at once.
+pub(crate) async fn warn_of_all(client: &Client) {
+    let filters = api::list_nodes_request::Filters {
+        labels: [(TROUBLE_LABEL.to_owned(), String::new())].into(),
+        ..Default::default()
+    };
+    let request = api::ListNodesRequest {
+        filters: Some(filters),
+    };
+    let listed = tokio::time::timeout(ASK_TIME_MAX, client.control().list_nodes(request)).await;
+    if let Ok(Ok(listed)) = listed {
+        warn(&listed.into_inner().nodes);
+    }
+}

@@ -1,0 +1,62 @@
+//! Whether more output can come, so that following ends with its task or job.
+
+use wire::api::restart_policy::RestartCondition;
+use wire::api::{self, LogSelector, TaskState};
+use wire::swarm::v1::WatchServiceRequest;
+use wire::swarm::v1::service_progress::Phase;
+
+use crate::client::{Client, call};
+use crate::spec::options;
+
+/// Whether the task has ended, or all tasks of the service have and none will follow. What cannot
+/// be found out now has not ended.
+pub(super) async fn is_reached(client: &Client, selector: &LogSelector) -> bool {
+    let known = match (&selector.task_ids[..], &selector.service_ids[..]) {
+        ([task], _) => of_task(client, task).await,
+        (_, [service]) => of_service(client, service).await,
+        _ => None,
+    };
+    known.unwrap_or(false)
+}
+
+async fn of_task(client: &Client, id: &str) -> Option<bool> {
+    let request = api::GetTaskRequest {
+        task_id: id.to_owned(),
+    };
+    match call("look at the task", client.control().get_task(request)).await {
+        Ok(answer) => Some(answer.task?.status?.state() > TaskState::Running),
+        Err(error) => Some(error.is_not_found()),
+    }
+}
+
+async fn of_service(client: &Client, id: &str) -> Option<bool> {
+    const ATTEMPT: &str = "look at the service";
+    let request = api::GetServiceRequest {
+        service_id: id.to_owned(),
+        insert_defaults: false,
+    };
+    let spec = call(ATTEMPT, client.control().get_service(request))
+        .await
+        .ok()?
+        .service?
+        .spec?;
+    let gives_up =
+        |p: api::RestartPolicy| p.condition() != RestartCondition::Any || p.max_attempts > 0;
+    let may_end = spec.task.as_ref()?.restart.is_some_and(gives_up)
+        || crate::spec::mode::is_job(spec.mode.as_ref());
+    if !may_end || options::read(&spec).0.schedule.is_some() {
+        return Some(false);
+    }
+    let request = WatchServiceRequest {
+        service_id: id.to_owned(),
+        tasks_max: 1,
+        until_settled: true,
+    };
+    let mut news = call(ATTEMPT, client.cluster().watch_service(request))
+        .await
+        .ok()?;
+    let progress = news.message().await.ok()??;
+    let is_settled = matches!(progress.phase(), Phase::Converged | Phase::Failed);
+    // One that is scaled to zero may be scaled up again.
+    Some(is_settled && progress.tasks.is_empty() && progress.tasks_desired > 0)
+}

@@ -1,0 +1,81 @@
+//! Stacks are checked also where no manager does it.
+
+use wire::api::*;
+
+use crate::commands::{LIST, NODES};
+use crate::fake::{Script, run, run_at};
+
+const FILE: &str = "
+services:
+  a: {image: a, ports: ['80:80'], env_file: [{path: none.env, required: false}]}
+  b: {image: a, ports: ['81:80']}
+";
+
+#[tokio::test]
+async fn a_dry_run_without_a_cluster_checks_the_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let (base, more) = (dir.path().join("a.yml"), dir.path().join("b.yml"));
+    let external = "{services: {a: {secrets: [s], networks: [n]}}, \
+                    secrets: {s: {external: true}}, networks: {n: {external: true}}}";
+    std::fs::write(&more, external).unwrap();
+    let files = format!("{},{}", base.display(), more.display());
+    for (port, code) in [("81", 0), ("80", 1)] {
+        std::fs::write(&base, FILE.replace("81", port)).unwrap();
+        let line = ["stack", "deploy", "--dry-run", "-c", &files, "s"];
+        let outcome = run_at(&dir.path().join("none.sock"), &line).await;
+        assert_eq!(outcome.code, code, "{outcome:?}");
+        assert_eq!(outcome.stdout.contains("service create"), code == 0);
+    }
+}
+
+#[tokio::test]
+async fn managers_that_cannot_check_are_sent_nothing_of_a_bad_stack() {
+    const NETWORKS: &str = "/docker.swarmkit.v1.Control/ListNetworks";
+    let script = Script::default()
+        .unary(LIST, |_: ListServicesRequest| {
+            Ok(ListServicesResponse::default())
+        })
+        .unary(
+            NODES,
+            |_: ListNodesRequest| Ok(ListNodesResponse::default()),
+        )
+        .unary(NETWORKS, |_: ListNetworksRequest| {
+            Ok(ListNetworksResponse::default())
+        });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (port, said) in [
+        ("80", "nothing was changed: service s_b"),
+        ("81", "cannot create network"),
+    ] {
+        std::fs::write(&file, FILE.replace("81", port)).unwrap();
+        let line = ["stack", "deploy", "-c", file.path().to_str().unwrap(), "s"];
+        let outcome = run(script.clone(), &line).await;
+        assert!(outcome.stderr.contains(said), "{outcome:?}");
+    }
+}
+
+#[test]
+fn credentials_in_the_environment_are_read_for_the_registry_of_the_image() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(
+        dir.path().join("compose.yaml"),
+        "services: {a: {image: one.test/a}}",
+    )
+    .unwrap();
+    for (registry, is_read) in [("one.test", true), ("other.test", false)] {
+        let damaged = serde_json::json!({"auths": {registry: {"auth": "%"}}});
+        let done = std::process::Command::new(env!("CARGO_BIN_EXE_swarmctl"))
+            .args("-s none.sock stack deploy --dry-run --with-registry-auth s".split(' '))
+            .env("DOCKER_AUTH_CONFIG", damaged.to_string())
+            .env("DOCKER_CONFIG", dir.path())
+            .current_dir(&dir)
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&done.stderr);
+        assert_eq!(
+            said.contains("DOCKER_AUTH_CONFIG: the entry"),
+            is_read,
+            "{said}"
+        );
+    }
+}

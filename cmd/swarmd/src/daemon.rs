@@ -1,0 +1,59 @@
+//! `stop` and `status`: the daemon of a state directory, from outside.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use storage::StateDir;
+
+use crate::{exit, report};
+
+/// The daemon promises to stop within ten seconds.
+const STOP_MAX: Duration = Duration::from_secs(15);
+
+const LOOK_PERIOD: Duration = Duration::from_millis(20);
+
+fn holder(dir: &Path) -> anyhow::Result<Option<i32>> {
+    StateDir::holder(dir)
+        .with_context(|| format!("cannot look into {} as this user", dir.display()))
+}
+
+/// Stops the daemon and waits until another one can start.
+pub(crate) fn stop(dir: &Path) -> anyhow::Result<ExitCode> {
+    let Some(pid) = holder(dir)? else {
+        report::say(format_args!("swarmd is not running in {}", dir.display()));
+        return Ok(exit::DONE);
+    };
+    match kill(Pid::from_raw(pid), Signal::SIGTERM) {
+        Ok(()) | Err(Errno::ESRCH) => {}
+        Err(error) => return Err(error).with_context(|| format!("cannot stop process {pid}")),
+    }
+    let deadline = Instant::now() + STOP_MAX;
+    // It has its ports for a moment longer than its lock. A process that ended has no program.
+    while std::fs::read_link(format!("/proc/{pid}/exe")).is_ok() {
+        ensure!(
+            Instant::now() < deadline,
+            "process {pid} has not stopped in time; `kill -9 {pid}` ends it and leaves its tasks"
+        );
+        std::thread::park_timeout(LOOK_PERIOD);
+    }
+    report::say("swarmd has stopped; its tasks keep running, and `swarmd run` starts it again");
+    Ok(exit::DONE)
+}
+
+/// Shows what the daemon last reported.
+pub(crate) fn status(dir: &Path) -> anyhow::Result<ExitCode> {
+    let page = match holder(dir)? {
+        Some(pid) => report::read(dir, pid),
+        None => format!("State:     not running in {}", dir.display()),
+    };
+    report::say(page.trim_end());
+    Ok(match page.starts_with(report::SERVES) {
+        true => exit::DONE,
+        false => ExitCode::from(exit::NOT_READY),
+    })
+}

@@ -1,0 +1,48 @@
+//! `restore` and `recover`.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use crate::cli::{RecoverArgs, RestoreArgs};
+use crate::run::Entry;
+use crate::{exit, run, token, unlock};
+
+const WHAT_NEXT: &str = "\
+Nothing was changed. If more than half of these managers can be started, start them: that is all.
+If not, run this on each survivor and take the one with the highest term, and of those the one with
+the highest index. There, `swarmd run --force-new-cluster` takes all others out of the log; after
+that, `swarmd run` on the other survivors lets them in again.";
+
+/// Shows a backup, or runs a node from it.
+pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
+    let RestoreArgs {
+        file,
+        dry_run,
+        drill,
+        key,
+        common,
+        node,
+    } = args;
+    if dry_run {
+        writeln!(
+            std::io::stdout(),
+            "{}",
+            node::Backup::read(&file, unlock::read(&key)?.as_ref())?.describe()
+        )?;
+        return Ok(exit::DONE);
+    }
+    token::discard()?;
+    let entry = Entry {
+        unlock_key: unlock::read(&key)?,
+        ..node::Start::Restore { file, drill }.into()
+    };
+    run::node(common, node, entry)
+}
+
+/// Shows what a stopped manager holds, and how to go on.
+pub(crate) fn recover(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
+    let key = unlock::read(&args.key)?;
+    let held = node::describe_survivor(&args.daemon.state_dir, key.as_ref())?;
+    writeln!(std::io::stdout(), "{held}\n\n{WHAT_NEXT}")?;
+    Ok(exit::DONE)
+}

@@ -1,0 +1,197 @@
+//! The process that a daemon leaves behind when it is stopped in order, so that a short absence
+//! costs its tasks nothing. See `design/operations.md`.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitCode, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use executor_process::ProcessRef;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use node::{Handover, Node, StandIn};
+use storage::StateDir;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cli::{NodeArgs, StandInArgs};
+use crate::exit;
+
+/// File of the state directory with the process id of the stand-in, which ends when it does not
+/// find its own there.
+const PID_FILE: &str = "stand-in";
+
+/// This program, also where its file was replaced.
+const PROGRAM: &str = "/proc/self/exe";
+
+/// How long a daemon that stops waits for its stand-in to be ready.
+const LAUNCH_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// How often the stand-in looks at the tasks and for the next daemon.
+const LOOK_PERIOD: Duration = Duration::from_millis(500);
+
+/// How long names are still answered when the next daemon has its session: it has yet to hear of
+/// its networks.
+const NAMES_OVERLAP: Duration = Duration::from_secs(3);
+
+/// How long the managers are still called to hear that the node is not to be awaited.
+const LAST_CALLS: Duration = Duration::from_secs(1);
+
+/// What a daemon leaves behind when it stops.
+#[derive(Debug, Clone)]
+pub(crate) struct Absence {
+    state_dir: PathBuf,
+    seconds: u32,
+}
+
+impl Absence {
+    /// As the daemon was told.
+    pub(crate) fn of(args: &NodeArgs) -> Self {
+        Self {
+            state_dir: args.state_dir.clone(),
+            seconds: args.max_absence,
+        }
+    }
+
+    /// Starts the stand-in of a node that is about to stop, if it needs one.
+    pub(crate) async fn begin(self, node: &Node) {
+        let seconds = self.seconds;
+        if seconds == 0 {
+            return;
+        }
+        let launched = timeout(LAUNCH_TIME_MAX, async {
+            let Some(handover) = node.handover().await else {
+                return Ok(None);
+            };
+            tokio::task::spawn_blocking(move || self.launch(&handover)).await?
+        });
+        match launched.await {
+            Ok(Ok(None)) => {}
+            Ok(Ok(Some(pid))) => tracing::info!(pid, seconds, "a stand-in watches the tasks"),
+            Ok(Err(error)) => tracing::warn!("no stand-in watches the tasks: {error:#}"),
+            Err(_) => tracing::warn!("the stand-in is not ready in time"),
+        }
+    }
+
+    /// The id of the stand-in once it is ready; `None` where the machine goes down.
+    fn launch(&self, handover: &Handover) -> anyhow::Result<Option<u32>> {
+        if machine_goes_down() {
+            return Ok(None);
+        }
+        let dir = std::path::absolute(&self.state_dir)?;
+        let spawn = |program: &str| self.spawn(program, &dir);
+        let from_copy = |copy: File| spawn(&format!("/proc/self/fd/{}", copy.as_raw_fd()));
+        let child = program_copy()
+            .and_then(from_copy)
+            .or_else(|_| spawn(PROGRAM));
+        let mut child = child.context("cannot start it")?;
+        let mut input = BufWriter::new(child.stdin.take().context("it has no input")?);
+        handover.write(&mut input)?;
+        drop(input.into_inner()?);
+        // It closes its output when it is ready, and says nothing unless it fails.
+        let mut why = String::new();
+        let mut output = child.stderr.take().context("it has no output")?;
+        output.read_to_string(&mut why)?;
+        ensure!(why.is_empty(), "{}", why.trim_end());
+        Ok(Some(child.id()))
+    }
+
+    fn spawn(&self, program: &str, dir: &Path) -> io::Result<Child> {
+        Command::new(program)
+            .arg0("swarmd")
+            .args(["stand-in", "--seconds", &self.seconds.to_string()])
+            .arg(dir)
+            .current_dir("/")
+            .env_clear()
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+    }
+}
+
+/// This program in memory. Its file cannot be overwritten while a process runs it, and that is what
+/// a daemon is often stopped for.
+fn program_copy() -> io::Result<File> {
+    let mut copy = File::from(memfd_create("swarmd", MFdFlags::MFD_CLOEXEC)?);
+    io::copy(&mut File::open(PROGRAM)?, &mut copy)?;
+    copy.flush()?;
+    Ok(copy)
+}
+
+/// Whether systemd stops the daemon because it shuts the machine down. The engine comes next, and
+/// its containers may take their time to end.
+fn machine_goes_down() -> bool {
+    let ask = || Command::new("systemctl").arg("is-system-running").output();
+    std::env::var_os("INVOCATION_ID").is_some()
+        && ask().is_ok_and(|said| said.stdout.trim_ascii() == b"stopping")
+}
+
+/// Tells the stand-in of a state directory, if there is one, that it is not needed any more.
+pub(crate) fn dismiss(state_dir: &Path) {
+    let _none = fs::remove_file(state_dir.join(PID_FILE));
+}
+
+/// Is the stand-in.
+pub(crate) fn main(args: &StandInArgs) -> anyhow::Result<ExitCode> {
+    executor_process::inherited::close();
+    nix::unistd::setsid().context("cannot leave the daemon's session")?;
+    let _only_a_name = nix::sys::prctl::set_name(c"swarmd-stand-in");
+    let handover = Handover::read(io::stdin().lock()).context("cannot read the handover")?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(stand_in(args, handover))?;
+    runtime.shutdown_background();
+    Ok(exit::DONE)
+}
+
+async fn stand_in(args: &StandInArgs, handover: Handover) -> anyhow::Result<()> {
+    let dir = &args.state_dir;
+    let seen = |task: &node::TaskProcess| Some((ProcessRef::of(task.pid).ok()?, task.is_job));
+    let tasks: Vec<_> = handover.processes.iter().filter_map(seen).collect();
+    ensure!(
+        !tasks.is_empty(),
+        "their processes cannot be seen from here"
+    );
+    let has_lost_one = handover
+        .processes
+        .iter()
+        .any(|task| !task.is_job && seen(task).is_none());
+    let stopping = StateDir::holder(dir)?;
+    let mut stand_in = StandIn::start(handover).await.map_err(|e| anyhow!(e))?;
+    let own = std::process::id().to_string();
+    fs::write(dir.join(PID_FILE), &own).context("cannot write to the state directory")?;
+    nix::unistd::dup2_stderr(File::options().write(true).open("/dev/null")?)?;
+
+    let is_wanted = || fs::read_to_string(dir.join(PID_FILE)).is_ok_and(|pid| pid == own);
+    // A daemon of 0.1.0 dismisses nobody.
+    let has_daemon = || StateDir::holder(dir).is_ok_and(|pid| pid.is_some() && pid != stopping);
+    let until = Instant::now() + Duration::from_secs(args.seconds.into());
+    let last_words = loop {
+        if has_daemon() {
+            stand_in.expect_session();
+        }
+        if !is_wanted() || stand_in.has_session() {
+            stand_in.fall_silent();
+            break NAMES_OVERLAP;
+        }
+        let (run, ended): (Vec<_>, Vec<_>) = tasks.iter().partition(|(task, _)| task.is_alive());
+        let is_over = run.is_empty() || Instant::now() >= until;
+        // Nobody would replace it while the node is awaited.
+        if is_over || has_lost_one || ended.iter().any(|(_, is_job)| !is_job) {
+            stand_in.give_up();
+        }
+        if is_over {
+            break LAST_CALLS;
+        }
+        sleep(LOOK_PERIOD).await;
+    };
+    if is_wanted() {
+        dismiss(dir);
+    }
+    sleep(last_words).await;
+    Ok(())
+}

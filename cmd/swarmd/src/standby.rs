@@ -1,0 +1,319 @@
+//! `run --standby`: a daemon that outlives its membership, as dockerd does. It runs one node at a
+//! time, and `docker swarm init`, `join` and `leave` begin and end them.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Parser, ValueEnum};
+use docker_api::ApiError;
+use docker_api::membership::{Command, NodeOptions};
+use docker_server::{Phase, Server};
+use node::{AddressPool, Locked, Node, Start};
+use storage::{StateDir, Vault};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use crate::cli::{self, Cli, NodeArgs};
+use crate::report::{self, Reporter};
+use crate::run::{self, Entry, Signals};
+use crate::stand_in::Absence;
+use crate::{api, detach, executors, exit, unlock};
+
+/// How long `init` and `join` wait for the node to serve, as with dockerd.
+const READY_MAX: Duration = Duration::from_secs(20);
+
+const NO_CLUSTER: &str = "this node is in no cluster; `docker swarm init` or `join` puts it in one";
+
+struct Daemon {
+    args: NodeArgs,
+    api: Server,
+    node: Option<Running>,
+    /// Held while no node holds it, so that `swarmd stop` finds this process and no second starts.
+    lock: Option<StateDir>,
+    /// The start that waits for the unlock key.
+    locked: Option<(Locked, Entry)>,
+    /// Of the last node: an operator who has unlocked it is not asked again by this process.
+    vault: Option<Vault>,
+}
+
+struct Running {
+    stop: oneshot::Sender<Option<Absence>>,
+    task: JoinHandle<anyhow::Result<()>>,
+}
+
+/// Serves until the process is told to stop, or fails in a way that starting again may mend.
+pub(crate) async fn serve(
+    mut args: NodeArgs,
+    entry: Entry,
+    mut signals: Signals,
+) -> anyhow::Result<ExitCode> {
+    let lock = Some(StateDir::open(&args.state_dir)?);
+    // Leaving forgets the executor, and the API stays in front of this one.
+    let runner = executors::choose(&args, &entry.start).await?.runner;
+    args.executor = ValueEnum::from_str(&runner.executor, false).unwrap_or(args.executor);
+    args.docker_host.clone_from(&runner.docker_host);
+    let api = api::serve(&api::sockets(&args), &runner).await?;
+    let mut daemon = Daemon {
+        args,
+        api,
+        node: None,
+        lock,
+        locked: None,
+        vault: None,
+    };
+    tokio::select! {
+        ended = Box::pin(daemon.run(entry)) => ended?,
+        () = signals.told_to_stop() => {
+            let absence = Absence::of(&daemon.args);
+            daemon.stop_node(Some(absence)).await?;
+        }
+    }
+    Ok(exit::DONE)
+}
+
+impl Daemon {
+    async fn run(&mut self, entry: Entry) -> anyhow::Result<()> {
+        let mut orders = self.api.orders();
+        self.resume(entry).await?;
+        loop {
+            let ended = async { Some((&mut self.node.as_mut()?.task).await) };
+            let unlocked = async { Some(self.locked.as_ref()?.0.key().await) };
+            tokio::select! {
+                Some((command, reply)) = orders.recv() => {
+                    self.api.set_phase(Phase::Pending);
+                    let outcome = self.obey(command).await;
+                    // However far the command got, the state directory says what holds now.
+                    if self.node.is_none() {
+                        self.resume(run_entry(false)).await?;
+                    }
+                    let _gone = reply.send(outcome.map_err(refusal));
+                }
+                Some(key) = unlocked => {
+                    let entry = self.stop_waiting().await.unwrap_or_else(|| run_entry(false));
+                    self.resume(Entry { unlock_key: Some(key), ..entry }).await?;
+                }
+                Some(ended) = ended => match ended? {
+                    Ok(()) => return Ok(()),
+                    Err(error) => self.outlive(error)?,
+                },
+            }
+        }
+    }
+
+    /// Starts the node of the state directory, if there is one.
+    async fn resume(&mut self, mut entry: Entry) -> anyhow::Result<()> {
+        let dir = self.lock()?;
+        // A start would first ask for addresses, which `docker swarm` has yet to give.
+        if dir.cluster_id().is_ok_and(|id| id.is_none())
+            && dir.certificates().read_dir()?.next().is_none()
+        {
+            return self.idle(Phase::Inactive, NO_CLUSTER);
+        }
+        // Who waits for the key holds the directory.
+        self.lock.take_if(|dir| dir.vault().is_locked());
+        entry.unlock_key = entry.unlock_key.or_else(|| self.unlock_key());
+        if let Some(locked) = unlock::find(&self.args, &entry).await? {
+            unlock::announce(&locked, &self.args.state_dir, &self.api);
+            self.locked = Some((locked, entry));
+            return Ok(());
+        }
+        match self.start_node(self.args.clone(), entry).await {
+            Ok((node, reporter)) => self.attend(node, reporter),
+            Err(error) => self.outlive(error)?,
+        }
+        Ok(())
+    }
+
+    fn unlock_key(&self) -> Option<seal::Key> {
+        self.vault.as_ref()?.unlock_key()
+    }
+
+    /// Ends the wait for the unlock key, and returns the start that waited.
+    async fn stop_waiting(&mut self) -> Option<Entry> {
+        let (locked, entry) = self.locked.take()?;
+        unlock::finish(locked, &self.args.state_dir, &self.api).await;
+        Some(entry)
+    }
+
+    /// Goes on without a node, unless a new process might have one.
+    fn outlive(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
+        self.node = None;
+        let why = exit::sentence(&error);
+        match error.downcast_ref() {
+            Some(node::NodeError::NotMember { .. }) => self.idle(Phase::Inactive, NO_CLUSTER),
+            _ if exit::of(&error) == exit::FAILED => Err(error),
+            _ => self.idle(Phase::Failed(why.clone()), &why).or(Err(error)),
+        }
+    }
+
+    fn lock(&mut self) -> anyhow::Result<&StateDir> {
+        let open = || StateDir::open(&self.args.state_dir);
+        let dir = self.lock.take().map_or_else(open, Ok)?;
+        Ok(self.lock.insert(dir))
+    }
+
+    fn idle(&mut self, phase: Phase, why: &str) -> anyhow::Result<()> {
+        self.lock()?;
+        self.api.set_phase(phase);
+        tracing::warn!("{why}");
+        report::without_node(&self.args.state_dir, why);
+        report::say(format_args!("{}{why}", detach::WAITS));
+        Ok(())
+    }
+
+    async fn obey(&mut self, command: Command) -> anyhow::Result<()> {
+        let was_member = self.node.is_some();
+        self.stop_node(None).await?;
+        self.stop_waiting().await;
+        match command {
+            Command::Init {
+                node,
+                force_new_cluster,
+                ..
+            } if force_new_cluster && was_member => {
+                let entry = Entry {
+                    unlock_key: self.unlock_key(),
+                    ..run_entry(true)
+                };
+                self.enter(&node, entry).await
+            }
+            Command::Init {
+                node,
+                address_pool,
+                subnet_size,
+                autolock,
+                ..
+            } => {
+                let entry = Entry {
+                    address_pool: pool(&address_pool, subnet_size)?,
+                    unlock_key: autolock.then(seal::Key::generate),
+                    ..Start::Init.into()
+                };
+                self.enter(&node, entry).await
+            }
+            Command::Join {
+                node,
+                token,
+                managers,
+            } => self.join(&node, token.trim(), &managers).await,
+            Command::Leave { force } => self.leave(force).await,
+        }
+    }
+
+    async fn join(
+        &mut self,
+        options: &NodeOptions,
+        token: &str,
+        managers: &[String],
+    ) -> anyhow::Result<()> {
+        let wrong = |why: String| ApiError::invalid(format!("RemoteAddrs: {why}"));
+        let mut outcome = Err(wrong("name a manager".to_owned()).into());
+        for manager in managers {
+            let (token, addr) = (token.to_owned(), cli::host_port(manager).map_err(wrong)?);
+            outcome = self
+                .enter(options, Start::Join { token, addr }.into())
+                .await;
+            if self.node.is_some() {
+                break;
+            }
+        }
+        outcome
+    }
+
+    async fn enter(&mut self, options: &NodeOptions, entry: Entry) -> anyhow::Result<()> {
+        let mut args = self.args.clone();
+        args.listen_addr = options.listen_addr.or(args.listen_addr);
+        args.advertise_addr = options.advertise_addr.clone().or(args.advertise_addr);
+        let asked = options
+            .availability
+            .and_then(|a| ValueEnum::from_str(a.name(), false).ok());
+        args.availability = asked.unwrap_or(args.availability);
+        let (mut node, reporter) = self.start_node(args, entry).await?;
+        let outcome = match tokio::time::timeout(READY_MAX, node.ready(|_| {})).await {
+            Ok(Err(ended)) => return Err(ended.into()),
+            Ok(Ok(_)) => Ok(()),
+            Err(_) => Err(anyhow::anyhow!(
+                "the node is not ready yet and goes on in the background: {}",
+                node.status().waiting_for.unwrap_or_default()
+            )),
+        };
+        self.attend(node, reporter);
+        outcome
+    }
+
+    async fn leave(&mut self, force: bool) -> anyhow::Result<()> {
+        let dir = &self.args.state_dir;
+        let executor = executors::of_stopped(dir, self.args.docker_host.as_deref()).await;
+        self.lock = None;
+        let left = node::leave(dir, force, executor.map_err(|e| format!("{e:#}"))).await?;
+        tracing::info!(?left, "this node has left its cluster");
+        Ok(())
+    }
+
+    async fn start_node(
+        &mut self,
+        args: NodeArgs,
+        entry: Entry,
+    ) -> anyhow::Result<(Node, Reporter)> {
+        let chosen = executors::choose(&args, &entry.start).await?;
+        self.lock = None;
+        Box::pin(run::start(args, entry, chosen)).await
+    }
+
+    fn attend(&mut self, node: Node, reporter: Reporter) {
+        self.api.set_phase(Phase::Active(node.handle()));
+        self.vault = Some(node.vault().clone());
+        let (stop, told) = oneshot::channel();
+        let told = async { told.await.unwrap_or_default() };
+        let task = tokio::spawn(run::attend_until(node, reporter, true, told));
+        self.node = Some(Running { stop, task });
+    }
+
+    async fn stop_node(&mut self, absence: Option<Absence>) -> anyhow::Result<()> {
+        let Some(Running { stop, task }) = self.node.take() else {
+            return Ok(());
+        };
+        let _ended = stop.send(absence);
+        task.await?
+    }
+}
+
+fn run_entry(force_new_cluster: bool) -> Entry {
+    let start = Start::Run {
+        force_new_cluster,
+        allow_second_cluster: false,
+    };
+    start.into()
+}
+
+/// By the rules of `swarmd init`, whose flags have docker's names.
+fn pool(ranges: &[String], subnet_size: u32) -> Result<Option<AddressPool>, ApiError> {
+    let ranges = ranges
+        .iter()
+        .map(|range| format!("--default-addr-pool={range}"));
+    let size = (subnet_size > 0).then(|| format!("--default-addr-pool-mask-length={subnet_size}"));
+    let line = ["swarmd", "init"]
+        .map(String::from)
+        .into_iter()
+        .chain(ranges)
+        .chain(size);
+    let pool = Cli::try_parse_from(line).and_then(|cli| match cli.command {
+        cli::Command::Init(args) => args.address_pool(),
+        _ => Ok(None),
+    });
+    pool.map_err(|usage| {
+        let text = usage.to_string();
+        ApiError::invalid(
+            text.lines()
+                .next()
+                .unwrap_or_default()
+                .trim_start_matches("error: "),
+        )
+    })
+}
+
+fn refusal(error: anyhow::Error) -> ApiError {
+    error
+        .downcast()
+        .unwrap_or_else(|other| ApiError::unavailable(exit::sentence(&other)))
+}

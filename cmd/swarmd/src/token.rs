@@ -1,0 +1,104 @@
+//! Keeps the join token out of the process list and of `/proc/PID/environ`, which show what a
+//! process was started with for as long as it runs. A process that was given one there replaces
+//! itself by one that reads it from a pipe.
+
+use std::ffi::OsString;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, ensure};
+
+use crate::cli::{JoinArgs, TOKEN_ENV, TOKEN_FILE_ENV};
+
+/// Stands for standard input.
+pub(crate) const STDIN: &str = "-";
+
+/// Ten times a token, and less than any pipe holds.
+const TOKEN_BYTES_MAX: u16 = 1024;
+
+/// The token of a `join`, wherever it was given.
+pub(crate) fn take(args: &JoinArgs) -> anyhow::Result<String> {
+    let visible = args.token.as_deref().filter(|token| *token != STDIN);
+    let token = match (&args.token_file, visible) {
+        (Some(path), _) if path != Path::new(STDIN) => std::fs::File::open(path)
+            .and_then(first_line)
+            .with_context(|| format!("cannot read the join token from {}", path.display()))?,
+        (None, Some(token)) => token.trim().to_owned(),
+        _ => first_line(std::io::stdin())
+            .context("cannot read the join token from standard input")?,
+    };
+    ensure!(
+        token.len() < TOKEN_BYTES_MAX.into(),
+        "cannot join: this is too long for a join token"
+    );
+    hide(Some(&token), visible.is_some())?;
+    Ok(token)
+}
+
+/// Gets rid of a token in the environment of a node that needs none.
+pub(crate) fn discard() -> anyhow::Result<()> {
+    hide(None, false)
+}
+
+/// Returns only if there is nothing to hide, or with an error.
+fn hide(token: Option<&str>, is_in_arguments: bool) -> anyhow::Result<()> {
+    if !is_in_arguments && std::env::var_os(TOKEN_ENV).is_none() {
+        return Ok(());
+    }
+    Err(this_command(token)?.exec()).context("cannot start anew without the join token")
+}
+
+/// The first line that is not blank, as editors save it.
+pub(crate) fn first_line(source: impl Read) -> std::io::Result<String> {
+    for line in BufReader::new(source.take(TOKEN_BYTES_MAX.into())).lines() {
+        match line?.trim_start_matches('\u{feff}').trim() {
+            "" => {}
+            token => return Ok(token.to_owned()),
+        }
+    }
+    Ok(String::new())
+}
+
+/// This very command once more, with the token on its standard input and nowhere else.
+pub(crate) fn this_command(token: Option<&str>) -> anyhow::Result<Command> {
+    let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
+    command
+        .env_remove(TOKEN_ENV)
+        .env_remove(TOKEN_FILE_ENV)
+        .stdin(Stdio::null());
+    let mut args = std::env::args_os();
+    command.arg0(args.next().unwrap_or_default());
+    // The subcommand.
+    command.args(args.next());
+    if let Some(token) = token {
+        let (reader, mut writer) = std::io::pipe().context("cannot pass the join token on")?;
+        writer.write_all(token.as_bytes())?;
+        command.args(["--token", STDIN]).stdin(reader);
+    }
+    command.args(without_token(args));
+    Ok(command)
+}
+
+/// Gives such a command an unlock key, whose source may be one that can be read only once.
+pub(crate) fn pass_unlock_key(command: &mut Command, key: &seal::Key) -> anyhow::Result<()> {
+    let (reader, mut writer) = std::io::pipe().context("cannot pass the unlock key on")?;
+    writer.write_all(key.expose_text().as_bytes())?;
+    command.stdin(reader);
+    Ok(())
+}
+
+fn without_token(mut args: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let is_flag = |text: &str| ["--token", "--token-file"].contains(&text);
+    let mut kept = Vec::new();
+    while let Some(arg) = args.next() {
+        let text = arg.to_string_lossy();
+        if is_flag(&text) {
+            args.next();
+        } else if !text.split_once('=').is_some_and(|(flag, _)| is_flag(flag)) {
+            kept.push(arg);
+        }
+    }
+    kept
+}

@@ -1,0 +1,53 @@
+//! The unlock key: from a file, or from an operator for whom the daemon waits.
+
+use std::path::Path;
+
+use anyhow::Context;
+use docker_server::{Phase, Server};
+use node::{LOCKED, Locked, Start};
+use seal::Key;
+
+use crate::cli::{KeyArgs, NodeArgs};
+use crate::run::Entry;
+use crate::{detach, report, token};
+
+/// The key in the file that was named, if one was.
+pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
+    let Some(path) = &args.unlock_key_file else {
+        return Ok(None);
+    };
+    // A child in the background is given the key by its parent.
+    let (line, from) = match path == Path::new(token::STDIN) || detach::is_child() {
+        true => (token::first_line(std::io::stdin()), "standard input".into()),
+        false => {
+            let line = std::fs::File::open(path).and_then(token::first_line);
+            (line, path.to_string_lossy())
+        }
+    };
+    let key = || anyhow::Ok(Some(line?.parse()?));
+    key().with_context(|| format!("cannot read the unlock key from {from}"))
+}
+
+/// Begins to wait for the key, if this start needs one and has none.
+pub(crate) async fn find(args: &NodeArgs, entry: &Entry) -> anyhow::Result<Option<Locked>> {
+    match (&entry.start, &entry.unlock_key) {
+        (Start::Run { .. }, None) => Ok(Locked::find(&args.state_dir, &args.control_socket).await?),
+        _ => Ok(None),
+    }
+}
+
+/// Tells everybody that the daemon is locked. It counts as started: nobody could unlock it on a
+/// machine that waits for it to finish booting.
+pub(crate) fn announce(locked: &Locked, state_dir: &Path, api: &Server) {
+    api.set_phase(Phase::Locked(locked.unlocker()));
+    tracing::warn!("{LOCKED}");
+    report::without_node(state_dir, LOCKED);
+    report::say(format_args!("{}{LOCKED}", detach::WAITS));
+}
+
+/// Takes that back, and makes way for the node.
+pub(crate) async fn finish(locked: Locked, state_dir: &Path, api: &Server) {
+    api.set_phase(Phase::Pending);
+    report::without_node(state_dir, "the node is starting");
+    locked.close().await;
+}

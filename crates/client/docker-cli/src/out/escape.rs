@@ -1,0 +1,97 @@
+//! Text that others wrote, made harmless for a terminal.
+//!
+//! Control characters are written as in JSON, so JSON that passes through keeps its meaning.
+
+use serde_json::Value;
+
+/// A text that stays on one line and in one column.
+pub fn line(text: &str) -> String {
+    escaped(text, |_| false)
+}
+
+/// A text that keeps its lines and tabs.
+pub fn lines(text: &str) -> String {
+    escaped(text, |rest| {
+        rest.starts_with(['\n', '\t']) || rest.starts_with("\r\n")
+    })
+}
+
+/// A line of a program's output: it keeps tabs and colours, and its colours end with it.
+pub fn coloured(text: &str) -> String {
+    let is_colour = |rest: &str| {
+        let is_parameter = |c: char| c.is_ascii_digit() || c == ';' || c == ':';
+        let sequence = rest.strip_prefix("\x1b[");
+        sequence.is_some_and(|rest| rest.trim_start_matches(is_parameter).starts_with('m'))
+    };
+    let shown = escaped(text, |rest| rest.starts_with('\t') || is_colour(rest));
+    match shown.contains('\x1b') {
+        true => shown + "\x1b[0m",
+        false => shown,
+    }
+}
+
+/// A value with all its texts and keys escaped.
+pub(super) fn value(given: Value, escape: fn(&str) -> String) -> Value {
+    let key = |key: String| match key.starts_with(&super::object::unprinted("")) {
+        true => key,
+        false => escape(&key),
+    };
+    match given {
+        Value::String(text) => escape(&text).into(),
+        Value::Array(items) => items.into_iter().map(|item| value(item, escape)).collect(),
+        Value::Object(fields) => fields
+            .into_iter()
+            .map(|(k, v)| (key(k), value(v, escape)))
+            .collect(),
+        plain => plain,
+    }
+}
+
+/// `keeps` is shown the text from a control character on.
+fn escaped(text: &str, keeps: impl Fn(&str) -> bool) -> String {
+    let mut out = String::with_capacity(text.len());
+    for (at, c) in text.char_indices() {
+        match c {
+            _ if !is_control(c) || keeps(&text[at..]) => out.push(c),
+            '\n' => out.push_str("\\n"),
+            '\r' => out.push_str("\\r"),
+            '\t' => out.push_str("\\t"),
+            _ => out.push_str(&format!("\\u{:04x}", u32::from(c))),
+        }
+    }
+    out
+}
+
+/// Also Unicode's line separators and what changes the direction of writing.
+fn is_control(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
+        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn output_keeps_its_colours_and_nothing_else() {
+        assert_eq!(coloured("\x1b[1;31mred\t."), "\x1b[1;31mred\t.\x1b[0m");
+        assert_eq!(
+            coloured("\x1b[2J\r\x1b]0;m\x07"),
+            r"\u001b[2J\r\u001b]0;m\u0007"
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn nothing_steers_and_json_means_the_same(text in "[\\x00-\\xff\u{202e}]{0,30}") {
+            let steers = |c: char| c.is_control() || c == '\u{202e}';
+            prop_assert!(!line(&text).contains(steers));
+            let json = lines(&Value::from(text.clone()).to_string());
+            prop_assert!(!json.contains(steers));
+            prop_assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
+        }
+    }
+}

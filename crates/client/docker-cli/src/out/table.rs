@@ -1,0 +1,73 @@
+//! Columns of text, aligned, three spaces apart.
+
+/// Spaces between columns, as Docker's command line has them.
+const GAP: usize = 3;
+
+/// A longer cell pushes the rest of its own line aside, instead of widening every line.
+const WIDTH_MAX: usize = 1_000;
+
+/// Lines of cells as a text with aligned columns; the last column is not padded. Control characters
+/// in cells are escaped.
+pub fn align(lines: &[Vec<String>]) -> String {
+    let lines: Vec<_> = lines.iter().map(tabbed).collect();
+    align_tabbed(&lines)
+}
+
+/// Cells as one line for [`align_tabbed`].
+pub(super) fn tabbed(cells: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let cells = cells
+        .into_iter()
+        .map(|cell| super::escape::line(cell.as_ref()));
+    cells.collect::<Vec<_>>().join("\t")
+}
+
+/// Aligns lines whose cells have tabs between them.
+pub(super) fn align_tabbed(lines: &[String]) -> String {
+    let mut widths = Vec::new();
+    for (column, cell) in lines.iter().flat_map(|line| line.split('\t').enumerate()) {
+        widths.resize(widths.len().max(column + 1), 0);
+        widths[column] = match cell.chars().count() {
+            width @ ..=WIDTH_MAX => width.max(widths[column]),
+            _ => widths[column],
+        };
+    }
+    let mut text = String::new();
+    for line in lines {
+        let cells = line.split('\t').zip(&widths);
+        let shown: String = cells
+            .map(|(cell, width)| format!("{cell:<width$}{:GAP$}", ""))
+            .collect();
+        text.push_str(shown.trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+/// A text on one line, cut to a number of characters with an ellipsis.
+pub fn truncate(text: &str, chars_max: usize) -> String {
+    let line = text.replace(['\n', '\r', '\t'], " ");
+    if line.chars().count() <= chars_max {
+        return line;
+    }
+    let kept: String = line.chars().take(chars_max.saturating_sub(1)).collect();
+    format!("{}…", kept.trim_end())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_align_and_lines_have_no_trailing_space() {
+        let row = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
+        let text = align(&[row(["ID", "NAME", "ERROR"]), row(["ab12", "w", ""])]);
+        assert_eq!(text, "ID     NAME   ERROR\nab12   w\n");
+    }
+
+    #[test]
+    fn long_texts_are_cut_with_an_ellipsis() {
+        assert_eq!(truncate("abcdef", 6), "abcdef");
+        assert_eq!(truncate("abcdefg", 6), "abcde…");
+        assert_eq!(truncate("a\nb", 6), "a b");
+    }
+}

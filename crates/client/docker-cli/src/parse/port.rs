@@ -1,0 +1,269 @@
+//! `--publish`: `8080:80/tcp`, `127.0.0.1:8080:80`, ranges, or
+//! `published=8080,target=80,protocol=tcp,mode=host`.
+
+use std::ops::RangeInclusive;
+
+use types::service::LOCALHOST_PORT;
+use wire::api::PortConfig;
+use wire::api::port_config::{Protocol, PublishMode};
+
+use super::keyed::{is_long, pairs};
+
+type Result<T> = std::result::Result<T, String>;
+
+/// Reads published ports; a range gives one for each port.
+///
+/// # Errors
+/// If a port is not from 1 to 65535, ranges differ in length, or the address is not
+/// localhost.
+pub fn publish(text: &str) -> Result<Vec<PortConfig>> {
+    if is_long(text) {
+        long(text).map(|port| vec![port])
+    } else {
+        short(text)
+    }
+}
+
+fn long(text: &str) -> Result<PortConfig> {
+    let mut config = PortConfig::default();
+    let mut bound = "";
+    for (key, value) in pairs(text)? {
+        match key.as_str() {
+            "target" => config.target_port = port(&value)?,
+            "published" if value == "0" => config.published_port = 0,
+            "published" => config.published_port = port(&value)?,
+            "protocol" => config.protocol = protocol(&value)?.into(),
+            "name" => config.name = value,
+            "host_ip" => bound = name_for(&value)?,
+            "mode" => config.publish_mode = mode(&value)?.into(),
+            _ => return Err(format!("unknown key \"{key}\"")),
+        }
+    }
+    match (bound, config.name.as_str()) {
+        ("", _) => {}
+        (_, "") => bound.clone_into(&mut config.name),
+        _ => return Err("a port on 127.0.0.1 cannot have a name".into()),
+    }
+    match config.target_port {
+        0 => Err("target is required".into()),
+        _ => Ok(config),
+    }
+}
+
+/// The name that says on which address a port is published.
+fn name_for(address: &str) -> Result<&'static str> {
+    Ok(match is_localhost(address)? {
+        true => LOCALHOST_PORT,
+        false => "",
+    })
+}
+
+/// Whether a port with this address is for localhost alone, and not for everybody.
+///
+/// # Errors
+/// If it is for neither: what is bound to one address must not be opened wider.
+pub fn is_localhost(address: &str) -> Result<bool> {
+    match address {
+        "" | "0.0.0.0" | "::" | "[::]" => Ok(false),
+        "127.0.0.1" => Ok(true),
+        _ => Err(format!(
+            "a port cannot be published on {address} alone; use 127.0.0.1, or remove the address \
+             to open it to everybody"
+        )),
+    }
+}
+
+fn short(text: &str) -> Result<Vec<PortConfig>> {
+    let (ports, name) = text.split_once('/').unwrap_or((text, "tcp"));
+    let protocol = protocol(name)?;
+    let mut parts = ports.rsplitn(3, ':');
+    let (target, published, address) = (parts.next(), parts.next(), parts.next());
+    let name = name_for(address.unwrap_or_default())?;
+    let published = match published {
+        None | Some("0") => None,
+        Some("") if address.is_some() => None,
+        Some(published) => Some(range(published)?),
+    };
+    let target = range(target.unwrap_or_default())?;
+    let config = |published_port, target_port| PortConfig {
+        name: name.to_owned(),
+        protocol: protocol.into(),
+        target_port,
+        published_port,
+        ..PortConfig::default()
+    };
+    let Some(published) = published else {
+        return Ok(target.map(|target| config(0, target)).collect());
+    };
+    let count = |range: &RangeInclusive<u32>| range.clone().count();
+    match (count(&published), count(&target)) {
+        // All of them lead to the one.
+        (_, 1) => Ok(published
+            .map(|port| config(port, *target.start()))
+            .collect()),
+        (one, other) if one == other => {
+            let pairs = published.zip(target);
+            Ok(pairs
+                .map(|(published, target)| config(published, target))
+                .collect())
+        }
+        _ => Err("both ranges must have the same length".into()),
+    }
+}
+
+fn range(text: &str) -> Result<RangeInclusive<u32>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (port(first)?, port(last)?);
+    match first <= last {
+        true => Ok(first..=last),
+        false => Err(format!("the range {text} runs backwards")),
+    }
+}
+
+/// A port number.
+///
+/// # Errors
+/// If it is not from 1 to 65535.
+pub fn port(text: &str) -> Result<u32> {
+    let number: Option<u16> = text.parse().ok();
+    let number = number.filter(|n| *n > 0).map(u32::from);
+    number.ok_or_else(|| format!("a port is a number from 1 to 65535, not \"{text}\""))
+}
+
+fn protocol(text: &str) -> Result<Protocol> {
+    match text.to_lowercase().as_str() {
+        "tcp" => Ok(Protocol::Tcp),
+        "udp" => Ok(Protocol::Udp),
+        "sctp" => Ok(Protocol::Sctp),
+        _ => Err(format!(
+            "the protocol must be tcp, udp or sctp, not \"{text}\""
+        )),
+    }
+}
+
+fn mode(text: &str) -> Result<PublishMode> {
+    match text.to_lowercase().as_str() {
+        "ingress" => Ok(PublishMode::Ingress),
+        "host" => Ok(PublishMode::Host),
+        _ => Err(format!("mode must be ingress or host, not \"{text}\"")),
+    }
+}
+
+/// Target ports to take back: `80`, `80/udp`, or what [`publish`] reads, whose published ports do
+/// not matter.
+///
+/// # Errors
+/// If it is not a port.
+pub fn targets(text: &str) -> Result<Vec<(u32, Protocol)>> {
+    let ports = publish(text)?;
+    Ok(ports
+        .iter()
+        .map(|port| (port.target_port, port.protocol()))
+        .collect())
+}
+
+/// A published port as tables show it: `*:8080->80/tcp`. Where each node's engine chooses one, the
+/// service has none, and its tasks say which they have.
+pub fn shown(port: &PortConfig) -> String {
+    let protocol = port.protocol().as_str_name().to_lowercase();
+    let published = match port.published_port {
+        0 => "(per task)".to_owned(),
+        chosen => chosen.to_string(),
+    };
+    let address = match port.name == LOCALHOST_PORT {
+        true => "127.0.0.1",
+        false => "*",
+    };
+    format!("{address}:{published}->{}/{protocol}", port.target_port)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_port_that_engines_choose_is_not_shown_as_0() {
+        let fixed = publish("published=8080,target=80,mode=host").unwrap();
+        assert_eq!(shown(&fixed[0]), "*:8080->80/tcp");
+        let chosen = publish("target=80,mode=host").unwrap();
+        assert_eq!(shown(&chosen[0]), "*:(per task)->80/tcp");
+    }
+
+    #[test]
+    fn short_and_long_syntax_mean_the_same() {
+        assert_eq!(publish("8080:80"), publish("published=8080,target=80"));
+        let host = publish("target=53,protocol=udp,mode=host").unwrap();
+        assert_eq!(host[0].publish_mode(), PublishMode::Host);
+        assert_eq!(publish("80").unwrap()[0].published_port, 0);
+        let ranged: Vec<_> = publish("8000-8002:80-82/udp")
+            .unwrap()
+            .iter()
+            .map(shown)
+            .collect();
+        assert_eq!(
+            ranged,
+            ["*:8000->80/udp", "*:8001->81/udp", "*:8002->82/udp"]
+        );
+    }
+
+    #[test]
+    fn a_port_on_localhost_stays_there() {
+        let short = publish("127.0.0.1:8080:80").unwrap();
+        assert_eq!(shown(&short[0]), "127.0.0.1:8080->80/tcp");
+        assert_eq!(
+            publish("published=8080,target=80,host_ip=127.0.0.1"),
+            Ok(short)
+        );
+        assert_eq!(
+            publish("127.0.0.1::80"),
+            publish("target=80,host_ip=127.0.0.1")
+        );
+        assert_eq!(publish("0.0.0.0:8080:80"), publish("8080:80"));
+        assert!(publish("target=80,host_ip=127.0.0.1,name=web").is_err());
+    }
+
+    #[test]
+    fn several_published_ports_can_lead_to_one() {
+        let ports = publish("8000-8001:80").unwrap();
+        let ports: Vec<_> = ports
+            .iter()
+            .map(|p| (p.published_port, p.target_port))
+            .collect();
+        assert_eq!(ports, [(8000, 80), (8001, 80)]);
+    }
+
+    #[test]
+    fn bad_ports_are_refused() {
+        for bad in [
+            "",
+            "0",
+            "65536:80",
+            "a:80",
+            "1-2:3-5",
+            "2-1",
+            "10.0.0.1:80:80",
+            "80/icmp",
+        ] {
+            assert!(publish(bad).is_err(), "{bad}");
+        }
+        assert!(publish("published=80").is_err());
+        assert!(publish("target=80,mode=both").is_err());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn any_text_is_read_or_refused(text in "[0-9:/=,a-z-]{0,24}") {
+            let _either = publish(&text);
+        }
+
+        #[test]
+        fn every_pair_of_ports_round_trips(published: u16, target: u16) {
+            let read = publish(&format!("{published}:{target}"));
+            prop_assert_eq!(read.is_ok(), published > 0 && target > 0);
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Objects as `swarmctl` shows them: Docker's JSON, and what goes beyond it.
+
+pub mod cluster;
+pub mod node;
+pub mod options;
+pub mod rows;
+pub mod service;
+pub mod task;
+
+pub use docker_json::show::{
+    Fields, annotations, begin, container, dashed, driver, each, nanos, payload, texts, time,
+};
+use serde_json::{Value, json};
+use wire::api;
+
+/// A network.
+pub fn network(network: &api::Network) -> Value {
+    let empty = api::NetworkSpec::default();
+    let spec = network.spec.as_ref().unwrap_or(&empty);
+    let shown = docker_json::show::network::spec(spec).done();
+    let subnet =
+        |c: &api::IpamConfig| json!({"Subnet": c.subnet, "Range": c.range, "Gateway": c.gateway});
+    let subnets = network
+        .ipam
+        .as_ref()
+        .map(|ipam| each(&ipam.configs, subnet));
+    begin(&network.id, network.meta.as_ref())
+        .with("Spec", shown)
+        .maybe("DriverState", network.driver_state.as_ref().map(driver))
+        .maybe("IPAMConfigs", subnets)
+        .done()
+}

@@ -1,0 +1,80 @@
+//! A service with its options and the runs of its schedule.
+
+use calendar::LeftOut;
+use docker_json::show::service as docker;
+use serde_json::{Value, json};
+use types::options::{Rebalance, Schedule, ServiceOptions};
+use wire::api::{Service, ServiceSpec, Task};
+
+use super::{Fields, options, texts};
+use crate::out::human;
+
+/// The whole object. The tasks are those of the service; only what a schedule left out is read
+/// from them.
+pub fn service(service: &Service, tasks: &[Task]) -> Value {
+    let next = options::next_run(service, human::now()).map(|at| at.to_string());
+    let job = service.job_status.as_ref().map(|job| {
+        docker::job_status(job)
+            .maybe("NextExecution", next.map(Value::from))
+            .maybe("LeftOut", options::left_out(service, tasks).map(left_out))
+            .done()
+    });
+    docker::service(service)
+        .maybe("Spec", service.spec.as_ref().map(spec))
+        .maybe("PreviousSpec", service.previous_spec.as_ref().map(spec))
+        .maybe("JobStatus", job)
+        .done()
+}
+
+fn left_out(left_out: LeftOut) -> Value {
+    json!({
+        "Runs": left_out.count,
+        "LastDue": left_out.newest.to_string(),
+        "Reason": left_out.reason,
+    })
+}
+
+/// A spec.
+pub fn spec(spec: &ServiceSpec) -> Value {
+    let (options, labels) = options::read(spec);
+    docker::spec(spec)
+        .with("Labels", texts(&labels))
+        .unless_empty("Options", service_options(&options))
+        .done()
+}
+
+/// What goes beyond Docker's spec.
+fn service_options(options: &ServiceOptions) -> Value {
+    let texts = |items: Vec<String>| Value::from(items);
+    let depends_on = options.depends_on.iter().map(ToString::to_string).collect();
+    let moves_by_itself = options.rebalance != Rebalance::default();
+    let deadline = options
+        .progress_deadline
+        .map(|d| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX));
+    Fields::default()
+        .maybe("Strategy", options.strategy.map(|s| s.to_string().into()))
+        .unless_empty("Priority", options.priority)
+        .unless_empty("Affinities", texts(options.affinities.clone()))
+        .unless_empty("DependsOn", texts(depends_on))
+        .maybe("Schedule", options.schedule.as_ref().map(schedule))
+        .maybe(
+            "Rebalance",
+            moves_by_itself.then(|| options.rebalance.to_string().into()),
+        )
+        .maybe("ProgressDeadline", deadline.map(Value::from))
+        .done()
+}
+
+fn schedule(schedule: &Schedule) -> Value {
+    let zone = match schedule.time_zone.as_str() {
+        "" => "UTC",
+        zone => zone,
+    };
+    json!({
+        "Cron": schedule.cron,
+        "TimeZone": zone,
+        "Concurrency": schedule.concurrency.to_string(),
+        "Missed": schedule.missed.to_string(),
+        "History": schedule.history,
+    })
+}

@@ -1,0 +1,277 @@
+//! Applies the flags that may be repeated to a spec: first takes away, then adds or replaces.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::Hash;
+
+use wire::api::config_reference::Target as ConfigTarget;
+use wire::api::container_spec::DnsConfig;
+use wire::api::placement_preference::Preference;
+use wire::api::secret_reference::Target as SecretTarget;
+use wire::api::{
+    ConfigReference, ContainerSpec, NetworkAttachmentConfig, Placement, PortConfig,
+    SecretReference, ServiceSpec, TaskSpec,
+};
+
+use super::build::container_mut;
+use super::error::{Result, SpecError};
+use crate::flags::lists::{Edits, List};
+use crate::parse::reference::{FileReference, Ids};
+use crate::parse::{capability, env, keyed, mount, port, reference, resource};
+
+/// Applies all lists. `ids` has an id for every name that [`wanted`] gives.
+///
+/// # Errors
+/// If a value cannot be read, naming its flag.
+pub fn apply(spec: &mut ServiceSpec, edits: &Edits, ids: &Ids) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    wire::labels::unescape(labels);
+    on(List::Label).map(labels)?;
+    ports(spec, &on(List::Publish))?;
+    let task = spec.task.get_or_insert_default();
+    placement(task, edits)?;
+    networks(&mut task.networks, &on(List::Network), ids)?;
+    let container = container_mut(task)?;
+    identity(container, edits)?;
+    files(container, edits, ids)?;
+    resolver(container, edits)?;
+    limits(container, edits)
+}
+
+/// Names of secrets, configs and networks that the flags add.
+///
+/// # Errors
+/// If a value cannot be read, naming its flag.
+pub fn wanted(edits: &Edits, list: List) -> Result<Vec<String>> {
+    let refuse = |text: &str, why: String| SpecError::flag(&edits.flag(list), text, why);
+    let name = |text: &String| match list {
+        List::Network => reference::network(text).map(|n| n.target),
+        _ => reference::file(text).map(|f| f.source),
+    };
+    let added = edits.added(list).iter();
+    added
+        .map(|text| name(text).map_err(|why| refuse(text, why)))
+        .collect()
+}
+
+struct Edit<'a> {
+    list: List,
+    edits: &'a Edits,
+}
+
+type Read<T> = std::result::Result<T, String>;
+
+impl Edit<'_> {
+    /// Takes away what `named` says, then adds, replacing what has the same `key`. Two files,
+    /// mounts or ports of one command in the same place are a slip: one of them would be missing.
+    fn items<T, K: Eq + Hash>(
+        &self,
+        items: &mut Vec<T>,
+        named: impl Fn(&T, &str) -> bool,
+        key: impl Fn(&T) -> K,
+        read: impl Fn(&str) -> Read<Vec<T>>,
+    ) -> Result<()> {
+        for name in self.edits.removed(self.list) {
+            items.retain(|item| !named(item, name));
+        }
+        let places = [List::Mount, List::Secret, List::Config, List::Publish];
+        let known = items.iter().enumerate().rev();
+        let mut known: HashMap<_, _> = known.map(|(at, item)| (key(item), at)).collect();
+        let mut given = BTreeSet::new();
+        for text in self.edits.added(self.list) {
+            let refuse = |why| SpecError::flag(&self.edits.flag(self.list), text, why);
+            for item in read(text).map_err(refuse)? {
+                let place = *known.entry(key(&item)).or_insert(items.len());
+                if !given.insert(place) && places.contains(&self.list) {
+                    return Err(refuse("one before it is for the same place".into()));
+                }
+                match items.get_mut(place) {
+                    Some(old) => *old = item,
+                    None => items.push(item),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Items that are their own names.
+    fn texts(&self, items: &mut Vec<String>, check: impl Fn(&str) -> Read<()>) -> Result<()> {
+        let read = |text: &str| check(text).map(|()| vec![text.to_owned()]);
+        self.items(items, |item, name| item == name, Clone::clone, read)
+    }
+
+    fn map(&self, map: &mut BTreeMap<String, String>) -> Result<()> {
+        for key in self.edits.removed(self.list) {
+            map.remove(key);
+        }
+        for text in self.edits.added(self.list) {
+            let refuse = |why: String| SpecError::flag(&self.edits.flag(self.list), text, why);
+            map.extend([keyed::label(text).map_err(refuse)?]);
+        }
+        Ok(())
+    }
+}
+
+fn not_empty(text: &str) -> Read<()> {
+    if text.trim().is_empty() {
+        Err("the value is empty".into())
+    } else {
+        Ok(())
+    }
+}
+
+fn ports(spec: &mut ServiceSpec, edit: &Edit<'_>) -> Result<()> {
+    let removed = edit.edits.removed(List::Publish);
+    if removed.is_empty() && edit.edits.added(List::Publish).is_empty() {
+        return Ok(());
+    }
+    let mut targets = BTreeSet::new();
+    for text in removed {
+        targets
+            .extend(port::targets(text).map_err(|why| SpecError::flag("publish-rm", text, why))?);
+    }
+    let named = |p: &PortConfig, _: &str| targets.contains(&(p.target_port, p.protocol()));
+    let place = |p: &PortConfig| {
+        let unnumbered = (p.published_port == 0).then(|| (p.target_port, p.name.clone()));
+        (p.published_port, p.protocol, p.publish_mode, unnumbered)
+    };
+    let ports = &mut spec.endpoint.get_or_insert_default().ports;
+    edit.items(ports, named, place, port::publish)
+}
+
+fn placement(task: &mut TaskSpec, edits: &Edits) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    let mut placement = task.placement.take().unwrap_or_default();
+    on(List::Constraint).texts(&mut placement.constraints, not_empty)?;
+    let spread = |p: &wire::api::PlacementPreference| match &p.preference {
+        Some(Preference::Spread(over)) => format!("spread={}", over.spread_descriptor),
+        None => String::new(),
+    };
+    on(List::Preference).items(
+        &mut placement.preferences,
+        |p, name| spread(p) == name,
+        Clone::clone,
+        |text| resource::preference(text).map(|p| vec![p]),
+    )?;
+    task.placement = (placement != Placement::default()).then_some(placement);
+    generic(task, &on(List::Generic))
+}
+
+fn generic(task: &mut TaskSpec, edit: &Edit<'_>) -> Result<()> {
+    if edit.edits.added(edit.list).is_empty() && edit.edits.removed(edit.list).is_empty() {
+        return Ok(());
+    }
+    let reservations = task
+        .resources
+        .get_or_insert_default()
+        .reservations
+        .get_or_insert_default();
+    edit.items(
+        &mut reservations.generic,
+        |r, name| resource::generic_kind(r) == name,
+        |r| resource::generic_kind(r).to_owned(),
+        |text| resource::generic(text).map(|r| vec![r]),
+    )
+}
+
+fn networks(networks: &mut Vec<NetworkAttachmentConfig>, edit: &Edit<'_>, ids: &Ids) -> Result<()> {
+    let id = |name: &str| {
+        ids.networks
+            .get(name)
+            .cloned()
+            .unwrap_or_else(|| name.to_owned())
+    };
+    edit.items(
+        networks,
+        |n, name| n.target == name || n.target == id(name),
+        |item| item.target.clone(),
+        |text| {
+            let mut network = reference::network(text)?;
+            network.target = id(&network.target);
+            Ok(vec![network])
+        },
+    )
+}
+
+fn identity(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    on(List::ContainerLabel).map(&mut container.labels)?;
+    on(List::Sysctl).map(&mut container.sysctls)?;
+    on(List::Group).texts(&mut container.groups, not_empty)?;
+    on(List::Env).items(
+        &mut container.env,
+        |variable, name| env::name(variable) == name,
+        |variable| env::name(variable).to_owned(),
+        |text| {
+            let lookup = |name: &str| std::env::var(name).ok();
+            env::variable(text, lookup).map(|v| vec![v])
+        },
+    )
+}
+
+fn files(container: &mut ContainerSpec, edits: &Edits, ids: &Ids) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    on(List::Mount).items(
+        &mut container.mounts,
+        |m, target| m.target == target,
+        |item| item.target.clone(),
+        |text| mount::mount(text).map(|m| vec![m]),
+    )?;
+    let secret = |FileReference { source, file }: FileReference| SecretReference {
+        secret_id: ids.secrets.get(&source).cloned().unwrap_or_default(),
+        secret_name: source,
+        target: Some(SecretTarget::File(file)),
+    };
+    on(List::Secret).items(
+        &mut container.secrets,
+        |s, name| s.secret_name == name || s.secret_id == name,
+        |item| item.target.clone(),
+        |text| Ok(vec![secret(reference::file(text)?)]),
+    )?;
+    let config = |FileReference { source, file }: FileReference| ConfigReference {
+        config_id: ids.configs.get(&source).cloned().unwrap_or_default(),
+        config_name: source,
+        target: Some(ConfigTarget::File(file)),
+    };
+    on(List::Config).items(
+        &mut container.configs,
+        |c, name| c.config_name == name || c.config_id == name,
+        |item| item.target.clone(),
+        |text| Ok(vec![config(reference::file(text)?)]),
+    )
+}
+
+fn resolver(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    let address = |text: &str| match text.parse::<std::net::IpAddr>() {
+        Ok(_) => Ok(()),
+        Err(_) => Err("expected an IP address".to_owned()),
+    };
+    let mut dns = container.dns_config.take().unwrap_or_default();
+    on(List::Dns).texts(&mut dns.nameservers, address)?;
+    on(List::DnsOption).texts(&mut dns.options, not_empty)?;
+    on(List::DnsSearch).texts(&mut dns.search, not_empty)?;
+    container.dns_config = (dns != DnsConfig::default()).then_some(dns);
+    on(List::Host).items(
+        &mut container.hosts,
+        |line, name| {
+            resource::host(name).is_ok_and(|wanted| wanted == *line)
+                || line.split_whitespace().nth(1) == Some(name)
+        },
+        Clone::clone,
+        |text| resource::host(text).map(|h| vec![h]),
+    )
+}
+
+fn limits(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    on(List::Ulimit).items(
+        &mut container.ulimits,
+        |u, name| u.name == name,
+        |u| u.name.clone(),
+        |text| resource::ulimit(text).map(|u| vec![u]),
+    )?;
+    let (add, drop) = (edits.added(List::CapAdd), edits.added(List::CapDrop));
+    capability::apply(add, drop, container);
+    Ok(())
+}

@@ -1,0 +1,231 @@
+//! The connection to a manager over its control socket, with a deadline on every call.
+
+use std::future::Future;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use tokio::net::UnixStream;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Response, Status};
+use wire::api::ca_client::CaClient;
+use wire::api::control_client::ControlClient;
+use wire::api::logs_client::LogsClient;
+use wire::swarm::v1::authority_client::AuthorityClient;
+use wire::swarm::v1::cluster_client::ClusterClient;
+use wire::swarm::v1::exec_client::ExecClient;
+use wire::swarm::v1::images_client::ImagesClient;
+use wire::swarm::v1::lock_client::LockClient;
+
+use crate::error::{CliError, Result};
+use crate::ssh::Remote;
+
+/// Longest wait for the answer to a call. Managers answer within 5 s when nobody leads.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often a change is tried that others get in the way of.
+const CHANGE_ATTEMPTS_MAX: usize = 5;
+
+/// Largest message accepted: a list of every service of a big cluster fits.
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
+/// Never looked up: the connectors know where to go.
+const AUTHORITY: &str = "http://swarmd";
+
+/// A connected manager.
+#[derive(Clone)]
+pub struct Client {
+    channel: Channel,
+    /// `None` for another machine.
+    socket: Option<PathBuf>,
+}
+
+impl Client {
+    /// Connects to the manager that serves the socket.
+    ///
+    /// # Errors
+    /// If nothing answers there, saying why and what to do.
+    pub async fn connect(socket: &Path) -> Result<Self> {
+        // tonic hides the reason of a failed connection; this finds it out.
+        drop(open(socket).await?);
+        let path = socket.to_owned();
+        let connector = tower::service_fn(move |_| {
+            let path = path.clone();
+            async move { UnixStream::connect(path).await.map(TokioIo::new) }
+        });
+        let endpoint = Endpoint::from_static(AUTHORITY).connect_timeout(CALL_TIMEOUT);
+        let channel = endpoint.connect_with_connector_lazy(connector);
+        Ok(Self {
+            channel,
+            socket: Some(socket.to_owned()),
+        })
+    }
+
+    /// Connects to the manager on another machine.
+    ///
+    /// # Errors
+    /// If the login fails, or nothing answers there.
+    pub async fn connect_over_ssh(remote: Remote) -> Result<Self> {
+        let url = remote.url.clone();
+        let connector = tower::service_fn(move |_| {
+            let dialled = remote.clone().dial();
+            async move { dialled.await.map(TokioIo::new) }
+        });
+        let connected = Endpoint::from_static(AUTHORITY)
+            .connect_with_connector(connector)
+            .await;
+        let channel = connected.map_err(|error| {
+            let why = std::error::Error::source(&error).unwrap_or(&error);
+            CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
+        })?;
+        Ok(Self {
+            channel,
+            socket: None,
+        })
+    }
+
+    /// The same manager over a new connection.
+    ///
+    /// # Errors
+    /// If nothing answers.
+    pub async fn again(&self) -> Result<Self> {
+        match &self.socket {
+            Some(socket) => Self::connect(socket).await,
+            // A login may ask for a password; the channel logs in again only when it has broken.
+            None => Ok(self.clone()),
+        }
+    }
+
+    /// Objects of the cluster.
+    pub fn control(&self) -> ControlClient<Channel> {
+        ControlClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Status, progress, explanations.
+    pub fn cluster(&self) -> ClusterClient<Channel> {
+        ClusterClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// What registries say, as the manager's machine hears it.
+    pub fn images(&self) -> ImagesClient<Channel> {
+        ImagesClient::new(self.channel.clone())
+    }
+
+    /// The root certificate and the unlock key.
+    pub fn ca(&self) -> CaClient<Channel> {
+        CaClient::new(self.channel.clone())
+    }
+
+    /// What takes the unlock key.
+    pub fn lock(&self) -> LockClient<Channel> {
+        LockClient::new(self.channel.clone())
+    }
+
+    /// The ways back into the cluster.
+    pub fn authority(&self) -> AuthorityClient<Channel> {
+        AuthorityClient::new(self.channel.clone())
+    }
+
+    /// Commands in tasks.
+    pub fn exec(&self) -> ExecClient<Channel> {
+        ExecClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Output of tasks.
+    pub fn logs(&self) -> LogsClient<Channel> {
+        LogsClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+}
+
+/// The answer to a call, waited for no longer than [`CALL_TIMEOUT`].
+///
+/// # Errors
+/// If the cluster refuses or does not answer; `attempt` is a verb with its object.
+pub fn call<'a, T: 'a>(
+    attempt: &'a str,
+    answer: impl Future<Output = Result<Response<T>, Status>> + 'a,
+) -> impl Future<Output = Result<T>> + 'a {
+    // Requests are large and travel inside the future; a box keeps the callers' futures small.
+    let answer = Box::pin(answer);
+    async move {
+        match tokio::time::timeout(CALL_TIMEOUT, answer).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) if is_broken(&status) => {
+                let text = format!("{BROKE}; what the call changes may or may not have been done");
+                Err(CliError::call(attempt, &Status::unavailable(text)))
+            }
+            Ok(Err(status)) => Err(CliError::call(attempt, &status)),
+            Err(_) => {
+                let text = format!(
+                    "no answer within {} seconds; what it changes may still be done",
+                    CALL_TIMEOUT.as_secs()
+                );
+                Err(CliError::call(attempt, &Status::unavailable(text)))
+            }
+        }
+    }
+}
+
+/// Reads, changes and writes an object, and does so again when somebody else was faster: operators,
+/// scripts and the cluster itself change the same ones.
+///
+/// # Errors
+/// If it fails for another reason, or others are faster each time.
+pub async fn afresh<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
+    for _ in 1..CHANGE_ATTEMPTS_MAX {
+        match change().await {
+            Err(error) if error.is_outdated() => {}
+            done => return done,
+        }
+    }
+    change().await
+}
+
+const BROKE: &str = "the connection to swarmd broke";
+
+/// The end of a stream, in plain words if the connection broke.
+pub fn lost(status: Status) -> Status {
+    match is_broken(&status) {
+        true => Status::unavailable(BROKE),
+        false => status,
+    }
+}
+
+/// tonic reports a broken connection as an unknown error with a text about transports.
+fn is_broken(status: &Status) -> bool {
+    let codes = [
+        Code::Unknown,
+        Code::Unavailable,
+        Code::Cancelled,
+        Code::Internal,
+    ];
+    codes.contains(&status.code()) && std::error::Error::source(status).is_some()
+}
+
+pub(crate) async fn open(socket: &Path) -> Result<UnixStream> {
+    UnixStream::connect(socket)
+        .await
+        .map_err(|error| unreachable(socket, &error))
+}
+
+fn unreachable(socket: &Path, error: &io::Error) -> CliError {
+    let shown = socket.display();
+    let (what, hint) = match error.kind() {
+        io::ErrorKind::NotFound => ("no such file", "is swarmd running on this machine?"),
+        io::ErrorKind::ConnectionRefused => {
+            ("nobody answers there", "is swarmd running on this machine?")
+        }
+        io::ErrorKind::PermissionDenied => {
+            ("permission denied", "run this as the user that runs swarmd")
+        }
+        _ => {
+            return CliError::Failed(format!(
+                "cannot reach swarmd at {shown}: {error} (set --socket or SWARM_SOCKET)"
+            ));
+        }
+    };
+    CliError::Failed(format!(
+        "cannot reach swarmd at {shown}: {what}: {hint} (set --socket or SWARM_SOCKET)"
+    ))
+}

@@ -1,0 +1,209 @@
+//! Lists that several commands read.
+
+use std::collections::BTreeSet;
+
+use wire::api::list_tasks_request::Filters;
+use wire::api::{self, Task};
+use wire::swarm::v1::StreamTasksRequest;
+
+use crate::client::{Client, call, lost};
+use crate::error::{CliError, Result};
+
+/// Most ids in a filter.
+const IDS_MAX: usize = 500;
+
+/// Hands over the tasks that pass the filters as they come, so that the caller keeps only what it
+/// needs of them. A `summary` leaves their specs out.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn each_task(
+    client: &Client,
+    filters: &Filters,
+    summary: bool,
+    take: impl FnMut(Task),
+) -> Result<()> {
+    let request = StreamTasksRequest {
+        filters: Some(filters.clone()),
+        summary,
+        ..<_>::default()
+    };
+    stream_tasks(client, request, take).await
+}
+
+/// As [`each_task`], with what a table shows of each.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn each_task_in_brief(
+    client: &Client,
+    filters: &Filters,
+    take: impl FnMut(Task),
+) -> Result<()> {
+    let request = StreamTasksRequest {
+        filters: Some(filters.clone()),
+        brief: true,
+        ..<_>::default()
+    };
+    stream_tasks(client, request, take).await
+}
+
+async fn stream_tasks(
+    client: &Client,
+    request: StreamTasksRequest,
+    mut take: impl FnMut(Task),
+) -> Result<()> {
+    const ATTEMPT: &str = "list the tasks";
+    let mut pages = call(ATTEMPT, client.cluster().stream_tasks(request)).await?;
+    let broke = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(page) = pages.message().await.map_err(broke)? {
+        page.tasks.into_iter().for_each(&mut take);
+    }
+    Ok(())
+}
+
+/// All tasks that pass the filters; a `summary` leaves their specs out.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn tasks(client: &Client, filters: &Filters, summary: bool) -> Result<Vec<Task>> {
+    let mut tasks = Vec::new();
+    each_task(client, filters, summary, |task| tasks.push(task)).await?;
+    Ok(tasks)
+}
+
+/// A filter for the objects with these ids. For many it is none: managers of earlier versions
+/// compare each id with each object.
+pub fn by_ids<'a>(ids: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+    let ids: BTreeSet<_> = ids.into_iter().filter(|id| !id.is_empty()).collect();
+    match ids.len() {
+        ..=IDS_MAX => ids.into_iter().cloned().collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The nodes with these ids; all of them if none is given.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn nodes(client: &Client, ids: Vec<String>) -> Result<Vec<api::Node>> {
+    let filters = api::list_nodes_request::Filters {
+        id_prefixes: ids,
+        ..<_>::default()
+    };
+    let request = api::ListNodesRequest {
+        filters: Some(filters),
+    };
+    let listed = call("list the nodes", client.control().list_nodes(request)).await?;
+    Ok(listed.nodes)
+}
+
+/// The task of a service with the lowest rank, without its spec. Those without a rank do not count.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn first_task<R: Ord>(
+    client: &Client,
+    service_id: &str,
+    rank: impl Fn(&Task) -> Option<R>,
+) -> Result<Option<Task>> {
+    let own = Filters {
+        service_ids: vec![service_id.to_owned()],
+        ..Filters::default()
+    };
+    let mut first: Option<(R, Task)> = None;
+    let compare = |task: Task| {
+        let is_first = |rank: &R| first.as_ref().is_none_or(|(lowest, _)| rank < lowest);
+        if let Some(rank) = rank(&task).filter(is_first) {
+            first = Some((rank, task));
+        }
+    };
+    each_task(client, &own, true, compare).await?;
+    Ok(first.map(|(_, task)| task))
+}
+
+/// The services that pass the filters.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn services(
+    client: &Client,
+    filters: api::list_services_request::Filters,
+) -> Result<Vec<api::Service>> {
+    let mut services = Vec::new();
+    each_service(client, filters, |service| services.push(service)).await?;
+    Ok(services)
+}
+
+/// Hands over the services that pass the filters as they come, so that the caller keeps only what
+/// it needs of them.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn each_service(
+    client: &Client,
+    filters: api::list_services_request::Filters,
+    mut take: impl FnMut(api::Service),
+) -> Result<()> {
+    const ATTEMPT: &str = "list the services";
+    let request = api::ListServicesRequest {
+        filters: Some(filters),
+    };
+    let mut stream = match call(ATTEMPT, client.cluster().stream_services(request.clone())).await {
+        Err(error) if error.is_unimplemented() => {
+            let listed = call(ATTEMPT, client.control().list_services(request)).await?;
+            listed.services.into_iter().for_each(take);
+            return Ok(());
+        }
+        stream => stream?,
+    };
+    let broke = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(service) = stream.message().await.map_err(broke)? {
+        take(service);
+    }
+    Ok(())
+}
+
+/// The networks that pass the filters.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn networks(
+    client: &Client,
+    filters: api::list_networks_request::Filters,
+) -> Result<Vec<api::Network>> {
+    let request = api::ListNetworksRequest {
+        filters: Some(filters),
+        appdata: None,
+    };
+    let listed = call("list the networks", client.control().list_networks(request)).await?;
+    Ok(listed.networks)
+}
+
+/// The configs that pass the filters, without their data where the managers can leave it out.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn configs(
+    client: &Client,
+    filters: api::list_configs_request::Filters,
+) -> Result<Vec<api::Config>> {
+    const ATTEMPT: &str = "list the configs";
+    let request = api::ListConfigsRequest {
+        filters: Some(filters),
+    };
+    let mut stream = match call(ATTEMPT, client.cluster().stream_configs(request.clone())).await {
+        Err(error) if error.is_unimplemented() => {
+            return Ok(call(ATTEMPT, client.control().list_configs(request))
+                .await?
+                .configs);
+        }
+        stream => stream?,
+    };
+    let mut configs = Vec::new();
+    let broke = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(config) = stream.message().await.map_err(broke)? {
+        configs.push(config);
+    }
+    Ok(configs)
+}

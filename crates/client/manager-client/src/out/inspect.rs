@@ -1,0 +1,138 @@
+//! Whole objects as JSON, through a template, or laid out for reading.
+
+use serde_json::Value;
+
+use super::{escape, object, pretty};
+use crate::error::{CliError, Result};
+
+/// Flags of every command that inspects.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct InspectArgs {
+    /// "json" for one object in a line, or a Go template such as '{{json .Spec}}'
+    #[arg(short, long, value_name = "FORMAT")]
+    pub format: Option<String>,
+    /// Lay the objects out for reading
+    #[arg(long, conflicts_with = "format")]
+    pub pretty: bool,
+}
+
+/// Prints what was found, then fails if something was not.
+///
+/// # Errors
+/// If an object was not found or the format is no template for the objects.
+pub fn print(found: Vec<Result<Value>>, args: &InspectArgs) -> Result<()> {
+    let mut objects = Vec::new();
+    let mut missing = Vec::new();
+    for one in found {
+        match one {
+            Ok(object) => objects.push(object),
+            Err(error) => missing.push(error),
+        }
+    }
+    if !objects.is_empty() || missing.is_empty() {
+        super::print_rendered(&render(&objects, args)?)?;
+    }
+    all_of(missing)
+}
+
+/// No error, the only one, or all of them in one sentence.
+///
+/// # Errors
+/// If there is one.
+pub fn all_of(mut errors: Vec<CliError>) -> Result<()> {
+    match errors.len() {
+        0 => Ok(()),
+        1 => Err(errors.remove(0)),
+        _ => {
+            let texts: Vec<_> = errors.iter().map(ToString::to_string).collect();
+            let text = texts.join("; ");
+            let late = |error: &CliError| matches!(error, CliError::NotConverged(_));
+            Err(match errors.iter().all(late) {
+                true => CliError::NotConverged(text),
+                false => CliError::Failed(text),
+            })
+        }
+    }
+}
+
+fn render(objects: &[Value], args: &InspectArgs) -> Result<String> {
+    if args.pretty {
+        return Ok(objects
+            .iter()
+            .map(pretty::layout)
+            .collect::<Vec<_>>()
+            .join("\n"));
+    }
+    match args.format.as_deref() {
+        None | Some("") => {
+            let objects: Value = objects.iter().map(object::printed).collect();
+            Ok(escape::lines(&format!("{objects:#}")))
+        }
+        Some("json") => Ok(objects
+            .iter()
+            .map(|one| escape::line(&object::printed(one).to_string()) + "\n")
+            .collect()),
+        Some(format) => {
+            let template = super::object_template(format)?;
+            let lines = objects
+                .iter()
+                .map(|object| Ok(template.render(object)? + "\n"));
+            lines.collect()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_that_one_object_lacks_leaves_the_others_shown() {
+        let node = |id: &str, labels: &[(&str, &str)], message: &str| {
+            let labels = labels.iter().map(|(k, v)| ((*k).into(), (*v).into()));
+            let annotations = wire::api::Annotations {
+                labels: labels.collect(),
+                ..<_>::default()
+            };
+            docker_cli::show::node::node(&wire::api::Node {
+                id: id.into(),
+                spec: Some(wire::api::NodeSpec {
+                    annotations: Some(annotations),
+                    ..<_>::default()
+                }),
+                status: Some(wire::api::NodeStatus {
+                    message: message.into(),
+                    ..<_>::default()
+                }),
+                ..<_>::default()
+            })
+        };
+        let nodes = [node("n1", &[("zone", "a")], "late"), node("n2", &[], "")];
+        let render = |format: &str| {
+            let format = Some(format.to_owned());
+            let args = InspectArgs {
+                format,
+                ..<_>::default()
+            };
+            render(&nodes, &args)
+        };
+        assert_eq!(
+            render("{{.ID}} {{.Spec.Labels.zone}} {{.Status.Message}}.").unwrap(),
+            "n1 a late.\nn2 <no value> .\n"
+        );
+        assert!(render("{{.Status.Mesage}}").is_err());
+        for format in ["", "json"] {
+            let text = render(format).unwrap();
+            assert_eq!(text.matches("Message").count(), 1, "{text}");
+            assert!(!text.contains("\\u0000"), "{text}");
+        }
+    }
+
+    #[test]
+    fn several_that_are_late_are_late_together_and_one_failure_is_a_failure() {
+        let late = || CliError::NotConverged("late".into());
+        let all = |errors| all_of(errors).unwrap_err().exit_code();
+        assert_eq!(all(vec![late(), late()]), late().exit_code());
+        assert_eq!(all(vec![late(), CliError::Failed("lost".into())]), 1);
+    }
+}

@@ -1,0 +1,72 @@
+//! How results are written to standard output.
+
+pub mod inspect;
+
+use std::io::{IsTerminal, Write};
+
+use serde_json::Value;
+
+pub use docker_cli::out::{escape, human, listing, object, pretty, table, template};
+
+use self::listing::{ListArgs, Listing, unescape};
+use self::template::Template;
+use crate::error::Result;
+
+/// Writes a text to standard output with one line feed at its end. Control characters other than
+/// line feeds and tabs are escaped.
+///
+/// # Errors
+/// If the output is closed.
+pub fn print(text: &str) -> Result<()> {
+    print_rendered(&escape::lines(text))
+}
+
+/// Prints a list as the flags ask.
+///
+/// # Errors
+/// If the format makes no sense or the output is closed.
+pub fn list(listing: &Listing, args: &ListArgs) -> Result<()> {
+    print_rendered(&listing.render(args)?)
+}
+
+/// Writes a text whose values are escaped already, so that a user's template keeps its colours.
+///
+/// # Errors
+/// If the output is closed.
+pub fn print_rendered(text: &str) -> Result<()> {
+    let mut out = std::io::stdout().lock();
+    out.write_all(text.as_bytes())?;
+    if !text.is_empty() && !text.ends_with('\n') {
+        out.write_all(b"\n")?;
+    }
+    Ok(out.flush()?)
+}
+
+/// Prints an answer as a text or, by a `--format`, as JSON or through a template.
+///
+/// # Errors
+/// If the format makes no sense or the output is closed.
+pub fn answer<T>(
+    answer: &T,
+    format: Option<&str>,
+    text: impl Fn(&T) -> String,
+    value: impl Fn(&T) -> Value,
+) -> Result<()> {
+    match format {
+        None => print(&text(answer)),
+        Some("json") => print(&format!("{:#}", object::printed(&value(answer)))),
+        Some(format) => print_rendered(&object_template(format)?.render(&value(answer))?),
+    }
+}
+
+/// Scripts read values of several lines from single objects; people must not be shown forged ones.
+fn object_template(format: &str) -> Result<Template> {
+    let is_read_by_script = !std::io::stdout().is_terminal();
+    Ok(Template::parse(&unescape(format))?.keeping_lines(is_read_by_script))
+}
+
+/// Tells the user something beside the result, in one line. Whoever closed standard error does not
+/// want to know.
+pub fn note(text: &str) {
+    let _closed = writeln!(std::io::stderr(), "{}", escape::line(text));
+}

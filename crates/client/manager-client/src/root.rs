@@ -1,0 +1,172 @@
+//! The cluster's root for commands: flags that name one, and how far its rotation is.
+
+use std::path::Path;
+use std::time::Duration;
+
+use docker_cli::parse::keyed;
+use pki::rotation::{Goal, Lack, Phase};
+use tokio::time::{Instant, sleep};
+use types::cluster::RootCa;
+use types::{Node, NodeState};
+use wire::api;
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::wait::WaitArgs;
+use crate::{input, list, out};
+
+/// Least time between two looks.
+const PERIOD: Duration = Duration::from_millis(200);
+
+/// Nodes that are named in one report.
+const NAMED_MAX: usize = 10;
+
+/// How long a cluster may be without a leader before the waiting is given up.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The content of the file that a flag names; nothing without the flag.
+///
+/// # Errors
+/// If it cannot be read or is empty, which would mean the same as no flag.
+pub fn file(flag: &str, path: Option<&Path>) -> Result<Vec<u8>> {
+    let Some(path) = path else {
+        return Ok(Vec::new());
+    };
+    let refuse = |why: String| CliError::flag(flag, &path.display().to_string(), why);
+    match input::bytes(path) {
+        Ok(bytes) if bytes.is_empty() => Err(refuse("the file is empty".into())),
+        read => read.map_err(|error| refuse(error.to_string())),
+    }
+}
+
+/// The values of `--external-ca`; empty ones name nobody.
+///
+/// # Errors
+/// If one cannot be read.
+pub fn authorities(specs: &[String]) -> Result<Vec<api::ExternalCa>> {
+    let given = specs.iter().filter(|spec| !spec.is_empty());
+    given.map(|spec| authority(spec)).collect()
+}
+
+fn authority(spec: &str) -> Result<api::ExternalCa> {
+    let refuse = |why: &str| CliError::flag("external-ca", spec, why);
+    let mut authority = api::ExternalCa::default();
+    for (key, value) in keyed::pairs(spec).map_err(|why| refuse(&why))? {
+        match key.as_str() {
+            "protocol" if value.eq_ignore_ascii_case("cfssl") => {}
+            "protocol" => return Err(refuse("the only protocol is cfssl")),
+            "url" => authority.url = value,
+            "cacert" => authority.ca_cert = file("external-ca", Some(Path::new(&value)))?,
+            _ => drop(authority.options.insert(key, value)),
+        }
+    }
+    match authority.url.is_empty() {
+        true => Err(refuse("expected protocol=cfssl,url=URL")),
+        false => Ok(authority),
+    }
+}
+
+/// The root that nodes are told to trust, and who holds its rotation back, if there is one.
+async fn look(client: &Client) -> Result<(String, Option<String>)> {
+    let request = api::ListClustersRequest::default();
+    let listed = call("read the root", client.control().list_clusters(request)).await?;
+    let roots = listed
+        .clusters
+        .into_iter()
+        .find_map(|cluster| cluster.root_ca);
+    let roots = RootCa::from(roots.unwrap_or_default());
+    let root = String::from_utf8_lossy(&roots.ca_cert).trim().to_owned();
+    let Some(goal) = Goal::of(&roots) else {
+        return Ok((root, None));
+    };
+    let nodes = list::nodes(client, Vec::new()).await?.into_iter();
+    let nodes: Vec<Node> = nodes.filter_map(|node| node.try_into().ok()).collect();
+    Ok((root, Some(report(&goal, &nodes))))
+}
+
+fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
+    let lacks = nodes
+        .iter()
+        .filter_map(|node| Some((node, goal.lack(node)?)));
+    let mut behind: Vec<_> = lacks.collect();
+    // Those that are down stay until somebody acts.
+    behind.sort_by_key(|(node, _)| (node.status.state != NodeState::Down, node.hostname()));
+    let what = match goal.phase {
+        Phase::Reissue => "have a certificate of the new root",
+        Phase::Settle => "use only the cluster's root",
+    };
+    let mut text = format!(
+        "{} of {} nodes {what}",
+        nodes.len() - behind.len(),
+        nodes.len()
+    );
+    for (node, lack) in behind.iter().take(NAMED_MAX) {
+        let lack = match lack {
+            Lack::Report => "has not reported its certificate",
+            Lack::Certificate => "has a certificate of another root",
+            Lack::Trust => "trusts the old root",
+        };
+        let advice = match node.status.state {
+            NodeState::Down => ", and is down: start it, or remove it with `swarmctl node rm`",
+            NodeState::Disconnected => ", and its swarmd is stopped: start it",
+            _ => "",
+        };
+        text += &format!(
+            "\n  {} ({}) {lack}{advice}",
+            node.hostname().escape_debug(),
+            node.id
+        );
+    }
+    if behind.len() > NAMED_MAX {
+        text += &format!("\n  and {} more", behind.len() - NAMED_MAX);
+    }
+    text
+}
+
+/// Prints the root, and tells of a rotation that is under way.
+///
+/// # Errors
+/// If the cluster cannot be asked.
+pub async fn show(client: &Client) -> Result<()> {
+    let (root, progress) = look(client).await?;
+    if let Some(progress) = progress {
+        format!("A rotation is under way: {progress}")
+            .lines()
+            .for_each(out::note);
+    }
+    out::print(&root)
+}
+
+/// Waits for the end of a rotation, and prints the root.
+///
+/// # Errors
+/// If it ends with the root that was `outgoing`, the time is over, or the cluster cannot be asked.
+pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -> Result<()> {
+    let (start, mut heard, mut last) = (Instant::now(), Instant::now(), String::new());
+    loop {
+        let asked = Instant::now();
+        match look(client).await {
+            Ok((root, None)) if outgoing.is_some_and(|old| old.trim_ascii() == root.as_bytes()) => {
+                return Err(CliError::Failed("the rotation was taken back".into()));
+            }
+            Ok((_, None)) if args.quiet => return Ok(()),
+            Ok((root, None)) => return out::print(&root),
+            Ok((_, Some(progress))) => {
+                if progress != last && !args.quiet {
+                    progress.lines().for_each(out::note);
+                }
+                (heard, last) = (Instant::now(), progress);
+            }
+            Err(error) if error.is_passing() && heard.elapsed() < SILENCE_MAX => {}
+            Err(error) => return Err(error),
+        }
+        if args.timeout.is_some_and(|limit| start.elapsed() >= limit) {
+            let last = last.replace("\n ", ";");
+            return Err(CliError::NotConverged(format!(
+                "the rotation goes on: {last}"
+            )));
+        }
+        // A large cluster is asked less often.
+        sleep(PERIOD.max(asked.elapsed() * 4).min(PERIOD * 25)).await;
+    }
+}

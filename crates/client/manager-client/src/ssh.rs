@@ -1,0 +1,99 @@
+//! A manager on another machine: `ssh` runs `swarmctl dial-stdio` there, which joins its standard
+//! streams to the control socket. Who may do what is decided by the login and the socket's mode.
+
+use std::io;
+use std::path::Path;
+use std::process::Stdio;
+use std::str::FromStr;
+
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Join};
+use tokio::process::{ChildStdin, ChildStdout, Command};
+
+use crate::error::Result;
+
+/// The line that says that the socket is open. Login scripts may write before it.
+const GREETING: &str = "swarmctl: connected\n";
+
+/// Most that they may write.
+const NOISE_BYTES_MAX: u64 = 64 << 10;
+
+/// `ssh://[USER@]HOST[:PORT][/SOCKET]`.
+#[derive(Debug, Clone)]
+pub struct Remote {
+    /// Without the socket, as `ssh` takes it.
+    pub(crate) url: String,
+    socket: Option<String>,
+}
+
+impl FromStr for Remote {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str = "expected ssh://[USER@]HOST[:PORT][/SOCKET]";
+        let rest = text.strip_prefix("ssh://").ok_or(EXPECTED)?;
+        let (host, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        // The path is read by a shell over there.
+        let is_plain = |text: &str, more: &str| {
+            text.chars()
+                .all(|c| c.is_alphanumeric() || more.contains(c))
+        };
+        if host.is_empty() || !is_plain(host, "-_.@:[]%") || !is_plain(socket, "-_./") {
+            return Err(EXPECTED);
+        }
+        Ok(Self {
+            url: format!("ssh://{host}"),
+            socket: (socket.len() > 1).then(|| socket.to_owned()),
+        })
+    }
+}
+
+impl Remote {
+    /// Logs in. `ssh` asks and complains on the terminal, and ends when its input is closed.
+    pub(crate) async fn dial(self) -> io::Result<Join<BufReader<ChildStdout>, ChildStdin>> {
+        let mut ssh = Command::new("ssh")
+            .args(["-T", "-o", "ConnectTimeout=30", "--", &self.url, "swarmctl"])
+            .args(self.socket.map(|path| format!("--socket={path}")))
+            .arg("dial-stdio")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .map_err(|error| io::Error::other(format!("cannot run ssh: {error}")))?;
+        let failed = || io::Error::other("ssh must log in there and find swarmctl in the path");
+        let (from, to) = ssh.stdout.take().zip(ssh.stdin.take()).ok_or_else(failed)?;
+        let mut from = BufReader::new(from).take(NOISE_BYTES_MAX);
+        let mut said = Vec::new();
+        while !said.ends_with(GREETING.as_bytes()) {
+            if from.read_until(b'\n', &mut said).await? == 0 {
+                return Err(failed());
+            }
+        }
+        Ok(tokio::io::join(from.into_inner(), to))
+    }
+}
+
+/// The other end: passes bytes on until either side closes.
+///
+/// # Errors
+/// If nothing answers at the socket.
+pub async fn serve(socket: &Path) -> Result<()> {
+    let stream = crate::client::open(socket).await?.into_std()?;
+    stream.set_nonblocking(false)?;
+    crate::out::print(GREETING)?;
+    let mut to_daemon = stream.try_clone()?;
+    // A plain thread: the runtime would not end while a read of standard input waits.
+    std::thread::spawn(move || {
+        let _closed = pass_on(&mut io::stdin(), &mut to_daemon);
+        to_daemon.shutdown(std::net::Shutdown::Both)
+    });
+    Ok(pass_on(&mut &stream, &mut io::stdout())?)
+}
+
+/// Unlike `io::copy` it flushes: standard output would hold bytes back until a line feed.
+fn pass_on(from: &mut impl io::Read, to: &mut impl io::Write) -> io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    while let count @ 1.. = from.read(&mut buffer)? {
+        to.write_all(&buffer[..count])?;
+        to.flush()?;
+    }
+    Ok(())
+}

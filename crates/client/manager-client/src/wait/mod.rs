@@ -1,0 +1,75 @@
+//! Waits until services are as they were asked to be, and shows how far they are.
+
+mod drive;
+pub mod removed;
+mod state;
+mod view;
+
+use std::time::Duration;
+
+use wire::api::service_spec::Mode;
+
+pub use drive::converge;
+
+use docker_cli::parse::scalar;
+
+/// Flags of every command that waits.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[command(next_help_heading = "Waiting")]
+pub struct WaitArgs {
+    /// Do not wait
+    #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(
+        default_value = "false",
+        hide_default_value = true,
+        hide_possible_values = true
+    )]
+    pub detach: bool,
+    /// Stop waiting after this long, with exit code 3 (default: wait on, unless tasks keep failing)
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    pub timeout: Option<Duration>,
+    /// Do not show progress
+    #[arg(short, long)]
+    pub quiet: bool,
+}
+
+/// A service to wait for.
+#[derive(Debug, Clone, Default)]
+pub struct Target {
+    /// Id.
+    pub id: String,
+    /// Name.
+    pub name: String,
+    /// Version of the service after the change; older news do not count.
+    pub version: u64,
+    /// Its tasks run to an end.
+    pub job: bool,
+    /// Its tasks have nodes instead of slots.
+    pub global: bool,
+    /// Tasks that fail are replaced without limit, so the managers never call it failed.
+    pub restarts_for_ever: bool,
+    /// The command left it as it was: tasks that run need not prove that they are stable.
+    pub is_unchanged: bool,
+}
+
+impl Target {
+    /// The service as the cluster returned it.
+    pub fn of(service: &wire::api::Service) -> Self {
+        use crate::resolve::Named;
+        let version = service.meta.as_ref().and_then(|m| m.version);
+        let restart = service
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.task.as_ref()?.restart);
+        let mode = service.spec.as_ref().and_then(|spec| spec.mode.as_ref());
+        Self {
+            restarts_for_ever: restart.is_none_or(|policy| policy.max_attempts == 0),
+            is_unchanged: false,
+            id: service.id.clone(),
+            name: service.name().to_owned(),
+            version: version.map_or(0, |v| v.index),
+            job: docker_cli::spec::mode::is_job(mode),
+            global: matches!(mode, Some(Mode::Global(_) | Mode::GlobalJob(_))),
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Waits until the tasks of something have ended.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use wire::api::node_status::State as NodeState;
+use wire::api::{self, TaskState};
+use wire::swarm::v1::{RemovalProgress, WatchRemovalRequest};
+
+use super::WaitArgs;
+use super::drive::CONTACT_LOST_MAX;
+use crate::client::{Client, call, lost};
+use crate::error::{CliError, Result};
+use crate::list;
+use crate::out::{self, human};
+use crate::resolve::Named;
+
+/// How often tasks are counted, where no manager does it.
+const POLL: Duration = Duration::from_millis(300);
+
+/// Where counting takes long, the pause is this many times as long, so that the leader spends its
+/// time on ending the tasks.
+const PAUSE_FACTOR: u32 = 3;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// Slots by the id of their service.
+type Slots = BTreeMap<String, BTreeSet<u64>>;
+
+/// What is left of the tasks that are to end.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Left {
+    /// What is waited for, in words; nothing when it is over.
+    waits: Option<String>,
+    /// Tasks of which nobody can know, in words.
+    unknown: Option<String>,
+}
+
+impl Left {
+    fn of(progress: &RemovalProgress) -> Self {
+        Self {
+            waits: match progress.tasks_running {
+                0 => None,
+                1 => Some("1 task still runs".to_owned()),
+                n => Some(format!("{n} tasks still run")),
+            },
+            unknown: unknown(progress),
+        }
+    }
+
+    /// Shows it, and says whether the wait is over.
+    fn tell(self, show: impl Fn(String)) -> bool {
+        let is_over = self.waits.is_none();
+        let texts: Vec<_> = [self.waits, self.unknown].into_iter().flatten().collect();
+        if !texts.is_empty() {
+            show(texts.join("; "));
+        }
+        is_over
+    }
+}
+
+/// Waits until no task that passes the filters may run anywhere, as far as anybody can know. `what`
+/// is the subject of the sentences shown.
+///
+/// # Errors
+/// If time is over, the user interrupts, or no manager can be asked.
+pub async fn gone(
+    client: &Client,
+    filters: api::list_tasks_request::Filters,
+    what: &str,
+    args: &WaitArgs,
+) -> Result<()> {
+    if args.detach {
+        return Ok(());
+    }
+    let shown = RefCell::new("tasks may still run".to_owned());
+    let show = |now: String| {
+        if now != *shown.borrow() && !args.quiet {
+            out::note(&format!("{what}: {now}"));
+        }
+        shown.replace(now);
+    };
+    let over = async {
+        match args.timeout {
+            Some(timeout) => sleep(timeout).await,
+            None => pending().await,
+        }
+    };
+    let stopped = tokio::select! {
+        ended = until_gone(client, &filters, show) => return ended,
+        () = over => {
+            let timeout = args.timeout.map_or_else(String::new, human::go_duration);
+            format!("{what}: after {timeout} ")
+        }
+        _ = tokio::signal::ctrl_c() => format!("interrupted: {what}: "),
+    };
+    let left = shown.borrow();
+    Err(CliError::NotConverged(format!(
+        "{stopped}{left}; it goes on in the background"
+    )))
+}
+
+async fn until_gone(
+    client: &Client,
+    filters: &api::list_tasks_request::Filters,
+    show: impl Fn(String),
+) -> Result<()> {
+    let mut contact = Instant::now();
+    // The leader counts the tasks of services, unless it is of 0.1.0.
+    let mut is_told = *filters
+        == api::list_tasks_request::Filters {
+            service_ids: filters.service_ids.clone(),
+            ..<_>::default()
+        };
+    loop {
+        let mut pause = POLL;
+        let is_over = if is_told {
+            follow(client, &filters.service_ids, &show, &mut contact).await
+        } else {
+            let asked = Instant::now();
+            left(client, filters).await.map(|left| {
+                contact = Instant::now();
+                pause = POLL.max(asked.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+                left.tell(&show)
+            })
+        };
+        match is_over {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(error) if is_told && error.is_unimplemented() => {
+                is_told = false;
+                continue;
+            }
+            // Leadership may move: for a moment nobody answers.
+            Err(error) if error.is_passing() && contact.elapsed() < CONTACT_LOST_MAX => {
+                show(error.to_string());
+            }
+            Err(error) => return Err(error),
+        }
+        sleep(pause).await;
+    }
+}
+
+/// Shows what the leader tells of the tasks of these services until it ends. Whether they are gone.
+async fn follow(
+    client: &Client,
+    service_ids: &[String],
+    show: impl Fn(String),
+    contact: &mut Instant,
+) -> Result<bool> {
+    const ATTEMPT: &str = "wait for the tasks";
+    let request = WatchRemovalRequest {
+        service_ids: service_ids.to_vec(),
+    };
+    let mut news = call(ATTEMPT, client.cluster().watch_removal(request)).await?;
+    let broke = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(progress) = news.message().await.map_err(broke)? {
+        *contact = Instant::now();
+        if Left::of(&progress).tell(&show) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// What may still run somewhere of the tasks that pass the filters, and what holds it up.
+async fn left(client: &Client, filters: &api::list_tasks_request::Filters) -> Result<Left> {
+    let mut on_nodes: BTreeMap<String, u64> = BTreeMap::new();
+    // What nobody told to stop yet goes on until its replacement runs.
+    let mut kept: Slots = BTreeMap::new();
+    let count = |task: api::Task| {
+        if may_run(&task) {
+            if task.desired_state() <= TaskState::Complete {
+                kept.entry(task.service_id).or_default().insert(task.slot);
+            }
+            *on_nodes.entry(task.node_id).or_default() += 1;
+        }
+    };
+    list::each_task(client, filters, true, count).await?;
+    if on_nodes.is_empty() {
+        return Ok(Left::default());
+    }
+    let mut down = down_nodes(client, list::by_ids(on_nodes.keys())).await?;
+    down.retain(|id, _| on_nodes.contains_key(id));
+    let mut left = Left::of(&RemovalProgress {
+        tasks_unknown: down.keys().filter_map(|id| on_nodes.remove(id)).sum(),
+        tasks_running: on_nodes.values().sum(),
+        down_hostnames: down.into_values().collect(),
+    });
+    // Tasks are replaced when their node is drained, not when their service is removed.
+    let are_replaced = !kept.is_empty() && !filters.node_ids.is_empty();
+    if let Some(count) = left.waits.as_mut().filter(|_| are_replaced)
+        && let Some(waiting) = replaced_by(client, &kept).await?
+    {
+        *count = format!("{count}, {waiting}");
+    }
+    Ok(left)
+}
+
+/// Host names of nodes that do not answer, by id: they say nothing of their tasks until they are
+/// back.
+async fn down_nodes(client: &Client, ids: Vec<String>) -> Result<BTreeMap<String, String>> {
+    let mut nodes = list::nodes(client, ids).await?;
+    nodes.retain(|n| {
+        n.status
+            .as_ref()
+            .is_some_and(|s| matches!(s.state(), NodeState::Down | NodeState::Disconnected))
+    });
+    let named = |n: api::Node| (n.id.clone(), n.name().to_owned());
+    Ok(nodes.into_iter().map(named).collect())
+}
+
+fn unknown(progress: &RemovalProgress) -> Option<String> {
+    let names: BTreeSet<_> = progress.down_hostnames.iter().collect();
+    let names: Vec<_> = names.into_iter().map(String::as_str).collect();
+    let tasks = match progress.tasks_unknown {
+        0 => return None,
+        1 => "1 task".to_owned(),
+        n => format!("{n} tasks"),
+    };
+    let verb = if names.len() == 1 { "is" } else { "are" };
+    Some(format!(
+        "{tasks} may still run on {}, which {verb} down",
+        names.join(", ")
+    ))
+}
+
+/// What one of the tasks waits for that are to take over in these slots.
+async fn replaced_by(client: &Client, slots: &Slots) -> Result<Option<String>> {
+    let all_of_them = api::list_tasks_request::Filters {
+        service_ids: slots.keys().cloned().collect(),
+        ..<_>::default()
+    };
+    let mut found = None;
+    let look = |task: api::Task| found = found.take().or_else(|| replacement(&task, slots));
+    list::each_task(client, &all_of_them, true, look).await?;
+    Ok(found)
+}
+
+fn replacement(task: &api::Task, slots: &Slots) -> Option<String> {
+    let slot = slots.get(&task.service_id)?.get(&task.slot)?;
+    let (service, why) = (
+        &task.service_annotations.as_ref()?.name,
+        &task.status.as_ref()?.err,
+    );
+    let waits = task.desired_state() <= TaskState::Complete && !may_run(task) && !why.is_empty();
+    waits.then(|| format!("its replacement {service}.{slot} waits: {why}"))
+}
+
+/// A node has the task and may run it.
+fn may_run(task: &api::Task) -> bool {
+    let state = task
+        .status
+        .as_ref()
+        .map_or(TaskState::New, api::TaskStatus::state);
+    (TaskState::Assigned..=TaskState::Running).contains(&state)
+}

@@ -1,0 +1,281 @@
+//! When a service counts as converged. Pure: the caller says how much time has passed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use wire::api::TaskState;
+use wire::api::update_status::UpdateState;
+use wire::swarm::v1::service_progress::Phase;
+use wire::swarm::v1::{ServiceProgress, TaskProgress};
+
+use super::Target;
+
+/// Tasks that end in one slot before a wait without timeout gives up. One more than the failures
+/// after which the scheduler tries another node.
+const ENDINGS_MAX: usize = 6;
+
+/// How waiting for a service ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// It is as asked and has been stable.
+    Converged,
+    /// It will not get there, with the reason.
+    Failed(String),
+}
+
+/// A service that is waited for. Moments are lengths of time since the wait began.
+pub(super) struct Watched {
+    /// Which.
+    pub target: Target,
+    /// Newest news.
+    pub progress: ServiceProgress,
+    /// How it ended.
+    pub verdict: Option<Verdict>,
+    /// Since when everything runs as asked.
+    stable_since: Option<Duration>,
+    /// An update was seen, which watches its tasks itself.
+    update_seen: bool,
+    /// Ids of the tasks that were seen, by slot or node. The managers keep too few to count them.
+    attempts: BTreeMap<(u64, String), BTreeSet<String>>,
+}
+
+impl Watched {
+    /// Nothing is known yet.
+    pub(super) fn new(target: Target) -> Self {
+        Self {
+            target,
+            progress: ServiceProgress::default(),
+            verdict: None,
+            stable_since: None,
+            update_seen: false,
+            attempts: BTreeMap::new(),
+        }
+    }
+
+    /// Takes news into account.
+    pub(super) fn take(&mut self, progress: ServiceProgress, now: Duration) {
+        let version = progress.version.map_or(0, |v| v.index);
+        if version < self.target.version || self.verdict.is_some() {
+            return;
+        }
+        let failed_meanwhile = progress.tasks_failed > self.progress.tasks_failed;
+        self.progress = progress;
+        self.note_attempts();
+        self.target.is_unchanged &= self.progress.converged && self.progress.tasks_failed == 0;
+        match self.progress.phase() {
+            Phase::Converged if !self.progress.failure.is_empty() => self.fail(),
+            Phase::Converged => {
+                if failed_meanwhile {
+                    self.stable_since = None;
+                }
+                self.stable_since.get_or_insert(now);
+            }
+            Phase::Failed | Phase::Paused | Phase::Removed => self.fail(),
+            Phase::Updating | Phase::RollingBack => {
+                self.update_seen = true;
+                self.stable_since = None;
+            }
+            Phase::Converging | Phase::Unspecified => self.stable_since = None,
+        }
+        self.tick(now);
+    }
+
+    /// Lets time pass.
+    pub(super) fn tick(&mut self, now: Duration) {
+        if self.verdict.is_none() && self.stable_at().is_some_and(|at| at <= now) {
+            self.verdict = Some(Verdict::Converged);
+        }
+    }
+
+    /// When the service will have been stable for long enough, if nothing happens until then.
+    pub(super) fn stable_at(&self) -> Option<Duration> {
+        let monitor = match u64::try_from(self.progress.monitor_ns) {
+            Ok(nanos) if !self.update_seen && !self.target.is_unchanged => {
+                Duration::from_nanos(nanos)
+            }
+            _ => Duration::ZERO,
+        };
+        Some(self.stable_since? + monitor)
+    }
+
+    fn note_attempts(&mut self) {
+        // The runs of a job follow one another without any failure.
+        let tasks = self
+            .progress
+            .tasks
+            .iter()
+            .filter(|task| !self.target.job || task.restarts > 0);
+        for task in tasks {
+            let node = if self.target.global {
+                &task.node_id
+            } else {
+                ""
+            };
+            let seen = self
+                .attempts
+                .entry((task.slot, node.to_owned()))
+                .or_default();
+            seen.insert(task.task_id.clone());
+        }
+    }
+
+    fn is_in_crash_loop(&self) -> bool {
+        self.target.restarts_for_ever
+            && self.progress.phase() == Phase::Converging
+            && self.attempts.values().any(|seen| seen.len() > ENDINGS_MAX)
+    }
+
+    /// Whether its tasks are on their way for the first time: pulling, starting, being verified.
+    fn is_coming_up(&self) -> bool {
+        let is_on_node = |task: &TaskProgress| task.state() >= TaskState::Assigned;
+        self.verdict.is_none()
+            && self.attempts.values().all(|seen| seen.len() <= 1)
+            && self.progress.tasks.iter().all(is_on_node)
+    }
+
+    fn fail(&mut self) {
+        let (phase, failure) = (self.progress.phase(), self.progress.failure.as_str());
+        let name = &self.target.name;
+        let mut again = format!("`swarmctl service update {name}` goes on");
+        let state = self.progress.update_status.as_ref().map(|u| u.state());
+        // To roll a rollback back would bring the version that was left.
+        if state != Some(UpdateState::RollbackPaused) {
+            again.push_str(&format!("; `swarmctl service rollback {name}` goes back"));
+        }
+        let why = match (phase, failure) {
+            (Phase::Paused, "") => format!("the update is paused; {again}"),
+            (Phase::Paused, why) => {
+                format!("the update is paused: {why}; when that is mended, {again}")
+            }
+            (Phase::Removed, _) => "the service was removed".to_owned(),
+            (_, "") => "its tasks failed".to_owned(),
+            (_, why) => why.to_owned(),
+        };
+        self.verdict = Some(Verdict::Failed(why));
+    }
+}
+
+/// Why to stop waiting, if the tasks of a service keep ending. Not while another one is coming up:
+/// many programs crash until their database answers, and get a few attempts more after that.
+pub(super) fn crash_loop(all: &mut [Watched]) -> Option<String> {
+    if all.iter().any(Watched::is_coming_up) {
+        for seen in all.iter_mut().flat_map(|w| w.attempts.values_mut()) {
+            while seen.len() > ENDINGS_MAX / 2 {
+                seen.pop_first();
+            }
+        }
+    }
+    let looping = all
+        .iter()
+        .find(|w| w.verdict.is_none() && w.is_in_crash_loop())?;
+    let name = &looping.target.name;
+    Some(format!(
+        "service {name}: its tasks keep ending ({}); `swarmctl service logs --tail 20 {name}` \
+         shows their output; the cluster goes on restarting them",
+        super::view::unfinished(&looping.progress, &super::view::counts(looping))
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn watched() -> Watched {
+        Watched::new(Target {
+            id: "s".into(),
+            name: "web".into(),
+            version: 5,
+            restarts_for_ever: true,
+            ..Target::default()
+        })
+    }
+
+    fn news(phase: Phase, version: u64) -> ServiceProgress {
+        ServiceProgress {
+            phase: phase.into(),
+            version: Some(wire::api::Version { index: version }),
+            monitor_ns: 5_000_000_000,
+            ..ServiceProgress::default()
+        }
+    }
+
+    #[test]
+    fn a_service_converges_after_it_was_stable_for_the_monitor_period() {
+        let mut web = watched();
+        web.take(news(Phase::Converging, 6), SECOND);
+        assert_eq!(web.stable_at(), None);
+        web.take(news(Phase::Converged, 7), SECOND * 2);
+        web.tick(SECOND * 6);
+        assert_eq!(web.verdict, None);
+        web.tick(SECOND * 7);
+        assert_eq!(web.verdict, Some(Verdict::Converged));
+    }
+
+    #[test]
+    fn a_failure_during_the_monitor_period_starts_it_again() {
+        let mut web = watched();
+        web.take(news(Phase::Converged, 7), SECOND);
+        web.take(news(Phase::Converging, 8), SECOND * 3);
+        web.take(news(Phase::Converged, 9), SECOND * 4);
+        assert_eq!(web.stable_at(), Some(SECOND * 9));
+        let failed = ServiceProgress {
+            tasks_failed: 1,
+            ..news(Phase::Converged, 10)
+        };
+        web.take(failed, SECOND * 5);
+        assert_eq!(web.stable_at(), Some(SECOND * 10));
+    }
+
+    #[test]
+    fn an_update_that_was_seen_to_finish_needs_no_second_watch() {
+        let mut web = watched();
+        web.take(news(Phase::Updating, 6), SECOND);
+        web.take(news(Phase::Converged, 7), SECOND * 2);
+        assert_eq!(web.verdict, Some(Verdict::Converged));
+    }
+
+    #[test]
+    fn news_from_before_the_change_do_not_count() {
+        let mut web = watched();
+        web.take(news(Phase::Converged, 4), SECOND);
+        web.tick(SECOND * 100);
+        assert_eq!(web.verdict, None);
+    }
+
+    #[test]
+    fn what_cannot_converge_ends_the_wait_with_its_reason() {
+        let mut web = watched();
+        let paused = ServiceProgress {
+            failure: "task x failed".into(),
+            ..news(Phase::Paused, 6)
+        };
+        web.take(paused, SECOND);
+        let why = "the update is paused: task x failed; when that is mended, \
+                   `swarmctl service update web` goes on; \
+                   `swarmctl service rollback web` goes back";
+        assert_eq!(web.verdict, Some(Verdict::Failed(why.to_owned())));
+    }
+
+    #[test]
+    fn a_crash_loop_ends_the_wait_once_no_other_service_is_coming_up() {
+        let with_task = |id: usize| ServiceProgress {
+            tasks: vec![TaskProgress {
+                task_id: format!("{id:03}"),
+                slot: 1,
+                state: TaskState::Preparing.into(),
+                ..<_>::default()
+            }],
+            ..news(Phase::Converging, 6)
+        };
+        let mut all = [watched(), watched()];
+        all[1].take(with_task(0), SECOND);
+        let ends_at = (1..50).find(|attempt| {
+            all[1].verdict = (*attempt > 20).then_some(Verdict::Converged);
+            all[0].take(with_task(*attempt), SECOND);
+            crash_loop(&mut all).is_some()
+        });
+        assert_eq!(ends_at, Some(24));
+    }
+}

@@ -1,0 +1,136 @@
+//! `swarmctl import`: reads a running Docker swarm through its Engine API and makes the same here.
+//!
+//! What the cluster has under a name is never changed, so a second run does only what is left.
+//!
+//! | module | job |
+//! |---|---|
+//! | `source` | reads the swarm |
+//! | `convert` | pure: its objects as specs, with what differs |
+//! | `plan` | pure: what becomes of each |
+//! | `secrets` | their values, which the API does not give out |
+//! | `target` | what the cluster has, and making the rest |
+//! | `nodes` | their labels |
+
+mod convert;
+mod nodes;
+mod plan;
+mod secrets;
+mod source;
+mod target;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use manager_client::check::check;
+use manager_client::client::Client;
+use manager_client::error::{CliError, Result};
+use manager_client::{out, registry, resolve};
+use wire::swarm::v1::proposed_change::Change;
+
+use crate::plan::{Plan, Verdict};
+use crate::secrets::Secrets;
+use crate::source::Source;
+use crate::target::Target;
+
+/// Flags of `import`.
+#[derive(Debug, Default, clap::Args)]
+#[command(
+    after_help = "What is here already is never changed, so the command may be repeated. \
+    The exit code is 1 if something cannot be imported; the rest is made."
+)]
+pub struct ImportArgs {
+    /// Socket of a manager of the swarm
+    #[arg(long, value_name = "ADDRESS", value_parser = source::socket)]
+    #[arg(default_value = "unix:///var/run/docker.sock")]
+    from: PathBuf,
+    /// Show what would be made and what cannot, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Read secrets by running `cat` in tasks that have them on the machine of --from
+    #[arg(long)]
+    secrets: bool,
+    /// As --secrets; for the others run a task of this image there, which needs `cat` and `sleep`
+    #[arg(long, value_name = "IMAGE")]
+    secrets_image: Option<String>,
+    /// Send your registry credentials with the services: the swarm does not give out its own
+    #[arg(long)]
+    with_registry_auth: bool,
+    /// Leave a service out (may be repeated)
+    #[arg(long, value_name = "SERVICE")]
+    skip: Vec<String>,
+    /// Import only these services and what they use (default: everything but jobs)
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+/// Imports, and prints a line for each object.
+///
+/// # Errors
+/// If swarm or cluster cannot be asked, or an object cannot be imported.
+pub async fn run(client: &Client, args: &ImportArgs) -> Result<()> {
+    let source = Source::new(args.from.clone());
+    let swarm = source.read().await?;
+    if resolve::the_cluster(client).await?.id == swarm.id {
+        return Err(CliError::Failed(format!(
+            "{source} belongs to this cluster; name the socket of a dockerd with --from"
+        )));
+    }
+    let mut plan = Plan::new(convert::all(&swarm), &args.services, &args.skip)?;
+    let mut target = Target::read(client).await?;
+    target.mark_present(&mut plan).await?;
+    let secrets = Secrets::locate(&source, &swarm, args, &mut plan).await?;
+    if args.with_registry_auth {
+        attach_credentials(&mut plan)?;
+    }
+    rehearse(client, &mut plan).await?;
+    if !args.dry_run {
+        secrets.read(&mut plan).await;
+    }
+    // Before the services, whose constraints ask for them.
+    let mut refused = nodes::import(client, &swarm.nodes, args.dry_run).await?;
+    for at in 0..plan.items.len() {
+        if !args.dry_run {
+            target.make(&mut plan, at).await?;
+        }
+        let item = &plan.items[at];
+        refused += usize::from(matches!(item.verdict, Verdict::Refused(_)));
+        out::print(&item.report(args.dry_run))?;
+    }
+    match (refused, args.dry_run) {
+        (0, _) => Ok(()),
+        (_, true) => Err(CliError::Failed(format!(
+            "{refused} of the swarm's objects cannot be imported; nothing was changed"
+        ))),
+        (_, false) => Err(CliError::Failed(format!(
+            "{refused} of the swarm's objects cannot be imported; remove the cause or create them \
+             yourself, then import again"
+        ))),
+    }
+}
+
+fn attach_credentials(plan: &mut Plan) -> Result<()> {
+    for item in plan.items.iter_mut().filter(|item| item.is_wanted()) {
+        if let Some(Change::Service(spec)) = &mut item.change {
+            registry::attach(spec)?;
+        }
+    }
+    Ok(())
+}
+
+/// Has the leader try all that is to be made. It names a limited number of refusals, and none of
+/// services beside one of a network, so it is asked until it has no more.
+async fn rehearse(client: &Client, plan: &mut Plan) -> Result<()> {
+    loop {
+        let answer = match check(client, plan.changes()).await {
+            Err(error) if error.is_unimplemented() => {
+                let why = "the leader runs a version of swarmd without import; upgrade it";
+                return Err(CliError::Failed(why.into()));
+            }
+            answer => answer?,
+        };
+        if !plan.take_refusals(&answer.refusals) {
+            return Ok(());
+        }
+    }
+}

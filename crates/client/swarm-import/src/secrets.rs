@@ -1,0 +1,265 @@
+//! The values of secrets, read from tasks that have them. They stay in memory.
+//!
+//! The engine's `cp` shows an empty file in their place, so `cat` is run in the container.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use http::Method;
+use manager_client::error::{CliError, Result};
+use manager_client::out;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use wire::swarm::v1::proposed_change::Change;
+
+use crate::ImportArgs;
+use crate::plan::{Item, Plan, Verdict};
+use crate::source::{Source, Swarm, each, helper_labels, text};
+
+/// The service that is run for secrets that no task on the machine has.
+const HELPER: &str = "swarmctl-import";
+
+/// Its task ends by itself after this many seconds, should the import be killed.
+const HELPER_SECS: &str = "600";
+
+/// How long it may take to run; its image may have to be pulled.
+const START_MAX: Duration = Duration::from_secs(120);
+
+/// How long after its output has ended the engine may take to tell how a command ended.
+const EXIT_MAX: Duration = Duration::from_secs(10);
+
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// Containers that are tried for one secret.
+const PLACES_MAX: usize = 3;
+
+const NOT_ASKED: &str =
+    "the swarm does not give out its value; use --secrets, or create it here under this name";
+const TEMPLATE: &str = "it is a template, and tasks have only what it expands to; create it here";
+const ELSEWHERE: &str = "no task on the machine of --from has it; use --secrets-image";
+
+/// A file in a container.
+struct Place {
+    container: String,
+    path: String,
+}
+
+pub(crate) struct Secrets<'a> {
+    source: &'a Source,
+    swarm: &'a Swarm,
+    image: Option<&'a str>,
+    /// By the id of the secret.
+    places: BTreeMap<String, Vec<Place>>,
+}
+
+impl<'a> Secrets<'a> {
+    /// Refuses the secrets that cannot be read; the others get a stand-in for the rehearsal.
+    pub(crate) async fn locate(
+        source: &'a Source,
+        swarm: &'a Swarm,
+        args: &'a ImportArgs,
+        plan: &mut Plan,
+    ) -> Result<Self> {
+        let image = args.secrets_image.as_deref();
+        let is_asked = args.secrets || image.is_some();
+        let places = match is_asked {
+            true => places(&source.tasks("node", &swarm.node_id).await?),
+            false => BTreeMap::new(),
+        };
+        for item in unread(plan) {
+            let is_template =
+                matches!(&item.change, Some(Change::Secret(spec)) if spec.templating.is_some());
+            let value = match image.is_some() || places.contains_key(&item.id) {
+                _ if is_template => Err(TEMPLATE.to_owned()),
+                true => Ok(vec![0]),
+                false if is_asked => Err(ELSEWHERE.to_owned()),
+                false => Err(NOT_ASKED.to_owned()),
+            };
+            fill(item, value);
+        }
+        plan.settle();
+        Ok(Self {
+            source,
+            swarm,
+            image,
+            places,
+        })
+    }
+
+    /// Replaces each stand-in by the value, or refuses the secret.
+    pub(crate) async fn read(&self, plan: &mut Plan) {
+        let mut rest = Vec::new();
+        for item in unread(plan) {
+            match self.value(self.places.get(&item.id)).await {
+                Err(_) if self.image.is_some() => rest.push(item),
+                value => fill(item, value),
+            }
+        }
+        if let Some(image) = self.image {
+            for left in &self.swarm.helpers {
+                self.remove_helper(text(&left["ID"])).await;
+            }
+            if !rest.is_empty() {
+                self.read_through_helper(image, rest).await;
+            }
+        }
+        plan.settle();
+    }
+
+    async fn read_through_helper(&self, image: &str, items: Vec<&mut Item>) {
+        let spec = helper(image, &self.swarm.node_id, &items);
+        let made = self.source.json(Method::POST, "/services/create", &spec);
+        let made = made.await.map(|made| text(&made["ID"]).to_owned());
+        let found = match &made {
+            Ok(id) => self.started(id).await.map_err(|error| error.to_string()),
+            Err(error) => Err(error.to_string()),
+        };
+        for item in items {
+            let value = match &found {
+                Ok(places) => self.value(places.get(&item.id)).await,
+                Err(why) => Err(why.clone()),
+            };
+            fill(item, value);
+        }
+        if let Ok(id) = made {
+            self.remove_helper(&id).await;
+        }
+    }
+
+    async fn started(&self, service: &str) -> Result<BTreeMap<String, Vec<Place>>> {
+        let deadline = Instant::now() + START_MAX;
+        loop {
+            let tasks = self.source.tasks("service", service).await?;
+            let status = tasks.first().map_or(&Value::Null, |task| &task["Status"]);
+            let why = match (text(&status["State"]), text(&status["Err"])) {
+                ("running", _) => return Ok(places(&tasks)),
+                ("complete", _) => "it ended at once",
+                (_, "") if Instant::now() < deadline => {
+                    sleep(POLL_PAUSE).await;
+                    continue;
+                }
+                (_, "") => "it did not start in time",
+                (_, error) => error,
+            };
+            return Err(CliError::Failed(format!(
+                "the task of --secrets-image does not run: {why}"
+            )));
+        }
+    }
+
+    async fn remove_helper(&self, id: &str) {
+        let path = format!("/services/{id}");
+        if let Err(error) = self.source.bytes(Method::DELETE, &path, &Value::Null).await {
+            out::note(&format!(
+                "warning: remove service {HELPER} from the swarm yourself: {error}"
+            ));
+        }
+    }
+
+    async fn value(&self, places: Option<&Vec<Place>>) -> Result<Vec<u8>, String> {
+        let mut why = ELSEWHERE.to_owned();
+        for place in places.into_iter().flatten().take(PLACES_MAX) {
+            match self.cat(place).await {
+                Ok(value) => return Ok(value),
+                Err(error) => why = error.to_string(),
+            }
+        }
+        Err(why)
+    }
+
+    async fn cat(&self, Place { container, path }: &Place) -> Result<Vec<u8>> {
+        let command = json!({"Cmd": ["cat", path], "User": "0", "AttachStdout": true});
+        let create = format!("/containers/{container}/exec");
+        let made = self.source.json(Method::POST, &create, &command).await?;
+        let exec = format!("/exec/{}", text(&made["Id"]));
+        let (start, attached) = (format!("{exec}/start"), json!({"Detach": false}));
+        let frames = self.source.bytes(Method::POST, &start, &attached).await?;
+        let deadline = Instant::now() + EXIT_MAX;
+        let code = loop {
+            let state = self.source.get(&format!("{exec}/json")).await?;
+            if state["Running"] != true || Instant::now() > deadline {
+                break state["ExitCode"]
+                    .as_i64()
+                    .filter(|_| state["Running"] != true);
+            }
+            sleep(POLL_PAUSE).await;
+        };
+        // Never the output in an error: it may be a part of the value.
+        stdout(&frames).filter(|_| code == Some(0)).ok_or_else(|| {
+            CliError::Failed(format!(
+                "`cat {path}` failed in container {container:.12}; --secrets-image names an image \
+                 that has `cat`"
+            ))
+        })
+    }
+}
+
+/// The secrets that are to be made, but for those whose driver has the value.
+fn unread(plan: &mut Plan) -> impl Iterator<Item = &mut Item> {
+    plan.items.iter_mut().filter(|item| {
+        item.is_wanted() && matches!(&item.change, Some(Change::Secret(s)) if s.driver.is_none())
+    })
+}
+
+fn fill(item: &mut Item, value: Result<Vec<u8>, String>) {
+    match (value, &mut item.change) {
+        (Ok(value), Some(Change::Secret(spec))) => spec.data = value.into(),
+        (Ok(_), _) => {}
+        (Err(why), _) => item.verdict = Verdict::Refused(why),
+    }
+}
+
+/// Where running tasks have which secret.
+fn places(tasks: &[Value]) -> BTreeMap<String, Vec<Place>> {
+    let mut places = BTreeMap::<_, Vec<_>>::new();
+    for task in tasks.iter().filter(|t| t["Status"]["State"] == "running") {
+        for secret in each(&task["Spec"]["ContainerSpec"]["Secrets"]) {
+            let name = text(&secret["File"]["Name"]);
+            let dir = if name.starts_with('/') {
+                ""
+            } else {
+                "/run/secrets/"
+            };
+            let place = Place {
+                container: text(&task["Status"]["ContainerStatus"]["ContainerID"]).to_owned(),
+                path: format!("{dir}{name}"),
+            };
+            let id = text(&secret["SecretID"]).to_owned();
+            places.entry(id).or_default().push(place);
+        }
+    }
+    places
+}
+
+fn helper(image: &str, node: &str, items: &[&mut Item]) -> Value {
+    let secrets = items.iter().map(|item| {
+        let file = json!({"Name": item.id, "UID": "0", "GID": "0", "Mode": 0o400});
+        json!({"SecretID": item.id, "SecretName": item.name, "File": file})
+    });
+    json!({
+        "Name": HELPER,
+        "Labels": helper_labels(),
+        "TaskTemplate": {
+            "ContainerSpec": {
+                "Image": image, "Command": ["sleep", HELPER_SECS], "StopSignal": "KILL",
+                "Healthcheck": {"Test": ["NONE"]}, "Secrets": secrets.collect::<Value>(),
+            },
+            "RestartPolicy": {"Condition": "none"},
+            "Placement": {"Constraints": [format!("node.id=={node}")]},
+        },
+    })
+}
+
+/// Standard output in the engine's frames; `None` if they are cut short.
+pub(crate) fn stdout(mut frames: &[u8]) -> Option<Vec<u8>> {
+    let mut output = Vec::new();
+    while !frames.is_empty() {
+        let ([channel, _, _, _, length @ ..], rest) = frames.split_first_chunk::<8>()?;
+        let (payload, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        if *channel == 1 {
+            output.extend(payload);
+        }
+        frames = rest;
+    }
+    Some(output)
+}

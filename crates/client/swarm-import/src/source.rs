@@ -1,0 +1,189 @@
+//! The swarm that is imported, as a manager's Engine API shows it.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HOST};
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_util::rt::TokioIo;
+use manager_client::error::{CliError, Result};
+use serde_json::Value;
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+/// Longer than dockerd waits for a leader (20 s), so that its own sentence is shown.
+const ANSWER_MAX: Duration = Duration::from_secs(60);
+
+/// All configs come in one answer, with their data.
+const ANSWER_BYTES_MAX: usize = 512 << 20;
+
+/// Marks the service that is run in the swarm to read secrets.
+const HELPER_LABEL: &str = "swarmctl.import";
+
+/// The objects of a swarm as Docker's JSON.
+#[derive(Debug, Default)]
+pub(crate) struct Swarm {
+    pub(crate) id: String,
+    /// The manager that answers.
+    pub(crate) node_id: String,
+    pub(crate) nodes: Vec<Value>,
+    /// With the swarm's stand-ins for `host` and `bridge`, if services use them.
+    pub(crate) networks: Vec<Value>,
+    pub(crate) secrets: Vec<Value>,
+    pub(crate) configs: Vec<Value>,
+    /// Oldest first.
+    pub(crate) services: Vec<Value>,
+    /// Services that an import left behind when it was killed.
+    pub(crate) helpers: Vec<Value>,
+}
+
+pub(crate) struct Source(PathBuf);
+
+/// Reads the value of `--from`.
+pub(crate) fn socket(text: &str) -> Result<PathBuf, String> {
+    match text.strip_prefix("unix://").unwrap_or(text) {
+        path if path.starts_with('/') => Ok(path.into()),
+        _ => Err("expected unix:///PATH; for another machine, forward its socket over SSH".into()),
+    }
+}
+
+/// A text of Docker's JSON; empty if there is none.
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// The items of a list of Docker's JSON, which may be `null`.
+pub(crate) fn each(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The labels of the service that reads secrets.
+pub(crate) fn helper_labels() -> Value {
+    serde_json::json!({HELPER_LABEL: "secrets"})
+}
+
+impl Source {
+    pub(crate) fn new(socket: PathBuf) -> Self {
+        Self(socket)
+    }
+
+    pub(crate) async fn read(&self) -> Result<Swarm> {
+        let info = self.get("/info").await?;
+        let info = &info["Swarm"];
+        if info["ControlAvailable"] != true {
+            return Err(CliError::Failed(format!(
+                "the engine at {self} is no manager of a swarm; name one with --from"
+            )));
+        }
+        // Services first: what they refer to cannot be removed, so the other lists have it.
+        let mut services = self.list("/services").await?;
+        services.sort_by(|a, b| text(&a["CreatedAt"]).cmp(text(&b["CreatedAt"])));
+        let is_helper = |service: &mut Value| service["Spec"]["Labels"] == helper_labels();
+        let helpers = services.extract_if(.., is_helper).collect();
+        Ok(Swarm {
+            id: text(&info["Cluster"]["ID"]).to_owned(),
+            node_id: text(&info["NodeID"]).to_owned(),
+            nodes: self.list("/nodes").await?,
+            networks: self.networks(&services).await?,
+            secrets: self.list("/secrets").await?,
+            configs: self.list("/configs").await?,
+            services,
+            helpers,
+        })
+    }
+
+    /// The list lacks the stand-ins for `host` and `bridge`, which specs name by id.
+    async fn networks(&self, services: &[Value]) -> Result<Vec<Value>> {
+        let mut networks = self.list("/networks").await?;
+        networks.retain(|network| network["Scope"] == "swarm");
+        let specs = services.iter().map(|service| &service["Spec"]);
+        let lists = specs.flat_map(|spec| [&spec["TaskTemplate"]["Networks"], &spec["Networks"]]);
+        let targets: BTreeSet<_> = lists.flat_map(each).map(|a| text(&a["Target"])).collect();
+        for target in targets {
+            if !networks.iter().any(|network| network["Id"] == target) {
+                // Without it the service is refused, and the others are not.
+                let found = self.get(&format!("/networks/{target}?scope=swarm")).await;
+                networks.extend(found.ok());
+            }
+        }
+        Ok(networks)
+    }
+
+    /// The tasks that pass one filter.
+    pub(crate) async fn tasks(&self, key: &str, value: &str) -> Result<Vec<Value>> {
+        let filters = serde_json::json!({key: [value]}).to_string();
+        let filters: String = form_urlencoded::byte_serialize(filters.as_bytes()).collect();
+        self.list(&format!("/tasks?filters={filters}")).await
+    }
+
+    async fn list(&self, path: &str) -> Result<Vec<Value>> {
+        match self.get(path).await? {
+            Value::Array(items) => Ok(items),
+            Value::Null => Ok(Vec::new()),
+            _ => Err(self.failed(path, "the answer is no list")),
+        }
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> Result<Value> {
+        self.json(Method::GET, path, &Value::Null).await
+    }
+
+    pub(crate) async fn json(&self, method: Method, path: &str, body: &Value) -> Result<Value> {
+        let answer = self.bytes(method, path, body).await?;
+        serde_json::from_slice(&answer).map_err(|_| self.failed(path, "the answer is no JSON"))
+    }
+
+    /// The body of the answer, if that is a success.
+    pub(crate) async fn bytes(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
+        let late = format!("no answer within {} seconds", ANSWER_MAX.as_secs());
+        let answer = timeout(ANSWER_MAX, self.exchange(method, path, body)).await;
+        let answer = answer.map_err(|_| self.failed(path, late))?;
+        let (status, bytes) = answer.map_err(|error| self.failed(path, error))?;
+        if status.is_success() {
+            return Ok(bytes);
+        }
+        let refusal: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        Err(match refusal["message"].as_str() {
+            Some(why) => self.failed(path, why),
+            None => self.failed(path, status),
+        })
+    }
+
+    /// Paths have no version, so the engine shows all the fields that it has.
+    async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>> {
+        let body = body.is_object().then(|| body.to_string());
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(HOST, "docker")
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::new(Bytes::from(body.unwrap_or_default())))?;
+        let stream = TokioIo::new(UnixStream::connect(&self.0).await?);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+        tokio::spawn(connection);
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?;
+        Ok((head.status, body.to_bytes()))
+    }
+
+    fn failed(&self, path: &str, why: impl fmt::Display) -> CliError {
+        let what = path.split(['/', '?']).nth(1).unwrap_or_default();
+        CliError::Failed(format!("cannot ask {self} for /{what}: {why}"))
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "unix://{}", self.0.display())
+    }
+}

@@ -1,0 +1,151 @@
+//! The cluster that is imported into: what it has, and making what it lacks.
+
+use std::collections::BTreeMap;
+
+use docker_cli::spec::build::container_mut;
+use manager_client::client::{Client, call};
+use manager_client::error::Result;
+use manager_client::list;
+use manager_client::resolve::Named;
+use wire::api;
+use wire::swarm::v1::proposed_change::Change;
+
+use crate::plan::{Item, Kind, Plan, Verdict};
+
+pub(crate) struct Target<'a> {
+    client: &'a Client,
+    /// Of all that it has, by name.
+    ids: BTreeMap<(Kind, String), String>,
+    networks: Vec<api::Network>,
+    services: Vec<api::Service>,
+}
+
+impl<'a> Target<'a> {
+    pub(crate) async fn read(client: &'a Client) -> Result<Self> {
+        fn ids<T: Named>(kind: Kind, all: &[T]) -> impl Iterator<Item = ((Kind, String), String)> {
+            all.iter()
+                .map(move |one| ((kind, one.name().to_owned()), one.id().to_owned()))
+        }
+        let networks = list::networks(client, <_>::default()).await?;
+        let services = list::services(client, <_>::default()).await?;
+        let configs = list::configs(client, <_>::default()).await?;
+        let request = api::ListSecretsRequest::default();
+        let listed = call("list the secrets", client.control().list_secrets(request)).await?;
+        let ids = ids(Kind::Network, &networks)
+            .chain(ids(Kind::Secret, &listed.secrets))
+            .chain(ids(Kind::Config, &configs))
+            .chain(ids(Kind::Service, &services))
+            .collect();
+        Ok(Self {
+            client,
+            ids,
+            networks,
+            services,
+        })
+    }
+
+    /// What is here stands for the swarm's object of that name, also for one that is refused: so
+    /// users supply what cannot be imported.
+    pub(crate) async fn mark_present(&self, plan: &mut Plan) -> Result<()> {
+        for item in &mut plan.items {
+            if let Some(id) = self.ids.get(&item.key()) {
+                let differs = self.differs(item, id).await?;
+                item.verdict = Verdict::Present { differs };
+            }
+        }
+        plan.settle();
+        Ok(())
+    }
+
+    async fn differs(&self, item: &Item, id: &str) -> Result<bool> {
+        Ok(match &item.change {
+            Some(Change::Service(spec)) => {
+                let here = self.services.iter().find(|service| service.id == id);
+                here.and_then(|here| meaning(here.spec.clone()?)) != meaning(self.with_ids(spec))
+            }
+            Some(Change::Network(spec)) => {
+                let here = self.networks.iter().find(|network| network.id == id);
+                here.and_then(|here| here.spec.as_ref()) != Some(spec)
+            }
+            Some(Change::Config(spec)) => {
+                let config_id = id.to_owned();
+                let mut control = self.client.control();
+                let answer = control.get_config(api::GetConfigRequest { config_id });
+                let here = call(&format!("read config {}", item.name), answer).await?;
+                here.config.and_then(|here| here.spec).as_ref() != Some(spec)
+            }
+            // Its value is not read only to be compared.
+            Some(Change::Secret(_)) => false,
+            _ => true,
+        })
+    }
+
+    /// Makes an item if it is wanted. A refusal concerns it alone; silence ends the import.
+    pub(crate) async fn make(&mut self, plan: &mut Plan, at: usize) -> Result<()> {
+        let item = &mut plan.items[at];
+        let Some(change) = item.change.as_ref().filter(|_| item.is_wanted()) else {
+            return Ok(());
+        };
+        let attempt = format!("create {} {}", item.kind, item.name);
+        match Box::pin(self.create(&attempt, change)).await {
+            Ok(id) => drop(self.ids.insert(item.key(), id.unwrap_or_default())),
+            Err(error) if error.is_passing() => return Err(error),
+            Err(error) => {
+                item.verdict = Verdict::Refused(error.to_string());
+                plan.settle();
+            }
+        }
+        Ok(())
+    }
+
+    async fn create(&self, attempt: &str, change: &Change) -> Result<Option<String>> {
+        let mut control = self.client.control();
+        Ok(match change.clone() {
+            Change::Network(spec) => {
+                let made = control.create_network(api::CreateNetworkRequest { spec: Some(spec) });
+                call(attempt, made).await?.network.map(|made| made.id)
+            }
+            Change::Secret(spec) => {
+                let made = control.create_secret(api::CreateSecretRequest { spec: Some(spec) });
+                call(attempt, made).await?.secret.map(|made| made.id)
+            }
+            Change::Config(spec) => {
+                let made = control.create_config(api::CreateConfigRequest { spec: Some(spec) });
+                call(attempt, made).await?.config.map(|made| made.id)
+            }
+            Change::Service(spec) => {
+                let spec = Some(self.with_ids(&spec));
+                let made = control.create_service(api::CreateServiceRequest { spec });
+                call(attempt, made).await?.service.map(|made| made.id)
+            }
+            Change::RemoveServiceId(_) => None,
+        })
+    }
+
+    /// With the ids that this cluster has for its names, as `docker stack deploy` stores them.
+    fn with_ids(&self, spec: &api::ServiceSpec) -> api::ServiceSpec {
+        let id = |kind, name: &String| self.ids.get(&(kind, name.clone())).cloned();
+        let mut spec = spec.clone();
+        let task = spec.task.get_or_insert_default();
+        for attached in &mut task.networks {
+            if let Some(id) = id(Kind::Network, &attached.target) {
+                attached.target = id;
+            }
+        }
+        if let Ok(container) = container_mut(task) {
+            for secret in &mut container.secrets {
+                secret.secret_id = id(Kind::Secret, &secret.secret_name).unwrap_or_default();
+            }
+            for config in &mut container.configs {
+                config.config_id = id(Kind::Config, &config.config_name).unwrap_or_default();
+            }
+        }
+        spec
+    }
+}
+
+/// A spec as managers store it, but for the credentials, which the swarm does not show.
+fn meaning(mut spec: api::ServiceSpec) -> Option<types::ServiceSpec> {
+    container_mut(spec.task.as_mut()?).ok()?.pull_options = None;
+    control::service::spec(Some(spec)).ok()
+}

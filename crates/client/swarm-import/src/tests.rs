@@ -1,0 +1,98 @@
+//! What a swarm of the rig does not show: newer engines, old specs, records that are left over.
+
+use serde_json::{Value, json};
+use wire::swarm::v1::proposed_change::Change;
+
+use crate::plan::{Plan, Verdict};
+use crate::source::Swarm;
+use crate::{convert, nodes, secrets};
+
+fn swarm(services: Vec<Value>) -> Swarm {
+    Swarm {
+        networks: vec![
+            json!({"Name": "front", "Id": "n1", "Driver": "overlay"}),
+            json!({"Name": "shared", "Id": "n2", "ConfigFrom": {"Network": "other"}}),
+            json!({"Name": "ingress", "Id": "n3", "Ingress": true}),
+        ],
+        services,
+        ..Swarm::default()
+    }
+}
+
+fn on_network(name: &str, id: &str) -> Value {
+    json!({"Spec": {"Name": name, "Networks": [{"Target": id}]}})
+}
+
+fn report(plan: &Plan) -> String {
+    plan.items.iter().map(|item| item.report(true)).collect()
+}
+
+#[test]
+fn every_setting_is_kept_or_named() {
+    let every = include_str!("../../../codec/docker-json/src/read/every-key.json");
+    let mut spec: Value = serde_json::from_str(every).unwrap();
+    spec["Networks"] = Value::Null;
+    spec["TaskTemplate"]["Networks"] = json!([{"Target": "n1"}]);
+    spec["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["New"] = json!({"On": 1, "Off": false});
+    let said = convert::all(&swarm(vec![json!({"Spec": spec})]))[2].report(true);
+    let unknown: Vec<_> = said.lines().filter(|l| l.contains("unknown")).collect();
+    assert!(
+        said.starts_with("would create") && unknown.len() == 1,
+        "{said}"
+    );
+    assert!(unknown[0].contains("TaskTemplate.ContainerSpec.Mounts[0].New.On "));
+}
+
+#[test]
+fn a_refusal_reaches_what_needs_the_object_and_nothing_else() {
+    let services = [("a", "n1"), ("b", "n2"), ("c", "gone")];
+    let swarm = swarm(services.map(|(name, id)| on_network(name, id)).into());
+    let mut plan = Plan::new(convert::all(&swarm), &[], &[]).unwrap();
+    assert!(!plan.take_refusals(&["service front: no".into()]));
+    assert_eq!(plan.changes().len(), 2, "{}", report(&plan));
+    assert!(report(&plan).contains("service b: it needs network shared"));
+    assert!(plan.take_refusals(&["network front: a: b".into()]));
+    assert_eq!(plan.items[0].verdict, Verdict::Refused("a: b".into()));
+    assert_eq!(plan.changes(), []);
+
+    let named = Plan::new(convert::all(&swarm), &["a".into()], &[]).unwrap();
+    let expected = "would create network front\nwould create service a\n";
+    assert_eq!(report(&named), expected);
+    assert!(Plan::new(convert::all(&swarm), &[], &["front".into()]).is_err());
+}
+
+#[test]
+fn each_chosen_port_goes_to_one_that_had_none() {
+    let port = |published: u32| json!({"TargetPort": 80, "PublishedPort": published});
+    let service = json!({
+        "Spec": {"EndpointSpec": {"Ports": [port(0), port(8080), port(0)]}},
+        "Endpoint": {"Ports": [port(8080), port(30000), port(30001)]},
+    });
+    let item = convert::all(&swarm(vec![service])).pop().unwrap();
+    let Some(Change::Service(spec)) = item.change else {
+        panic!("{item:?}");
+    };
+    let ports = spec.endpoint.unwrap().ports;
+    let published: Vec<_> = ports.iter().map(|port| port.published_port).collect();
+    assert_eq!(published, [30000, 8080, 30001]);
+}
+
+#[test]
+fn the_record_of_a_machine_that_is_up_counts() {
+    let node = |state: &str, labels: Value| {
+        let (status, spec) = (json!({"State": state}), json!({"Labels": labels}));
+        json!({"Description": {"Hostname": "w"}, "Status": status, "Spec": spec})
+    };
+    let (old, new) = (node("down", json!({"a": "1"})), node("ready", json!({})));
+    assert!(nodes::by_hostname(&[new, old.clone()]).is_empty());
+    assert_eq!(nodes::by_hostname(&[old])["w"]["a"], "1");
+}
+
+#[test]
+fn a_value_that_is_cut_short_is_none() {
+    let frames = b"\x01\0\0\0\0\0\0\x02a\0\x02\0\0\0\0\0\0\x01!\x01\0\0\0\0\0\0\x01b";
+    assert_eq!(secrets::stdout(frames).unwrap(), b"a\0b");
+    for length in [3, 9, frames.len() - 1] {
+        assert_eq!(secrets::stdout(&frames[..length]), None);
+    }
+}

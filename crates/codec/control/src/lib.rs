@@ -1,0 +1,42 @@
+//! What the control API decides: functions from the tables and a request to changes or an answer.
+//!
+//! - [`service`], [`node`], [`task`], [`cluster`], [`objects`]: the calls, over [`crud`] and
+//!   [`filter`]; [`pages`] for lists of tasks that no message holds.
+//! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
+//! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
+//! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
+//! - [`member`]: what the group of managers bears.
+//!
+//! Nothing here reads a clock, draws a random number or waits; who serves the calls does that,
+//! and commits what was drafted.
+
+mod advice;
+pub mod certificate;
+pub mod check;
+pub mod cluster;
+pub mod crud;
+pub mod error;
+pub mod explain;
+pub mod filter;
+mod lock;
+mod network_advice;
+pub mod node;
+pub mod objects;
+pub mod pages;
+pub mod plan;
+pub mod progress;
+pub mod rebalance;
+pub mod removal;
+pub mod rotation;
+pub mod service;
+pub mod task;
+#[cfg(test)]
+mod testing;
+pub mod watch;
+
+pub use error::ControlError;
+pub use leadership::member::{self, Member};
+
+/// Largest answer, in bytes. Clients that were written for SwarmKit accept 4 MiB unless they are
+/// told otherwise, ours take this much.
+pub const ANSWER_BYTES_MAX: usize = 60 << 20;

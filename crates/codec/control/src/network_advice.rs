@@ -1,0 +1,45 @@
+//! What keeps a task from its networks or its published ports, as `task explain` tells it.
+
+use store::State;
+use types::node::PluginDescription;
+use types::service::PublishMode;
+use types::{Node, NodeState, Task, network_status};
+
+/// Nodes that are named.
+const NODES_MAX: usize = 3;
+
+/// The trouble of the task's node; while it has none, of the nodes that cannot carry networks.
+pub(crate) fn on(view: &State, task: &Task) -> Vec<String> {
+    let mut ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let is_published = ports.any(|port| port.publish_mode == PublishMode::Ingress);
+    let is_attached = !task.networks.is_empty();
+    if task.status.state.is_terminal() || !(is_published || is_attached) {
+        return Vec::new();
+    }
+    let matters = |node: &Node| match task.node_id {
+        Some(own) => node.id == own,
+        None => !carries_networks(node),
+    };
+    let nodes = view
+        .nodes()
+        .iter()
+        .filter(|node| node.status.state != NodeState::Down && matters(node));
+    let troubles = nodes.filter_map(|node| {
+        let trouble = network_status::trouble(node)?;
+        Some(format!("node {}: {trouble}", node.hostname()))
+    });
+    let is_inside = is_attached && task.networks.iter().all(|a| a.network.spec.internal);
+    let closed = (is_published && is_inside).then(|| {
+        "its published ports cannot be reached, since all its networks are internal: add one that \
+         is not with --network-add"
+            .to_owned()
+    });
+    troubles.take(NODES_MAX).chain(closed).collect()
+}
+
+fn carries_networks(node: &Node) -> bool {
+    let own = PluginDescription::of_networks();
+    node.description
+        .iter()
+        .any(|d| d.engine.plugins.contains(&own))
+}

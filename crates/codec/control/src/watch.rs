@@ -1,0 +1,253 @@
+//! Which changes a watcher is shown, and in which messages.
+
+use prost::Message;
+use store::{Change, Commit, Diff, Kind};
+use wire::api;
+use wire::api::object::Object as Shown;
+
+use crate::error::ControlError;
+
+/// A message is not filled further than this: clients accept 4 MiB. One event alone may have more,
+/// an object before and after, each under the 1.5 MiB that a transaction may have.
+const MESSAGE_BYTES_MAX: usize = 2 << 20;
+
+/// What a watcher asked for, ready to match.
+pub struct Interest {
+    entries: Vec<(Option<Kind>, i32, Vec<api::select_by::By>)>,
+    include_old: bool,
+}
+
+impl Interest {
+    /// Reads a request.
+    pub fn new(request: api::WatchRequest) -> Result<Self, ControlError> {
+        let entry = |entry: api::watch_request::WatchEntry| {
+            let kind = match entry.kind.as_str() {
+                "" => None,
+                name => Some(kind_of(name)?),
+            };
+            let filters = entry.filters.into_iter().filter_map(|f| f.by).collect();
+            Ok::<_, ControlError>((kind, entry.action, filters))
+        };
+        let entries = request
+            .entries
+            .into_iter()
+            .map(entry)
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            entries,
+            include_old: request.include_old_object,
+        })
+    }
+
+    fn event(&self, change: &Change) -> Option<api::watch_message::Event> {
+        let action = action_of(change);
+        let wanted = |(kind, actions, filters): &(Option<Kind>, i32, Vec<_>)| {
+            kind.is_none_or(|k| k == change.kind())
+                && (*actions == 0 || *actions & action as i32 != 0)
+                && filters.iter().all(|by| selects(by, change))
+        };
+        if !self.entries.is_empty() && !self.entries.iter().any(wanted) {
+            return None;
+        }
+        let (old, new) = shown(change);
+        let latest = new.or_else(|| old.clone())?;
+        Some(api::watch_message::Event {
+            action: action.into(),
+            object: Some(api::Object {
+                object: Some(latest),
+            }),
+            old_object: old
+                .filter(|_| self.include_old)
+                .map(|o| api::Object { object: Some(o) }),
+        })
+    }
+
+    /// What the watcher is told of a transaction.
+    pub fn messages(&self, commit: &Commit) -> Vec<api::WatchMessage> {
+        let events = commit.changes.iter().filter_map(|c| self.event(c));
+        in_messages(events, commit.version)
+    }
+}
+
+/// The events of one transaction in messages that every client takes. Only the last one has the
+/// version: a watcher that resumes from what it has seen misses none of them.
+fn in_messages(
+    events: impl Iterator<Item = api::watch_message::Event>,
+    version: u64,
+) -> Vec<api::WatchMessage> {
+    let mut messages: Vec<api::WatchMessage> = Vec::new();
+    let mut bytes = 0;
+    for event in events {
+        let size = event.encoded_len();
+        match messages.last_mut() {
+            Some(message) if bytes + size <= MESSAGE_BYTES_MAX => {
+                message.events.push(event);
+                bytes += size;
+            }
+            _ => {
+                messages.push(api::WatchMessage {
+                    events: vec![event],
+                    version: None,
+                });
+                bytes = size;
+            }
+        }
+    }
+    if let Some(last) = messages.last_mut() {
+        last.version = Some(api::Version { index: version });
+    }
+    messages
+}
+
+fn kind_of(name: &str) -> Result<Kind, ControlError> {
+    const KINDS: [Kind; 10] = [
+        Kind::Cluster,
+        Kind::Node,
+        Kind::Service,
+        Kind::Task,
+        Kind::Network,
+        Kind::Secret,
+        Kind::Config,
+        Kind::Volume,
+        Kind::Extension,
+        Kind::Resource,
+    ];
+    KINDS
+        .into_iter()
+        .find(|k| k.name() == name)
+        .ok_or_else(|| ControlError::Argument(format!("entries.kind: unknown kind {name:?}")))
+}
+
+fn action_of(change: &Change) -> api::WatchActionKind {
+    if change.is_create() {
+        api::WatchActionKind::WatchActionCreate
+    } else if change.is_remove() {
+        api::WatchActionKind::WatchActionRemove
+    } else {
+        api::WatchActionKind::WatchActionUpdate
+    }
+}
+
+fn both<T, W>(diff: &Diff<T>, show: impl Fn(&T) -> W) -> (Option<W>, Option<W>) {
+    (
+        diff.old.as_ref().map(|o| show(o)),
+        diff.new.as_ref().map(|n| show(n)),
+    )
+}
+
+/// The object before and after, as clients may see it: no secret data, no keys.
+fn shown(change: &Change) -> (Option<Shown>, Option<Shown>) {
+    match change {
+        Change::Node(d) => both(d, |n| Shown::Node(n.into())),
+        Change::Service(d) => both(d, |s| Shown::Service(s.into())),
+        Change::Network(d) => both(d, |n| Shown::Network(n.into())),
+        Change::Task(d) => both(d, |t| Shown::Task(t.into())),
+        Change::Cluster(d) => both(d, |c| {
+            Shown::Cluster(wire::convert::cluster_without_secrets(c))
+        }),
+        Change::Secret(d) => both(d, |s| Shown::Secret(wire::convert::secret_without_data(s))),
+        Change::Resource(d) => both(d, |r| Shown::Resource(r.into())),
+        Change::Extension(d) => both(d, |e| Shown::Extension(e.into())),
+        Change::Config(d) => both(d, |c| Shown::Config(c.into())),
+        Change::Volume(d) => both(d, |v| Shown::Volume(v.into())),
+    }
+}
+
+fn selects(by: &api::select_by::By, change: &Change) -> bool {
+    use api::select_by::By;
+    let (id, name) = id_and_name(change);
+    match by {
+        By::Id(wanted) => id == *wanted,
+        By::IdPrefix(prefix) => id.starts_with(prefix.as_str()),
+        By::Name(wanted) => name.eq_ignore_ascii_case(wanted),
+        By::NamePrefix(prefix) => name.to_lowercase().starts_with(&prefix.to_lowercase()),
+        other => selects_more(other, change),
+    }
+}
+
+fn id_and_name(change: &Change) -> (String, String) {
+    fn of<T: store::Record>(diff: &Diff<T>) -> (String, String) {
+        let latest = diff.latest();
+        (latest.id().to_string(), latest.name().to_owned())
+    }
+    match change {
+        Change::Cluster(d) => of(d),
+        Change::Node(d) => of(d),
+        Change::Service(d) => of(d),
+        Change::Task(d) => of(d),
+        Change::Network(d) => of(d),
+        Change::Secret(d) => of(d),
+        Change::Config(d) => of(d),
+        Change::Volume(d) => of(d),
+        Change::Extension(d) => of(d),
+        Change::Resource(d) => of(d),
+    }
+}
+
+/// Selections that only some kinds have; they never match the others.
+fn selects_more(by: &api::select_by::By, change: &Change) -> bool {
+    use api::select_by::By;
+    match (by, change) {
+        (By::ServiceId(id), Change::Task(d)) => {
+            d.latest().service_id.is_some_and(|s| s.to_string() == *id)
+        }
+        (By::NodeId(id), Change::Task(d)) => {
+            d.latest().node_id.is_some_and(|n| n.to_string() == *id)
+        }
+        (By::Slot(slot), Change::Task(d)) => {
+            let task = d.latest();
+            task.slot == slot.slot
+                && task
+                    .service_id
+                    .is_some_and(|s| s.to_string() == slot.service_id)
+        }
+        (By::DesiredState(state), Change::Task(d)) => d.latest().desired_state.number() == *state,
+        (By::Role(role), Change::Node(d)) => api::NodeRole::from(d.latest().role) as i32 == *role,
+        (By::Membership(membership), Change::Node(d)) => {
+            let have = api::node_spec::Membership::from(d.latest().spec.membership);
+            have as i32 == *membership
+        }
+        (By::Kind(kind), Change::Resource(d)) => d.latest().kind == *kind,
+        (By::ReferencedSecretId(id), Change::Service(d)) => {
+            let container = d.latest().spec.task.container();
+            container.is_some_and(|c| c.secrets.iter().any(|r| r.secret_id.to_string() == *id))
+        }
+        (By::ReferencedConfigId(id), Change::Service(d)) => {
+            let container = d.latest().spec.task.container();
+            container.is_some_and(|c| c.configs.iter().any(|r| r.config_id.to_string() == *id))
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(bytes: usize) -> api::watch_message::Event {
+        let config = api::Config {
+            id: "x".repeat(bytes),
+            ..api::Config::default()
+        };
+        api::watch_message::Event {
+            object: Some(api::Object {
+                object: Some(Shown::Config(config)),
+            }),
+            ..api::watch_message::Event::default()
+        }
+    }
+
+    #[test]
+    fn a_large_transaction_comes_in_several_messages_and_only_the_last_has_its_version() {
+        let sizes = [1_000; 5_000].into_iter().chain([3 << 19, 3 << 19, 1]);
+        let messages = in_messages(sizes.clone().map(event), 7);
+        let all: Vec<_> = messages.iter().flat_map(|m| m.events.clone()).collect();
+        assert_eq!(all, sizes.map(event).collect::<Vec<_>>());
+        let (last, others) = messages.split_last().unwrap();
+        assert_eq!(last.version, Some(api::Version { index: 7 }));
+        assert!(others.iter().all(|m| m.version.is_none()));
+        assert!(messages.iter().all(|m| m.encoded_len() < 4 << 20));
+        assert_eq!(in_messages([event(9), event(9)].into_iter(), 7).len(), 1);
+        assert!(in_messages(std::iter::empty(), 7).is_empty());
+    }
+}

@@ -1,0 +1,141 @@
+//! Creating and updating services: credentials, and what must not count as a change.
+
+use docker_json::read::{FromJson, Json};
+use docker_json::{names, object, show};
+use store::State;
+use types::Service;
+use types::network::NODE_NETWORKS;
+use wire::api::container_spec::PullOptions;
+use wire::api::update_service_request::Rollback;
+use wire::api::{self, ServiceSpec, task_spec::Runtime};
+
+use super::Input;
+use crate::{ApiError, Result, find};
+
+pub(super) fn create(input: &Input<'_>) -> Result<api::CreateServiceRequest> {
+    let mut spec = with_network_ids(input.state, input.spec()?);
+    let image = container(&mut spec).map_or("", |container| &container.image);
+    let made_up = names::made_up(image, input.now);
+    name_unless_named(&mut spec, made_up);
+    set_credentials(&mut spec, input.registry_auth);
+    Ok(api::CreateServiceRequest { spec: Some(spec) })
+}
+
+pub(super) fn update(input: &Input<'_>, name: &str) -> Result<api::UpdateServiceRequest> {
+    let service = find::object(input.state.services(), name)?;
+    let version = input.query.version()?;
+    let (rollback, spec) = match input.query.text("rollback") {
+        "" | "none" => (Rollback::None, revised(input, service)?),
+        "previous" => (Rollback::Previous, service.spec.as_ref().into()),
+        other => {
+            return Err(ApiError::invalid(format!(
+                "invalid rollback {other:?}: expected previous"
+            )));
+        }
+    };
+    Ok(api::UpdateServiceRequest {
+        service_id: service.id.to_string(),
+        service_version: Some(version),
+        spec: Some(spec),
+        rollback: rollback.into(),
+    })
+}
+
+/// What is doubtful about a service that was accepted; the docker command prints it.
+pub fn warnings(state: &State, service: api::Service) -> Vec<String> {
+    let (Ok(id), Ok(spec)) = (service.id.parse(), control::service::spec(service.spec)) else {
+        return Vec::new();
+    };
+    let mut problems = validate::service_warnings(&spec);
+    problems.extend(validate::doubtful(state, Some(id), &spec));
+    problems.iter().map(ToString::to_string).collect()
+}
+
+fn revised(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
+    let mut spec = with_network_ids(input.state, input.spec()?);
+    name_unless_named(&mut spec, service.spec.annotations.name.clone());
+    keep_unchanged(input.state, &mut spec, service.spec.as_ref().into());
+    let credentials = match input.registry_auth {
+        "" => stored_credentials(service, input.query.text("registryAuthFrom"))?,
+        given => given,
+    };
+    set_credentials(&mut spec, credentials);
+    Ok(spec)
+}
+
+/// Parts that come back as they were shown stay as they are stored. The JSON cannot say everything,
+/// such as whether a message is empty or absent, and any difference would replace all tasks.
+fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
+    fn keep<T: PartialEq>(new: &mut T, shown: T, stored: T) {
+        if *new == shown {
+            *new = stored;
+        }
+    }
+    let shown = object::printed(&show::service::spec(&stored).done());
+    let Ok(shown) = ServiceSpec::from_json(&Json::new(&shown)) else {
+        return;
+    };
+    let shown = with_network_ids(state, shown);
+    let indices = stored.annotations.unwrap_or_default().indices;
+    new.annotations.get_or_insert_default().indices = indices;
+    keep(&mut new.networks, shown.networks, stored.networks);
+    if stored.endpoint.is_none() {
+        new.endpoint
+            .take_if(|endpoint| *endpoint == api::EndpointSpec::default());
+    }
+    if let (Some(new), Some(shown), Some(stored)) = (&mut new.task, shown.task, stored.task) {
+        keep(&mut new.runtime, shown.runtime, stored.runtime);
+        keep(&mut new.resources, shown.resources, stored.resources);
+        keep(&mut new.placement, shown.placement, stored.placement);
+        keep(&mut new.log_driver, shown.log_driver, stored.log_driver);
+        keep(&mut new.networks, shown.networks, stored.networks);
+        new.resource_references = stored.resource_references;
+    }
+}
+
+/// `stack deploy` sends names and `service update` ids. An unknown name is for `control` to refuse.
+fn with_network_ids(state: &State, mut spec: ServiceSpec) -> ServiceSpec {
+    let of_task = spec.task.iter_mut().flat_map(|task| &mut task.networks);
+    for attached in of_task.chain(&mut spec.networks) {
+        if !NODE_NETWORKS.contains(&attached.target.as_str())
+            && let Ok(network) = find::object(state.networks(), &attached.target)
+        {
+            attached.target = network.id.to_string();
+        }
+    }
+    spec
+}
+
+fn stored_credentials<'a>(service: &'a Service, from: &str) -> Result<&'a str> {
+    let refused = |why| ApiError::invalid(format!("invalid registryAuthFrom {from:?}: {why}"));
+    let spec = match (from, &service.previous_spec) {
+        ("" | "spec", _) => &service.spec,
+        ("previous-spec", Some(previous)) => previous,
+        ("previous-spec", None) => return Err(refused("the service has no previous spec")),
+        _ => return Err(refused("expected spec or previous-spec")),
+    };
+    let options = spec.task.container().and_then(|c| c.pull_options.as_ref());
+    Ok(options.map_or("", |options| &options.registry_auth))
+}
+
+fn set_credentials(spec: &mut ServiceSpec, auth: &str) {
+    if let Some(container) = container(spec) {
+        container.pull_options = (!auth.is_empty()).then(|| PullOptions {
+            registry_auth: auth.to_owned(),
+        });
+    }
+}
+
+fn name_unless_named(spec: &mut ServiceSpec, name: String) {
+    let annotations = spec.annotations.get_or_insert_default();
+    if annotations.name.is_empty() {
+        annotations.name = name;
+    }
+}
+
+fn container(spec: &mut ServiceSpec) -> Option<&mut api::ContainerSpec> {
+    match spec.task.as_mut()?.runtime.as_mut()? {
+        Runtime::Container(container) => Some(container),
+        _ => None,
+    }
+}

@@ -1,0 +1,145 @@
+//! `docker ps`: the rows of this node's engine and one for each task of the others, newest first.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use control::filter::{any, has_labels};
+use regex_lite::Regex;
+use serde_json::Value;
+use store::{Record, State};
+use types::naming::task_name;
+use types::{Labels, NodeId, Task, Timestamp};
+
+use super::{id, show};
+use crate::objects::Items;
+use crate::{ApiError, Filters, Query, Result, find};
+
+const FILTERS: &str = "ancestor before expose exited health id is-task isolation label name \
+                       network node publish since status volume";
+
+/// Only an engine can answer these, so they pass no row of another node.
+const OF_ENGINE: [&str; 7] = [
+    "before",
+    "expose",
+    "health",
+    "isolation",
+    "publish",
+    "since",
+    "volume",
+];
+
+/// Which containers a client wants.
+pub struct Listing {
+    state: Arc<State>,
+    filters: Filters,
+    names: Vec<Regex>,
+    labels: Labels,
+    nodes: Vec<NodeId>,
+    is_task: Vec<bool>,
+    all: bool,
+    size: bool,
+    limit: Option<usize>,
+}
+
+enum Row {
+    Engine(Value),
+    Task(Arc<Task>),
+}
+
+impl Listing {
+    /// Reads the parameters.
+    ///
+    /// # Errors
+    /// If they make no sense.
+    pub fn new(state: Arc<State>, query: &Query) -> Result<Self> {
+        let filters = Filters::of(query)?.only(FILTERS)?;
+        let limit = match query.text("limit") {
+            "" => 0,
+            given => given.parse::<i64>().map_err(|_| {
+                ApiError::invalid(format!("invalid limit {given:?}: expected a number"))
+            })?,
+        };
+        let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
+        let nodes = filters.get("node").iter();
+        let nodes = nodes.map(|name| Ok(find::object(state.nodes(), name)?.id));
+        Ok(Self {
+            nodes: nodes.collect::<Result<_>>()?,
+            names: filters.patterns("name")?,
+            labels: filters.labels("label"),
+            is_task: filters.switches("is-task")?,
+            all: query.flag("all") || limit.is_some() || !filters.get("status").is_empty(),
+            size: query.flag("size"),
+            limit,
+            filters,
+            state,
+        })
+    }
+
+    /// What to ask the engine of a node; `None` if none of its rows would pass.
+    pub fn engine_path(&self, here: NodeId) -> Option<String> {
+        let query = form_urlencoded::Serializer::new(String::new())
+            .append_pair("all", &self.all.to_string())
+            .append_pair("size", &self.size.to_string())
+            .append_pair("limit", &self.limit.unwrap_or(0).to_string())
+            .append_pair("filters", &self.filters.text_without("node"))
+            .finish();
+        any(&self.nodes, |node| *node == here).then(|| format!("/containers/json?{query}"))
+    }
+
+    /// All rows, with those that the engine of a node gave.
+    pub fn rows(self, local: Option<(NodeId, Vec<Value>)>, now: Timestamp) -> Items {
+        let (here, local) = local.unzip();
+        let created = |row: &Value| row["Created"].as_u64().unwrap_or(0);
+        let local = local.into_iter().flatten();
+        let local = local.map(|row| (created(&row), Row::Engine(row)));
+        let has_tasks = OF_ENGINE.iter().all(|key| self.filters.get(key).is_empty());
+        let tasks = self.state.tasks().iter();
+        let tasks = tasks.filter(|task| has_tasks && task.node_id != here && self.passes(task));
+        let tasks = tasks.map(|task| (task.meta.created_at.secs(), Row::Task(task.clone())));
+        let mut rows: Vec<_> = local.chain(tasks).collect();
+        rows.sort_by_key(|(created, _)| Reverse(*created));
+        rows.truncate(self.limit.unwrap_or(usize::MAX));
+        let state = self.state;
+        Box::new(rows.into_iter().map(move |(_, row)| match row {
+            Row::Task(task) => show::row(&state, &task, now),
+            Row::Engine(mut row) => {
+                if let Some(node) = here.and_then(|id| state.nodes().get(id)) {
+                    show::add_to_row(&state, node, &mut row);
+                }
+                row
+            }
+        }))
+    }
+
+    fn passes(&self, task: &Task) -> bool {
+        let (filters, word) = (&self.filters, show::state_word(&self.state, task));
+        let is_named = |pattern: &Regex| {
+            let name = task_name(task);
+            pattern.is_match(&name) || pattern.is_match(&format!("/{name}"))
+        };
+        let is_on = |wanted: &String| {
+            let mut networks = task.networks.iter().map(|attached| &attached.network);
+            networks.any(|n| n.name() == wanted || n.id.to_string().starts_with(wanted))
+        };
+        let has_ended_with =
+            |code: &String| word == "exited" && *code == show::exit_code(task).to_string();
+        !id(task).is_empty()
+            && (self.all || word == "running")
+            && filters.allows("status", word)
+            && any(&self.is_task, |wanted| *wanted)
+            && any(&self.nodes, |node| task.node_id == Some(*node))
+            && any(filters.get("id"), |prefix| id(task).starts_with(prefix))
+            && any(filters.get("exited"), has_ended_with)
+            && any(filters.get("ancestor"), |i| is_image(show::image(task), i))
+            && any(filters.get("network"), is_on)
+            && any(&self.names, is_named)
+            && (self.labels.is_empty()
+                || has_labels(&show::labels(&self.state, task), &self.labels))
+    }
+}
+
+/// Whether a spec names this image, with or without its digest and the tag `latest`.
+pub(crate) fn is_image(named: &str, wanted: &str) -> bool {
+    let tagged = named.split('@').next().unwrap_or(named);
+    named == wanted || tagged.trim_end_matches(":latest") == wanted.trim_end_matches(":latest")
+}

@@ -1,0 +1,84 @@
+//! Refusals, with the status codes that dockerd gives them.
+
+use std::fmt::Display;
+
+use docker_json::read::ReadError;
+use http::StatusCode;
+use tonic::{Code, Status};
+
+/// Tools retry an update if the message ends with these words.
+const STALE: &str = "update out of sequence";
+
+/// The result of a request.
+pub type Result<T> = std::result::Result<T, ApiError>;
+
+/// Why a request is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct ApiError {
+    /// Status of the answer.
+    pub status: StatusCode,
+    /// One sentence.
+    pub message: String,
+}
+
+impl ApiError {
+    /// A refusal with any status.
+    pub fn new(status: StatusCode, message: impl Display) -> Self {
+        Self {
+            status,
+            message: message.to_string(),
+        }
+    }
+
+    /// The request makes no sense.
+    pub fn invalid(message: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    /// This node cannot do it as things are.
+    pub fn unavailable(message: impl Display) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+
+    /// This version cannot do it.
+    pub fn unsupported(message: impl Display) -> Self {
+        Self::new(StatusCode::NOT_IMPLEMENTED, message)
+    }
+
+    /// There is no such thing.
+    pub fn not_found(what: impl Display) -> Self {
+        Self::new(StatusCode::NOT_FOUND, format!("{what} not found"))
+    }
+}
+
+impl From<ReadError> for ApiError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Invalid(why) => Self::invalid(why),
+            ReadError::Unsupported(why) => Self::unsupported(why),
+        }
+    }
+}
+
+impl From<Status> for ApiError {
+    fn from(status: Status) -> Self {
+        if let Some(rest) = status.message().strip_prefix(STALE) {
+            let why = rest.trim_start_matches([':', ' ']);
+            return Self::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}: {STALE}"));
+        }
+        let code = match status.code() {
+            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+                StatusCode::BAD_REQUEST
+            }
+            Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Code::PermissionDenied => StatusCode::FORBIDDEN,
+            Code::NotFound => StatusCode::NOT_FOUND,
+            Code::AlreadyExists => StatusCode::CONFLICT,
+            Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+            Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(code, status.message())
+    }
+}

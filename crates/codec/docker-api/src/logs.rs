@@ -1,0 +1,188 @@
+//! The output of services and tasks in the engine's frames.
+
+use docker_json::lines::{Assembler, Line};
+use store::State;
+use types::{Labels, Timestamp};
+use wire::Seen;
+use wire::api::{self, LogStream};
+
+use crate::route::{Kind, Version};
+use crate::{ApiError, Query, Result, find};
+
+/// The first version with a media type for frames.
+const MULTIPLEXED_SINCE: Version = Version(1, 42);
+
+/// The first byte of a frame.
+#[derive(Clone, Copy)]
+enum Channel {
+    Stdout = 1,
+    Stderr = 2,
+    Error = 3,
+}
+
+/// One reader of logs, over as many subscriptions as it takes.
+pub struct Reader {
+    selector: api::LogSelector,
+    options: api::LogSubscriptionOptions,
+    tty: bool,
+    timestamps: bool,
+    details: bool,
+    assembler: Assembler,
+    seen: Seen,
+}
+
+impl Reader {
+    /// A reader of a task's logs, or else of a service's.
+    ///
+    /// # Errors
+    /// If the parameters make no sense, or there is no such object.
+    pub fn new(
+        state: &State,
+        kind: Kind,
+        wanted: &str,
+        query: &Query,
+        now: Timestamp,
+    ) -> Result<Self> {
+        let options = options(query)?;
+        let mut selector = api::LogSelector::default();
+        let spec = if kind == Kind::Task {
+            let task = find::task(state, wanted)?;
+            selector.task_ids.push(task.id.to_string());
+            task.spec()
+        } else {
+            let service = find::object(state.services(), wanted)?;
+            selector.service_ids.push(service.id.to_string());
+            &service.spec.task
+        };
+        Ok(Self {
+            seen: Seen::new(now, options.tail == 0),
+            selector,
+            options,
+            tty: spec.container().is_some_and(|container| container.tty),
+            timestamps: query.flag("timestamps"),
+            details: query.flag("details"),
+            assembler: Assembler::default(),
+        })
+    }
+
+    /// The media type of the answer.
+    pub fn content_type(&self, version: Version) -> &'static str {
+        match self.tty || version < MULTIPLEXED_SINCE {
+            true => "application/vnd.docker.raw-stream",
+            false => "application/vnd.docker.multiplexed-stream",
+        }
+    }
+
+    /// What to subscribe to.
+    pub fn request(&self) -> api::SubscribeLogsRequest {
+        api::SubscribeLogsRequest {
+            selector: Some(self.selector.clone()),
+            options: Some(self.options.clone()),
+        }
+    }
+
+    /// The subscription broke. Says whether to ask again; the request then goes on where it broke.
+    pub fn resume(&mut self) -> bool {
+        self.seen.interrupted();
+        self.options.tail = 0;
+        self.options.since = wire::convert::timestamp(self.seen.resume_from());
+        self.options.follow
+    }
+
+    /// The bytes of the lines that these pieces complete.
+    pub fn take(&mut self, messages: Vec<api::LogMessage>) -> Vec<u8> {
+        let mut out = Vec::new();
+        for mut message in messages {
+            if self.seen.is_new(&message) {
+                message.attrs = details(&message);
+                for line in self.assembler.take(message) {
+                    self.write(&line, &mut out);
+                }
+            }
+        }
+        out
+    }
+
+    /// The last bytes: lines without an end, and why the logs are not whole if they are not.
+    pub fn finish(mut self, error: Option<&str>) -> Vec<u8> {
+        let mut out = Vec::new();
+        for line in std::mem::take(&mut self.assembler).finish() {
+            self.write(&line, &mut out);
+        }
+        if let Some(error) = error {
+            self.frame(Channel::Error, &[error.as_bytes(), b"\n"], &mut out);
+        }
+        out
+    }
+
+    /// One frame for each line: the docker command reads the details from the beginning of each.
+    fn write(&self, line: &Line, out: &mut Vec<u8>) {
+        let time = self.timestamps.then(|| format!("{} ", line.at));
+        let details = self.details.then(|| format!("{} ", line.attrs));
+        let prefix: String = time.into_iter().chain(details).collect();
+        let end = if self.tty { "\r\n" } else { "\n" };
+        let channel = if line.stderr {
+            Channel::Stderr
+        } else {
+            Channel::Stdout
+        };
+        self.frame(
+            channel,
+            &[prefix.as_bytes(), &line.data, end.as_bytes()],
+            out,
+        );
+    }
+
+    fn frame(&self, channel: Channel, parts: &[&[u8]], out: &mut Vec<u8>) {
+        let payload = parts.concat();
+        if !self.tty {
+            out.extend([channel as u8, 0, 0, 0]);
+            // The assembler bounds a line far below 4 GiB.
+            out.extend((payload.len() as u32).to_be_bytes());
+        }
+        out.extend(payload);
+    }
+}
+
+fn options(query: &Query) -> Result<api::LogSubscriptionOptions> {
+    let streams = [("stdout", LogStream::Stdout), ("stderr", LogStream::Stderr)];
+    let wanted = streams.into_iter().filter(|(name, _)| query.flag(name));
+    let streams: Vec<i32> = wanted.map(|(_, stream)| stream.into()).collect();
+    if streams.is_empty() {
+        return Err(ApiError::invalid(
+            "choose at least one stream: stdout=1 or stderr=1",
+        ));
+    }
+    let lines: i64 = match query.text("tail") {
+        "" | "all" => -1,
+        given => given.parse().map_err(|_| {
+            ApiError::invalid(format!("invalid tail {given:?}: expected a number or all"))
+        })?,
+    };
+    Ok(api::LogSubscriptionOptions {
+        streams,
+        follow: query.flag("follow"),
+        // On the wire 0 is all lines, -1 none, -2 the last one.
+        tail: -1 - lines.clamp(-1, u32::MAX.into()),
+        since: query.moment("since")?.and_then(wire::convert::timestamp),
+    })
+}
+
+/// The attributes of a piece and whose it is, sorted and escaped.
+fn details(message: &api::LogMessage) -> Vec<api::LogAttr> {
+    let escaped = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect();
+    let own = message.attrs.iter();
+    let mut all: Labels = own.map(|a| (escaped(&a.key), escaped(&a.value))).collect();
+    if let Some(of) = &message.context {
+        for (kind, id) in [
+            ("node", &of.node_id),
+            ("service", &of.service_id),
+            ("task", &of.task_id),
+        ] {
+            all.insert(format!("com.docker.swarm.{kind}.id"), escaped(id));
+        }
+    }
+    all.into_iter()
+        .map(|(key, value)| api::LogAttr { key, value })
+        .collect()
+}

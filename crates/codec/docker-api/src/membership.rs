@@ -1,0 +1,188 @@
+//! `docker swarm init`, `join` and `leave`. All that can be refused is, before a node is started.
+
+use std::net::{IpAddr, SocketAddr};
+
+use control::{ControlError, crud};
+use docker_json::read::{self, Json};
+use serde_json::Value;
+use store::{Draft, State};
+use types::cluster::CLUSTER_NAME;
+use types::defaults::{self, LISTEN_PORT};
+use types::entropy::SeededEntropy;
+use types::{Annotations, Availability, Cluster, ClusterId, ClusterSpec, Timestamp};
+use wire::api;
+
+use crate::{ApiError, Result, find};
+
+/// What a daemon is asked to do.
+pub enum Command {
+    /// Found a cluster.
+    Init {
+        /// How the node runs.
+        node: NodeOptions,
+        /// Go on with the present cluster as its only manager.
+        force_new_cluster: bool,
+        /// Ranges that networks get their subnets from.
+        address_pool: Vec<String>,
+        /// Prefix length of those subnets; 0 for the usual one.
+        subnet_size: u32,
+        /// Whether managers are locked.
+        autolock: bool,
+    },
+    /// Join one.
+    Join {
+        /// How the node runs.
+        node: NodeOptions,
+        /// Join token.
+        token: String,
+        /// Managers to ask, one after the other.
+        managers: Vec<String>,
+    },
+    /// Leave it.
+    Leave {
+        /// Also as a manager.
+        force: bool,
+    },
+}
+
+/// What overrides the flags of the daemon.
+#[derive(Debug, PartialEq, Eq)]
+pub struct NodeOptions {
+    /// Where its manager listens.
+    pub listen_addr: Option<SocketAddr>,
+    /// Where others reach it.
+    pub advertise_addr: Option<String>,
+    /// Whether it takes tasks.
+    pub availability: Option<Availability>,
+}
+
+/// Reads the body of `POST /swarm/init`.
+///
+/// # Errors
+/// If it makes no sense, or asks for what is not offered.
+pub fn init(body: &Value) -> Result<Command> {
+    let json = Json::new(body);
+    let port: u32 = json.get("DataPathPort")?;
+    let is_usual = port == 0 || port == u32::from(overlay::VXLAN_PORT_DEFAULT);
+    json.refuse(!is_usual, "DataPathPort", "other ports than 4789")?;
+    rehearse_settings(body)?;
+    Ok(Command::Init {
+        node: node_options(&json)?,
+        force_new_cluster: json.get("ForceNewCluster")?,
+        address_pool: json.get("DefaultAddrPool")?,
+        subnet_size: json.get("SubnetSize")?,
+        autolock: json.get("AutoLockManagers")?,
+    })
+}
+
+/// Reads the body of `POST /swarm/join`.
+///
+/// # Errors
+/// If it makes no sense, or asks for what is not offered.
+pub fn join(body: &Value) -> Result<Command> {
+    let json = Json::new(body);
+    Ok(Command::Join {
+        node: node_options(&json)?,
+        token: json.get("JoinToken")?,
+        managers: json.get("RemoteAddrs")?,
+    })
+}
+
+/// The call that gives a new cluster the settings in the body of its `init`.
+///
+/// # Errors
+/// If they cannot be read.
+pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest> {
+    let cluster = control::cluster::shown(find::cluster(state)?);
+    let (json, present) = (Json::new(init), cluster.spec.unwrap_or_default());
+    // Clients send `false` when their user has said nothing, and that must unlock no cluster.
+    let is_locked = present
+        .encryption_config
+        .is_some_and(|e| e.auto_lock_managers);
+    let mut spec = read::cluster_spec(&json.field("Spec")?, present)?;
+    let encryption = spec.encryption_config.get_or_insert_default();
+    encryption.auto_lock_managers |= is_locked || json.get::<bool>("AutoLockManagers")?;
+    Ok(api::UpdateClusterRequest {
+        cluster_id: cluster.id,
+        cluster_version: cluster.meta.and_then(|meta| meta.version),
+        spec: Some(spec),
+        rotation: None,
+    })
+}
+
+/// Makes that call on a draft, so that no cluster is founded whose settings are then refused.
+fn rehearse_settings(init: &Value) -> Result<()> {
+    let refused = |error| match error {
+        ControlError::Unsupported(why) => ApiError::unsupported(why),
+        other => ApiError::invalid(other),
+    };
+    let usual = ClusterSpec {
+        annotations: Annotations::named(CLUSTER_NAME),
+        raft: defaults::RAFT,
+        ..ClusterSpec::default()
+    };
+    let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
+    let made = crud::create(
+        &mut draft,
+        Cluster {
+            feature_level: types::level::NEWEST,
+            ..Cluster::new(ClusterId::MAX, usual)
+        },
+        State::clusters,
+    );
+    let version = made.map_err(refused)?.meta.version;
+    let spec: ClusterSpec = crud::spec(settings(draft.state(), init)?.spec).map_err(refused)?;
+    if control::rotation::is_concerned(&Default::default(), &spec.ca) {
+        return Err(ApiError::unsupported(
+            "Spec.CAConfig: a new cluster makes its own root and has no external authorities; \
+             change that afterwards with `docker swarm ca --rotate`",
+        ));
+    }
+    let (rotation, entropy) = (api::KeyRotation::default(), &mut SeededEntropy::new(0));
+    control::cluster::update(
+        &mut draft,
+        CLUSTER_NAME,
+        version,
+        Some(spec),
+        rotation,
+        entropy,
+    )
+    .map(drop)
+    .map_err(refused)
+}
+
+fn node_options(json: &Json<'_>) -> Result<NodeOptions> {
+    let advertised: String = json.get("AdvertiseAddr")?;
+    let data_path: String = json.get("DataPathAddr")?;
+    let host = advertised.rsplit_once(':').map_or("", |(host, _)| host);
+    let is_same = ["", host, &advertised].contains(&data_path.as_str());
+    json.refuse(
+        !is_same,
+        "DataPathAddr",
+        "other addresses than the advertised one",
+    )?;
+    Ok(NodeOptions {
+        listen_addr: listen_addr(&json.get::<String>("ListenAddr")?)?,
+        advertise_addr: Some(advertised).filter(|addr| !addr.is_empty()),
+        availability: availability(&json.get::<String>("Availability")?)?,
+    })
+}
+
+fn listen_addr(given: &str) -> Result<Option<SocketAddr>> {
+    // Clients send this when their user has said nothing.
+    if matches!(given, "" | "0.0.0.0:2377") {
+        return Ok(None);
+    }
+    let without_port = |_| given.parse::<IpAddr>().map(|ip| (ip, LISTEN_PORT).into());
+    let addr = given.parse().or_else(without_port).map(Some);
+    addr.map_err(|_| ApiError::invalid(format!("ListenAddr: expected IP[:PORT], not {given:?}")))
+}
+
+fn availability(given: &str) -> Result<Option<Availability>> {
+    match api::node_spec::Availability::from_str_name(&given.to_uppercase()) {
+        None if !given.is_empty() => Err(ApiError::invalid(format!(
+            "Availability: {given:?} is not one of active, pause, drain"
+        ))),
+        known => Ok(known.map(Into::into)),
+    }
+}

@@ -1,0 +1,253 @@
+//! Networks: the one kind of object that both the cluster and each engine have.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use control::ControlError;
+use control::filter::{any, has_labels};
+use docker_json::read::{FromJson, Json};
+use docker_json::show::{Fields, each, texts};
+use serde_json::{Map, Value, json};
+use store::{Draft, Record, State};
+use types::naming::task_name;
+use types::network::{IpamConfig, NODE_NETWORKS, OVERLAY, plain_address};
+use types::{Network, NetworkId, NodeId, Service, Task, TaskState};
+use wire::api;
+
+use crate::{ApiError, Filters, Query, Result, find};
+
+/// Why a container is not attached to a network of the cluster.
+pub const ONLY_TASKS: &str =
+    "networks of the cluster take tasks of services, not containers of docker run";
+
+/// Whether a list is for the cluster's networks alone.
+pub fn is_cluster_only(query: &Query) -> bool {
+    Filters::of(query).is_ok_and(|filters| filters.get("scope") == ["swarm"])
+}
+
+/// The cluster's networks that pass the filters.
+///
+/// # Errors
+/// If a filter makes no sense.
+pub fn list(state: &State, query: &Query) -> Result<Vec<Value>> {
+    let filters = Filters::of(query)?.only("dangling driver id label name scope type")?;
+    let (names, ids) = (filters.patterns("name")?, filters.patterns("id")?);
+    let labels = filters.labels("label");
+    filters.parsed("type", |word| {
+        ["custom", "builtin"].contains(&word).then_some(())
+    })?;
+    let dangling = filters.switches("dangling")?;
+    let passes = |network: &&Arc<Network>| {
+        filters.allows("scope", "swarm")
+            && filters.allows("type", "custom")
+            && filters.allows("driver", OVERLAY)
+            && any(&names, |name| name.is_match(network.name()))
+            && any(&ids, |id| id.is_match(&network.id.to_string()))
+            && has_labels(&network.spec.annotations.labels, &labels)
+            && any(&dangling, |wanted| *wanted == is_unused(state, network))
+    };
+    let found = state.networks().iter().filter(passes);
+    Ok(found.map(|network| summary(network).done()).collect())
+}
+
+/// The networks that `docker network prune` removes.
+///
+/// # Errors
+/// If a filter makes no sense.
+pub fn to_prune(state: &State, query: &Query) -> Result<Vec<Arc<Network>>> {
+    let filters = Filters::of(query)?.only("label label! until")?;
+    // The engine reads `until` in its own time zone and in many forms; to guess would remove more.
+    if !filters.get("until").is_empty() {
+        return Ok(Vec::new());
+    }
+    let (with, without) = (filters.labels("label"), filters.labels("label!"));
+    let goes = |network: &&Arc<Network>| {
+        let labels = &network.spec.annotations.labels;
+        is_unused(state, network)
+            && has_labels(labels, &with)
+            && (without.is_empty() || !has_labels(labels, &without))
+    };
+    Ok(state.networks().iter().filter(goes).cloned().collect())
+}
+
+fn is_unused(state: &State, network: &Network) -> bool {
+    !network.spec.ingress && state.services_using_network(network.id).next().is_none()
+}
+
+/// Whether nothing but tasks that are ending keeps a network from being removed.
+pub fn is_draining(state: &State, network: &Network) -> bool {
+    let mut draft = Draft::new(state, state.time());
+    let removed = control::objects::remove_network(&mut draft, &network.id.to_string(), "");
+    is_unused(state, network) && matches!(removed, Err(ControlError::Precondition(_)))
+}
+
+/// Whose network a path names.
+#[derive(Debug)]
+pub enum Owner {
+    /// The cluster's.
+    Cluster(Arc<Network>),
+    /// The engine's.
+    Engine,
+}
+
+/// Decides between the cluster and `local`, which is what the engine has for `wanted`. A whole
+/// name or id goes before the beginning of an id.
+///
+/// # Errors
+/// If neither has it, or both do.
+pub fn owner(state: &State, wanted: &str, local: Option<&Value>) -> Result<Owner> {
+    let (ours, local) = match (find::object(state.networks(), wanted), local) {
+        (found, None) => return Ok(Owner::Cluster(found?.clone())),
+        (Err(_), Some(_)) => return Ok(Owner::Engine),
+        (Ok(ours), Some(local)) => (ours, local),
+    };
+    let is_ours = ours.name() == wanted || ours.id.to_string() == wanted;
+    match (is_ours, local["Name"] == wanted || local["Id"] == wanted) {
+        (true, false) => Ok(Owner::Cluster(ours.clone())),
+        (false, true) => Ok(Owner::Engine),
+        _ => Err(ApiError::invalid(format!(
+            "network {wanted} is ambiguous: the cluster and this engine have one each; use an id"
+        ))),
+    }
+}
+
+/// `host`, `bridge` or `none` as the cluster has it. Clients put the id into specs, so it is the
+/// name, which means the same on every node.
+pub fn predefined(name: &str) -> Option<Value> {
+    let driver = if name == "none" { "null" } else { name };
+    NODE_NETWORKS
+        .contains(&name)
+        .then(|| json!({"Name": name, "Id": name, "Scope": "swarm", "Driver": driver}))
+}
+
+/// The spec of a network to create, with a warning; `None` if it is for the engine to create.
+///
+/// # Errors
+/// If the body cannot be read.
+pub fn to_create(body: &Value) -> Result<Option<(api::NetworkSpec, String)>> {
+    let json = Json::new(body);
+    if json.get::<String>("Driver")? != OVERLAY && json.get::<String>("Scope")? != "swarm" {
+        return Ok(None);
+    }
+    let mut spec = api::NetworkSpec::from_json(&json)?;
+    // Many stack files ask for it and never use it. Whoever does is refused then.
+    let warning = match std::mem::take(&mut spec.attachable) {
+        true => format!("Attachable is left out: {ONLY_TASKS}"),
+        false => String::new(),
+    };
+    Ok(Some((spec, warning)))
+}
+
+/// The networks that the body of `POST /containers/create` names.
+///
+/// # Errors
+/// If it cannot be read.
+pub fn of_container(body: &Value) -> Result<Vec<String>> {
+    let json = Json::new(body);
+    let endpoints = json.field("NetworkingConfig")?.field("EndpointsConfig")?;
+    let mode = json.field("HostConfig")?.get("NetworkMode")?;
+    let names = endpoints.keys().cloned().chain([mode]);
+    Ok(names.filter(|name| name != "default").collect())
+}
+
+/// A network with the containers that `here` has on it; `verbose` adds those of all nodes.
+pub fn inspect(state: &State, network: &Network, here: NodeId, verbose: bool) -> Value {
+    let running = state
+        .tasks()
+        .iter()
+        .filter(|t| t.status.state == TaskState::Running);
+    let attached = running.filter_map(|task| Some((task, address(task, network.id)?)));
+    let (mut containers, mut peers) = (Map::new(), BTreeMap::new());
+    let mut by_service = BTreeMap::<_, Vec<Value>>::new();
+    for (task, address) in attached {
+        let Some(node) = task.node_id.and_then(|id| state.nodes().get(id)) else {
+            continue;
+        };
+        let (name, id, ip) = (task_name(task), task.id.to_string(), node.status.ip());
+        peers.insert(node.id, json!({"Name": node.hostname(), "IP": ip}));
+        if let Some(container) = task.status.container.as_ref().filter(|_| node.id == here) {
+            let endpoint = json!({
+                "Name": name, "EndpointID": id, "MacAddress": "", "IPv4Address": address,
+                "IPv6Address": "",
+            });
+            containers.insert(container.container_id.clone(), endpoint);
+        }
+        if verbose {
+            by_service.entry(task.service_id).or_default().push(json!({
+                "Name": name, "EndpointID": id, "EndpointIP": plain_address(address),
+                "Info": {"Host IP": ip},
+            }));
+        }
+    }
+    let services = by_service.into_iter().filter_map(|(id, tasks)| {
+        let found = state.services().get(id?)?;
+        Some((found.name(), service(found, network, tasks)))
+    });
+    summary(network)
+        .with("Containers", containers)
+        .unless_empty("Peers", peers.into_values().collect::<Value>())
+        .unless_empty("Services", services.collect::<Value>())
+        .done()
+}
+
+fn address(task: &Task, network: NetworkId) -> Option<&String> {
+    let attached = task.networks.iter().find(|a| a.network.id == network)?;
+    attached.addresses.first()
+}
+
+fn service(service: &Service, network: &Network, tasks: Vec<Value>) -> Value {
+    let mut ips = service.endpoint.iter().flat_map(|e| &e.virtual_ips);
+    let ip = ips
+        .find(|ip| ip.network_id == network.id)
+        .and_then(|ip| plain_address(&ip.addr));
+    let ports = service
+        .endpoint
+        .iter()
+        .filter(|_| network.spec.ingress)
+        .flat_map(|e| &e.ports);
+    let ports = ports.map(|p| format!("Target: {}, Publish: {}", p.target_port, p.published_port));
+    Fields::default()
+        .maybe("VIP", ip.map(|ip| json!(ip)))
+        .with("Ports", ports.collect::<Value>())
+        .with("Tasks", tasks)
+        .done()
+}
+
+fn summary(network: &Network) -> Fields {
+    let subnet = |config: &IpamConfig| {
+        Fields::default()
+            .with("Subnet", config.subnet.as_str())
+            .unless_empty("IPRange", config.range.as_str())
+            .unless_empty("Gateway", config.gateway.as_str())
+            .unless_empty("AuxiliaryAddresses", texts(&config.reserved))
+            .done()
+    };
+    let subnets = network
+        .ipam
+        .as_ref()
+        .map(|ipam| each(&ipam.configs, subnet));
+    let spec = &network.spec;
+    Fields::default()
+        .with("Name", network.name())
+        .with("Id", network.id.to_string())
+        .with("Created", network.meta.created_at.to_string())
+        .with("Scope", "swarm")
+        .with("Driver", OVERLAY)
+        .with("EnableIPv4", true)
+        .with("EnableIPv6", spec.ipv6_enabled)
+        .with(
+            "IPAM",
+            json!({"Driver": "default", "Options": null, "Config": subnets}),
+        )
+        .with("Internal", spec.internal)
+        .with("Attachable", spec.attachable)
+        .with("Ingress", spec.ingress)
+        .with("ConfigFrom", json!({"Network": ""}))
+        .with("ConfigOnly", false)
+        .with("Containers", Value::Null)
+        .with(
+            "Options",
+            network.driver_state.as_ref().map(|d| texts(&d.options)),
+        )
+        .with("Labels", texts(&spec.annotations.labels))
+}

@@ -1,0 +1,241 @@
+//! Lists and inspections of nodes, services, tasks, secrets and configs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use control::filter::Common;
+use control::service::{Counts, runtime_name};
+use control::task::TaskFilter;
+use docker_json::show::{self, Fields, payload};
+use serde_json::{Value, json};
+use store::{Record, State, Table};
+use types::{Config, Node, NodeId, Secret, Service, Task};
+use wire::api;
+
+use crate::route::Kind;
+use crate::{ApiError, Filters, Query, Result, find};
+
+/// What the leader knows of each manager.
+pub type Managers = BTreeMap<NodeId, api::ManagerStatus>;
+
+/// The cluster at one moment.
+#[derive(Clone)]
+pub struct View {
+    /// The tables.
+    pub state: Arc<State>,
+    /// The managers.
+    pub managers: Arc<Managers>,
+}
+
+/// The items of a list, rendered as they are taken: a long one is never in memory as a whole.
+pub type Items = Box<dyn Iterator<Item = Value> + Send>;
+
+impl View {
+    /// The objects that pass the filters.
+    ///
+    /// # Errors
+    /// If a filter is unknown, or names a service or node that there is not.
+    pub fn list(&self, kind: Kind, query: &Query) -> Result<Items> {
+        let (state, filters) = (&self.state, Filters::of(query)?);
+        let view = self.clone();
+        Ok(match kind {
+            Kind::Node => items(nodes(state, filters)?, move |found| view.node(found)),
+            Kind::Service => {
+                let counted = query.flag("status");
+                items(services(state, filters)?, move |found| {
+                    let status = counted.then(|| service_status(&view.state, found));
+                    service(control::service::shown(found))
+                        .maybe("ServiceStatus", status)
+                        .done()
+                })
+            }
+            Kind::Task => {
+                let filter = task_filter(state, filters)?;
+                let mut found = filter.select(state);
+                found.retain(|found| !is_leftover(state, found));
+                items(found, task)
+            }
+            Kind::Secret => items(
+                named(state.secrets(), &filters.only("id label name names")?),
+                secret,
+            ),
+            Kind::Config => items(
+                named(state.configs(), &filters.only("id label name names")?),
+                config,
+            ),
+        })
+    }
+
+    /// One object.
+    ///
+    /// # Errors
+    /// If there is none or several.
+    pub fn inspect(&self, kind: Kind, wanted: &str, query: &Query) -> Result<Value> {
+        let state = &self.state;
+        Ok(match kind {
+            Kind::Node => self.node(find::object(state.nodes(), wanted)?),
+            Kind::Service => {
+                let request = api::GetServiceRequest {
+                    service_id: find::object(state.services(), wanted)?.id.to_string(),
+                    insert_defaults: query.flag("insertDefaults"),
+                };
+                service(control::service::get(state, &request).map_err(ApiError::invalid)?).done()
+            }
+            Kind::Task => task(find::task(state, wanted)?),
+            Kind::Secret => secret(find::object(state.secrets(), wanted)?),
+            Kind::Config => config(find::object(state.configs(), wanted)?),
+        })
+    }
+
+    fn node(&self, node: &Node) -> Value {
+        let mut node = api::Node {
+            manager_status: self.managers.get(&node.id).cloned(),
+            ..node.into()
+        };
+        // Clients read these without looking whether the node has reported in.
+        let description = node.description.get_or_insert_default();
+        description.platform.get_or_insert_default();
+        description.engine.get_or_insert_default();
+        show::node::node(&node)
+    }
+}
+
+fn items<T: Send + Sync + 'static>(
+    found: Vec<&Arc<T>>,
+    render: impl Fn(&T) -> Value + Send + 'static,
+) -> Items {
+    let found: Vec<_> = found.into_iter().cloned().collect();
+    Box::new(found.into_iter().map(move |row| render(&row)))
+}
+
+fn named<'a, T: Record>(table: &'a Table<T>, filters: &Filters) -> Vec<&'a Arc<T>> {
+    let mut labels = filters.labels("label");
+    if T::KIND == store::Kind::Service {
+        wire::labels::escape(&mut labels);
+    }
+    let common = Common {
+        names: filters.get("names"),
+        name_prefixes: filters.get("name"),
+        id_prefixes: filters.get("id"),
+        labels: Some(&labels),
+    };
+    common.select(table)
+}
+
+fn nodes(state: &State, filters: Filters) -> Result<Vec<&Arc<Node>>> {
+    let filters = filters.only("id label membership name node.label role")?;
+    let filters = api::list_nodes_request::Filters {
+        names: Vec::new(),
+        name_prefixes: filters.get("name").to_vec(),
+        id_prefixes: filters.get("id").to_vec(),
+        labels: filters.labels("label"),
+        node_labels: filters.labels("node.label"),
+        roles: filters.words("role", api::NodeRole::from_str_name)?,
+        memberships: filters.words("membership", api::node_spec::Membership::from_str_name)?,
+    };
+    Ok(control::node::list(state, &filters))
+}
+
+/// The docker command crashes on what has no `ContainerSpec`, so that is listed only on request.
+fn runtimes(filters: &Filters) -> Vec<String> {
+    match filters.get("runtime") {
+        [] => vec!["container".to_owned()],
+        asked => asked.to_vec(),
+    }
+}
+
+fn services(state: &State, filters: Filters) -> Result<Vec<&Arc<Service>>> {
+    let filters = filters.only("id label mode name runtime")?;
+    let runtimes = runtimes(&filters);
+    let mut found = named(state.services(), &filters);
+    found.retain(|s| {
+        filters.allows("mode", s.spec.mode.name())
+            && runtimes.iter().any(|r| r == runtime_name(&s.spec))
+    });
+    Ok(found)
+}
+
+fn task_filter(state: &State, filters: Filters) -> Result<TaskFilter> {
+    let filters = filters.only("desired-state id label name node runtime service _up-to-date")?;
+    Ok(TaskFilter::new(api::list_tasks_request::Filters {
+        names: Vec::new(),
+        name_prefixes: filters.get("name").to_vec(),
+        id_prefixes: filters.get("id").to_vec(),
+        labels: filters.labels("label"),
+        service_ids: ids(state.services(), filters.get("service"))?,
+        node_ids: ids(state.nodes(), filters.get("node"))?,
+        desired_states: filters.words("desired-state", api::TaskState::from_str_name)?,
+        up_to_date: !filters.get("_up-to-date").is_empty(),
+        runtimes: runtimes(&filters),
+    }))
+}
+
+fn ids<T: Record>(table: &Table<T>, wanted: &[String]) -> Result<Vec<String>> {
+    let ids = wanted
+        .iter()
+        .map(|name| Ok(find::object(table, name)?.id()));
+    let ids: BTreeSet<_> = ids.collect::<Result<_>>()?;
+    Ok(ids.iter().map(ToString::to_string).collect())
+}
+
+/// An ended task of a removed service. `docker stack rm --detach=false` never ends if it has seen
+/// one that then goes.
+fn is_leftover(state: &State, task: &Task) -> bool {
+    let is_removed = |id| !state.services().contains(id);
+    task.status.state.is_terminal() && task.service_id.is_some_and(is_removed)
+}
+
+fn service(mut service: api::Service) -> Fields {
+    // What the docker command creates has these, and Traefik skips a service without them.
+    service
+        .endpoint
+        .get_or_insert_default()
+        .spec
+        .get_or_insert_default();
+    for spec in service.spec.iter_mut().chain(&mut service.previous_spec) {
+        spec.endpoint.get_or_insert_default();
+        fill(spec.task.get_or_insert_default());
+    }
+    show::service::service(&service)
+}
+
+/// Adds the empty objects that the docker command sends and that are not stored.
+fn fill(spec: &mut api::TaskSpec) {
+    spec.placement.get_or_insert_default();
+    if let Some(api::task_spec::Runtime::Container(container)) = &mut spec.runtime {
+        container.dns_config.get_or_insert_default();
+    }
+}
+
+fn service_status(state: &State, service: &Service) -> Value {
+    let counts = Counts::of(state, service);
+    json!({
+        "RunningTasks": counts.running,
+        "DesiredTasks": counts.desired,
+        "CompletedTasks": counts.completed,
+    })
+}
+
+fn task(task: &Task) -> Value {
+    let mut task = api::Task::from(task);
+    task.status
+        .get_or_insert_default()
+        .port_status
+        .get_or_insert_default();
+    fill(task.spec.get_or_insert_default());
+    show::task::task(&task).done()
+}
+
+fn secret(secret: &Secret) -> Value {
+    let secret = wire::convert::secret_without_data(secret);
+    show::begin(&secret.id, secret.meta.as_ref())
+        .maybe("Spec", secret.spec.as_ref().map(payload::secret_spec))
+        .done()
+}
+
+fn config(config: &Config) -> Value {
+    let config = api::Config::from(config);
+    show::begin(&config.id, config.meta.as_ref())
+        .maybe("Spec", config.spec.as_ref().map(payload::config_spec))
+        .done()
+}

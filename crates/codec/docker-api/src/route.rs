@@ -1,0 +1,198 @@
+//! What method and path ask for.
+
+use std::fmt;
+
+use http::Method;
+use percent_encoding::percent_decode_str;
+
+use crate::{ApiError, Result};
+
+/// A version of the API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version(pub u32, pub u32);
+
+impl Version {
+    /// The first with swarm mode. Traefik asks for it whatever the server has.
+    pub const MIN: Self = Self(1, 24);
+    /// The newest whose objects are written here.
+    pub const MAX: Self = Self(1, 47);
+
+    /// Reads one such as `1.41`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.split('.').map(|number| number.parse().ok());
+        Some(Self(numbers.next()??, numbers.next().unwrap_or(Some(0))?))
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.0, self.1)
+    }
+}
+
+/// The kinds of objects that only the cluster has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Kind {
+    Node,
+    Service,
+    Task,
+    Secret,
+    Config,
+}
+
+/// What a request asks for. Texts are the names or ids in its path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`Route::of` has the path of each")]
+pub enum Route {
+    Ping,
+    Version,
+    Info,
+    Events,
+    List(Kind),
+    Inspect(Kind, String),
+    Logs(Kind, String),
+    Change(Change),
+    Swarm,
+    UnlockKey,
+    Unlock,
+    Init,
+    Join,
+    Leave,
+    ListNetworks,
+    InspectNetwork(String),
+    CreateNetwork,
+    RemoveNetwork(String),
+    PruneNetworks,
+    ConnectNetwork(String),
+    CreateContainer,
+    ListContainers,
+    /// With what follows the name. This and the two beside it are the engine's in the engine view.
+    Container(String, String),
+    Exec(String, String),
+    /// All else: it is for the engine of this node.
+    Engine,
+}
+
+/// A request that is one call of the control API.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "named as the calls are")]
+pub enum Change {
+    CreateService,
+    UpdateService(String),
+    RemoveService(String),
+    CreateSecret,
+    UpdateSecret(String),
+    RemoveSecret(String),
+    CreateConfig,
+    UpdateConfig(String),
+    RemoveConfig(String),
+    UpdateNode(String),
+    RemoveNode(String),
+    UpdateCluster,
+}
+
+impl Route {
+    /// The route of a request, and the version that its client speaks.
+    ///
+    /// # Errors
+    /// If the path is the cluster's, and unknown or of a version that is not served.
+    pub fn parse(method: &Method, path: &str) -> Result<(Self, Version)> {
+        // Decoded as the engine would, so that no spelling reaches the engine's own swarm mode.
+        let path = percent_decode_str(path).decode_utf8_lossy();
+        let mut parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
+        let is_number = |text: &&str| text.bytes().all(|b| b == b'.' || b.is_ascii_digit());
+        let given = parts
+            .first()
+            .and_then(|first| first.strip_prefix('v'))
+            .filter(is_number);
+        parts.drain(..usize::from(given.is_some()));
+        let route = Self::of(method.as_str(), &parts).ok_or_else(|| ApiError::not_found("page"))?;
+        let (min, max) = (Version::MIN, Version::MAX);
+        let version = given
+            .map_or(Some(max), Version::parse)
+            .unwrap_or(Version(0, 0));
+        match route {
+            Self::Engine | Self::CreateContainer | Self::ListContainers => Ok((route, version)),
+            Self::Container(..) | Self::Exec(..) => Ok((route, version)),
+            // Clients read the limit from the end of these sentences.
+            _ if version > max => Err(ApiError::invalid(format!(
+                "client version {version} is too new. Maximum supported API version is {max}"
+            ))),
+            _ if version < min => Err(ApiError::invalid(format!(
+                "client version {version} is too old. Minimum supported API version is {min}"
+            ))),
+            _ => Ok((route, version)),
+        }
+    }
+
+    fn of(method: &str, parts: &[&str]) -> Option<Self> {
+        Some(match (method, parts) {
+            ("GET" | "HEAD", ["_ping"]) => Self::Ping,
+            ("GET", ["version"]) => Self::Version,
+            ("GET", ["info"]) => Self::Info,
+            ("GET", ["events"]) => Self::Events,
+            (_, ["nodes", rest @ ..]) => Self::of_kind(method, Kind::Node, rest)?,
+            (_, ["services", rest @ ..]) => Self::of_kind(method, Kind::Service, rest)?,
+            (_, ["tasks", rest @ ..]) => Self::of_kind(method, Kind::Task, rest)?,
+            (_, ["secrets", rest @ ..]) => Self::of_kind(method, Kind::Secret, rest)?,
+            (_, ["configs", rest @ ..]) => Self::of_kind(method, Kind::Config, rest)?,
+            ("GET", ["swarm"]) => Self::Swarm,
+            ("GET", ["swarm", "unlockkey"]) => Self::UnlockKey,
+            ("POST", ["swarm", "update"]) => Self::Change(Change::UpdateCluster),
+            ("POST", ["swarm", "unlock"]) => Self::Unlock,
+            ("POST", ["swarm", "init"]) => Self::Init,
+            ("POST", ["swarm", "join"]) => Self::Join,
+            ("POST", ["swarm", "leave"]) => Self::Leave,
+            (_, ["swarm", ..]) => return None,
+            ("GET", ["networks"]) => Self::ListNetworks,
+            ("POST", ["networks", "create"]) => Self::CreateNetwork,
+            ("POST", ["networks", "prune"]) => Self::PruneNetworks,
+            ("GET", &["networks", name]) => Self::InspectNetwork(name.into()),
+            ("DELETE", &["networks", name]) => Self::RemoveNetwork(name.into()),
+            ("POST", &["networks", name, "connect"]) => Self::ConnectNetwork(name.into()),
+            ("POST", ["containers", "create"]) => Self::CreateContainer,
+            ("GET", ["containers", "json"]) => Self::ListContainers,
+            ("POST", ["containers", "prune"]) => Self::Engine,
+            (_, &["containers", name, ref rest @ ..]) => {
+                Self::Container(name.into(), rest.join("/"))
+            }
+            (_, &["exec", id, operation]) => Self::Exec(id.into(), operation.into()),
+            _ => Self::Engine,
+        })
+    }
+
+    fn of_kind(method: &str, kind: Kind, rest: &[&str]) -> Option<Self> {
+        use Kind::{Config, Node, Secret, Service, Task};
+        let name = rest.first().copied().unwrap_or_default().to_owned();
+        Some(Self::Change(match (method, kind, rest) {
+            ("GET", _, []) => return Some(Self::List(kind)),
+            ("GET", _, [_]) => return Some(Self::Inspect(kind, name)),
+            ("GET", Service | Task, [_, "logs"]) => return Some(Self::Logs(kind, name)),
+            ("POST", Service, ["create"]) => Change::CreateService,
+            ("POST", Secret, ["create"]) => Change::CreateSecret,
+            ("POST", Config, ["create"]) => Change::CreateConfig,
+            ("POST", Service, [_, "update"]) => Change::UpdateService(name),
+            ("POST", Secret, [_, "update"]) => Change::UpdateSecret(name),
+            ("POST", Config, [_, "update"]) => Change::UpdateConfig(name),
+            ("POST", Node, [_, "update"]) => Change::UpdateNode(name),
+            ("DELETE", Service, [_]) => Change::RemoveService(name),
+            ("DELETE", Secret, [_]) => Change::RemoveSecret(name),
+            ("DELETE", Config, [_]) => Change::RemoveConfig(name),
+            ("DELETE", Node, [_]) => Change::RemoveNode(name),
+            _ => return None,
+        }))
+    }
+
+    /// Whether a read-only socket serves it: what service discovery needs, and no more.
+    pub fn is_for_readers(&self) -> bool {
+        match self {
+            Self::List(kind) | Self::Inspect(kind, _) => {
+                matches!(kind, Kind::Node | Kind::Service | Kind::Task)
+            }
+            Self::Ping | Self::Version | Self::Info | Self::Events => true,
+            Self::ListNetworks | Self::InspectNetwork(_) => true,
+            _ => false,
+        }
+    }
+}

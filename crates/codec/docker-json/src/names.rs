@@ -1,0 +1,78 @@
+//! Names of objects: which one a user means, and one for a service that was given none.
+
+use types::Timestamp;
+
+/// Candidates named when a name is not unique.
+const CANDIDATES_SHOWN_MAX: usize = 10;
+
+/// Several objects answer to what was asked for; the text lists them.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Ambiguous(String);
+
+/// The one object that `wanted` means: an id before a name before the beginning of an id.
+///
+/// # Errors
+/// If there are several.
+pub fn choose<T>(
+    kind: &str,
+    wanted: &str,
+    mut found: Vec<T>,
+    id_and_name: impl Fn(&T) -> (&str, &str),
+) -> Result<Option<T>, Ambiguous> {
+    let rank = |object: &T| {
+        let (id, name) = id_and_name(object);
+        let ways = [
+            id == wanted,
+            name == wanted,
+            name.eq_ignore_ascii_case(wanted),
+            !wanted.is_empty() && id.starts_with(wanted),
+        ];
+        ways.iter().position(|holds| *holds)
+    };
+    let Some(best) = found.iter().filter_map(rank).min() else {
+        return Ok(None);
+    };
+    found.retain(|object| rank(object) == Some(best));
+    let count = found.len();
+    if count == 1 {
+        return Ok(found.pop());
+    }
+    let shown = found.iter().take(CANDIDATES_SHOWN_MAX).map(&id_and_name);
+    let shown: Vec<_> = shown.map(|(id, name)| format!("{id} ({name})")).collect();
+    let more = if count > shown.len() { ", …" } else { "" };
+    Err(Ambiguous(format!(
+        "{kind} {wanted} is ambiguous ({count} matches): {}{more}; use an id",
+        shown.join(", ")
+    )))
+}
+
+/// The image's own name and a few digits of the clock, so that two services rarely collide; if
+/// they do, the cluster refuses the second.
+pub fn made_up(image: &str, now: Timestamp) -> String {
+    let last = image.rsplit('/').next().unwrap_or(image);
+    let base: String = last
+        .chars()
+        .take_while(|c| c.is_ascii_alphanumeric() || *c == '-')
+        .collect();
+    let digits = now.0 / 1_000 % 0x100_0000;
+    format!(
+        "{}-{digits:06x}",
+        if base.is_empty() {
+            "service"
+        } else {
+            base.trim_end_matches('-')
+        }
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_made_up_name_comes_from_the_image() {
+        assert!(made_up("ghcr.io/a/nginx:1.27", Timestamp::ZERO).starts_with("nginx-"));
+        assert!(made_up("/", Timestamp::ZERO).starts_with("service-"));
+    }
+}

@@ -1,0 +1,252 @@
+//! Specs from the JSON that Docker's clients send.
+//!
+//! JSON is read as Go reads it: keys in any case, unknown keys ignored, `null` as absence. What a
+//! value means is judged by `validate`, not here. Messages are built without `..Default`, so that
+//! a new field does not compile until it is read.
+
+mod container;
+mod objects;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use wire::api;
+
+pub use objects::{cluster_spec, node_spec};
+
+/// Why a body is no spec. The text begins with the path of the value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// Docker refuses it too.
+    #[error("{0}")]
+    Invalid(String),
+    /// Docker has it, and this version has not.
+    #[error("{0}")]
+    Unsupported(String),
+}
+
+type Result<T> = std::result::Result<T, ReadError>;
+
+/// What can be read from JSON.
+pub trait FromJson: Sized {
+    /// Reads a value that is not `null`; of a message also `null`, as one without fields.
+    ///
+    /// # Errors
+    /// If it, or a value in it, is of another kind.
+    fn from_json(json: &Json<'_>) -> Result<Self>;
+}
+
+/// A value and where it is.
+#[derive(Debug)]
+pub struct Json<'a> {
+    path: String,
+    value: &'a Value,
+}
+
+impl<'a> Json<'a> {
+    /// A whole body.
+    pub fn new(value: &'a Value) -> Self {
+        Self {
+            path: String::new(),
+            value,
+        }
+    }
+
+    /// A field; one that is absent is `null`.
+    ///
+    /// # Errors
+    /// If this is no object.
+    pub fn field(&self, name: &str) -> Result<Self> {
+        let found = match self.value {
+            Value::Null => None,
+            Value::Object(fields) => fields.get(name).or_else(|| {
+                let same = fields
+                    .iter()
+                    .find(|(key, _)| key.eq_ignore_ascii_case(name));
+                same.map(|(_, value)| value)
+            }),
+            _ => return Err(self.invalid("expected an object")),
+        };
+        let dot = if self.path.is_empty() { "" } else { "." };
+        Ok(Self {
+            path: format!("{}{dot}{name}", self.path),
+            value: found.unwrap_or(&Value::Null),
+        })
+    }
+
+    /// The value of a field; empty, zero or `None` if it is absent.
+    ///
+    /// # Errors
+    /// If it is of another kind.
+    pub fn get<T: FromJson + Default>(&self, name: &str) -> Result<T> {
+        self.field(name)?.or_default()
+    }
+
+    /// The keys of an object.
+    pub fn keys(&self) -> impl Iterator<Item = &'a String> + use<'a> {
+        self.value
+            .as_object()
+            .into_iter()
+            .flat_map(|fields| fields.keys())
+    }
+
+    fn or_default<T: FromJson + Default>(&self) -> Result<T> {
+        match self.value {
+            Value::Null => Ok(T::default()),
+            _ => T::from_json(self),
+        }
+    }
+
+    /// A field for which empty means absent. Clients differ in which they send, and a spec that
+    /// differs replaces all tasks.
+    fn nonempty<T: FromJson + Default + PartialEq>(&self, name: &str) -> Result<Option<T>> {
+        self.get(name).map(unless_default)
+    }
+
+    /// A field that is an object, if it is given.
+    fn object(&self, name: &str) -> Result<Option<Self>> {
+        let field = self.field(name)?;
+        match field.value {
+            Value::Null => Ok(None),
+            Value::Object(_) => Ok(Some(field)),
+            _ => Err(field.invalid("expected an object")),
+        }
+    }
+
+    /// The number of a word of an enumeration, or `usual` without a word.
+    fn word<E>(&self, name: &str, usual: E, proto_name: fn(&E) -> &'static str) -> Result<i32>
+    where
+        E: TryFrom<i32> + Into<i32>,
+    {
+        let field = self.field(name)?;
+        let given: String = field.or_default()?;
+        if given.is_empty() {
+            return Ok(usual.into());
+        }
+        let values = (0..).map_while(|number| E::try_from(number).ok());
+        let words: Vec<_> = values
+            .map(|e| crate::show::dashed(proto_name(&e)))
+            .collect();
+        let found = (0..)
+            .zip(&words)
+            .find(|(_, word)| word.eq_ignore_ascii_case(&given));
+        let unknown = || field.invalid(format!("{given:?} is not one of {}", words.join(", ")));
+        found.map(|(number, _)| number).ok_or_else(unknown)
+    }
+
+    fn bytes(&self, name: &str) -> Result<Vec<u8>> {
+        let field = self.field(name)?;
+        // Go skips line breaks, which `base64` writes unless it is told not to.
+        let text = field.or_default::<String>()?.replace(['\r', '\n'], "");
+        STANDARD
+            .decode(text)
+            .map_err(|_| field.invalid("expected base64"))
+    }
+
+    fn item(&self, index: impl Display, value: &'a Value) -> Self {
+        Self {
+            path: format!("{}[{index}]", self.path),
+            value,
+        }
+    }
+
+    fn invalid(&self, why: impl Display) -> ReadError {
+        let path = if self.path.is_empty() {
+            "the body"
+        } else {
+            &self.path
+        };
+        ReadError::Invalid(format!("{path}: {why}"))
+    }
+
+    /// Refuses what a field asks for, if it does.
+    ///
+    /// # Errors
+    /// If it does.
+    pub fn refuse(&self, is_asked: bool, name: &str, what: &str) -> Result<()> {
+        if !is_asked {
+            return Ok(());
+        }
+        let path = self.field(name)?.path;
+        Err(ReadError::Unsupported(format!(
+            "{path}: {what} are not offered by this version"
+        )))
+    }
+}
+
+fn unless_default<T: Default + PartialEq>(value: T) -> Option<T> {
+    (value != T::default()).then_some(value)
+}
+
+/// Implements [`FromJson`] by one expression for each type.
+macro_rules! from_json {
+    ($($type:ty => |$json:ident| $value:expr;)+) => {$(
+        impl $crate::read::FromJson for $type {
+            fn from_json($json: &$crate::read::Json<'_>) -> $crate::read::Result<Self> {
+                let read = $value;
+                Ok(read)
+            }
+        }
+    )+};
+}
+use from_json;
+
+fn integer<T: TryFrom<i128> + Display>(json: &Json<'_>, min: T, max: T) -> Result<T> {
+    let whole = json.value.as_number().and_then(serde_json::Number::as_i128);
+    let whole = whole.ok_or_else(|| json.invalid("expected a whole number"))?;
+    T::try_from(whole).map_err(|_| json.invalid(format!("{whole} is not between {min} and {max}")))
+}
+
+from_json! {
+    String => |j| j.value.as_str().ok_or_else(|| j.invalid("expected a text"))?.to_owned();
+    bool => |j| j.value.as_bool().ok_or_else(|| j.invalid("expected true or false"))?;
+    f32 => |j| j.value.as_f64().ok_or_else(|| j.invalid("expected a number"))? as f32;
+    i32 => |j| integer(j, Self::MIN, Self::MAX)?;
+    u32 => |j| integer(j, Self::MIN, Self::MAX)?;
+    i64 => |j| integer(j, Self::MIN, Self::MAX)?;
+    u64 => |j| integer(j, Self::MIN, Self::MAX)?;
+    prost_types::Duration => |j| {
+        wire::convert::duration(std::time::Duration::from_nanos(u64::from_json(j)?))
+    };
+    api::Driver => |j| Self { name: j.get("Name")?, options: j.get("Options")? };
+    api::Annotations => |j| Self {
+        name: j.get("Name")?,
+        labels: j.get("Labels")?,
+        indices: Vec::new(),
+    };
+}
+
+impl<T: FromJson> FromJson for Option<T> {
+    fn from_json(json: &Json<'_>) -> Result<Self> {
+        T::from_json(json).map(Some)
+    }
+}
+
+impl<T: FromJson> FromJson for Vec<T> {
+    fn from_json(json: &Json<'_>) -> Result<Self> {
+        let items = json
+            .value
+            .as_array()
+            .ok_or_else(|| json.invalid("expected a list"))?;
+        let read = |(at, item)| T::from_json(&json.item(at, item));
+        items.iter().enumerate().map(read).collect()
+    }
+}
+
+impl FromJson for BTreeMap<String, String> {
+    fn from_json(json: &Json<'_>) -> Result<Self> {
+        let fields = json
+            .value
+            .as_object()
+            .ok_or_else(|| json.invalid("expected an object"))?;
+        let read =
+            |(key, value): (&String, _)| Ok((key.clone(), json.item(key, value).or_default()?));
+        fields.iter().map(read).collect()
+    }
+}

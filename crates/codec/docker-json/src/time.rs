@@ -1,0 +1,38 @@
+//! Moments and durations of messages.
+
+use std::time::Duration;
+
+use types::Timestamp;
+
+/// A moment on the wire.
+pub fn moment(value: Option<&prost_types::Timestamp>) -> Timestamp {
+    value.map_or(Timestamp::ZERO, |t| {
+        Timestamp::from_parts(t.seconds, t.nanos)
+    })
+}
+
+/// A duration on the wire; negative ones are zero.
+pub fn span(value: &prost_types::Duration) -> Duration {
+    let seconds = u64::try_from(value.seconds).unwrap_or(0);
+    Duration::new(seconds, u32::try_from(value.nanos).unwrap_or(0))
+}
+
+/// A length of time in round words, such as "3 minutes" or "About an hour".
+pub fn duration(length: Duration) -> String {
+    let seconds = length.as_secs();
+    let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);
+    let days = hours / 24;
+    match () {
+        () if seconds < 1 => "Less than a second".into(),
+        () if seconds == 1 => "1 second".into(),
+        () if seconds < 60 => format!("{seconds} seconds"),
+        () if minutes == 1 => "About a minute".into(),
+        () if minutes < 60 => format!("{minutes} minutes"),
+        () if hours == 1 => "About an hour".into(),
+        () if hours < 48 => format!("{hours} hours"),
+        () if days < 14 => format!("{days} days"),
+        () if days < 60 => format!("{} weeks", days / 7),
+        () if days < 730 => format!("{} months", days / 30),
+        () => format!("{} years", days / 365),
+    }
+}

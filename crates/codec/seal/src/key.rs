@@ -1,0 +1,128 @@
+//! Keys, their ids, and the text of an unlock key.
+
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use ring::hmac;
+use ring::rand::{SecureRandom, SystemRandom};
+use types::Entropy;
+
+/// Length of a key.
+pub const KEY_BYTES: usize = 32;
+
+/// Length of a key's id.
+pub const KEY_ID_BYTES: usize = 8;
+
+/// What the text of an unlock key begins with, as in SwarmKit.
+const PREFIX: &str = "SWMKEY-1-";
+
+/// Names a key and tells nothing of it.
+pub type KeyId = [u8; KEY_ID_BYTES];
+
+/// A data key or an unlock key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Key {
+    bytes: [u8; KEY_BYTES],
+    id: KeyId,
+}
+
+/// A text is no unlock key. It is not repeated: it may be one with a slip.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this is no unlock key: expected {PREFIX} and 43 more characters")]
+pub struct NoUnlockKey;
+
+/// Randomness of the operating system.
+///
+/// # Panics
+/// If it has none: nothing can be sealed then.
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.expect("the operating system has randomness");
+    bytes
+}
+
+impl Key {
+    /// The key with these bytes.
+    pub fn new(bytes: [u8; KEY_BYTES]) -> Self {
+        let mut id = KeyId::default();
+        let digest = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &bytes), b"swarmd key id");
+        id.copy_from_slice(&digest.as_ref()[..KEY_ID_BYTES]);
+        Self { bytes, id }
+    }
+
+    /// The same for bytes that may not be as many as a key has.
+    pub fn from_slice(bytes: &[u8]) -> Option<Self> {
+        bytes.try_into().ok().map(Self::new)
+    }
+
+    /// A new key from the operating system.
+    pub fn generate() -> Self {
+        Self::new(random())
+    }
+
+    /// A new key for code that is given its randomness.
+    pub fn draw(entropy: &mut dyn Entropy) -> Self {
+        let mut bytes = [0; KEY_BYTES];
+        for part in bytes.chunks_exact_mut(8) {
+            part.copy_from_slice(&entropy.next_u64().to_be_bytes());
+        }
+        Self::new(bytes)
+    }
+
+    /// What sealed records name it by.
+    pub fn id(&self) -> KeyId {
+        self.id
+    }
+
+    /// The bytes.
+    pub fn expose(&self) -> &[u8; KEY_BYTES] {
+        &self.bytes
+    }
+
+    /// The key as operators keep it.
+    pub fn expose_text(&self) -> String {
+        format!("{PREFIX}{}", STANDARD_NO_PAD.encode(self.bytes))
+    }
+}
+
+impl std::str::FromStr for Key {
+    type Err = NoUnlockKey;
+
+    /// Reads an unlock key as it is pasted, or saved by an editor.
+    fn from_str(text: &str) -> Result<Self, NoUnlockKey> {
+        let text = text.trim_start_matches('\u{feff}').trim();
+        let encoded = text.strip_prefix(PREFIX).ok_or(NoUnlockKey)?;
+        let bytes = STANDARD_NO_PAD.decode(encoded).map_err(|_| NoUnlockKey)?;
+        Self::from_slice(&bytes).ok_or(NoUnlockKey)
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Key({:016x})", u64::from_be_bytes(self.id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "SWMKEY-1-+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/v7+/s";
+
+    #[test]
+    fn an_unlock_key_is_written_as_docker_writes_it() {
+        let key = Key::new([0xfb; KEY_BYTES]);
+        assert_eq!(key.expose_text(), TEXT);
+        assert_eq!(format!("\u{feff} {TEXT}\r\n").parse(), Ok(key));
+    }
+
+    #[test]
+    fn other_texts_are_no_keys() {
+        let (longer, token) = (format!("{TEXT}AAAA"), TEXT.replace("KEY", "TKN"));
+        for text in ["", PREFIX, &TEXT[..49], &TEXT[9..], &longer, &token] {
+            assert_eq!(text.parse::<Key>(), Err(NoUnlockKey), "{text}");
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Brings a log under the current key by putting a copy in its place.
+//!
+//! The engine keeps dropped and overwritten entries in its files until it likes to give them back,
+//! so only new files are known to hold nothing old. The copy has the log's id and goes on with its
+//! batch numbers: the end mark stays true.
+//!
+//! | a crash leaves | the next open |
+//! |---|---|
+//! | `log` and `log.next` | removes the copy, which may be incomplete |
+//! | `log.old` and `log.next` | takes the copy, which is complete |
+//! | `log.old` and `log` | removes the old one |
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use consensus::Entry;
+
+use super::{EngineBatch, EngineLog, EngineLogConfig, GROUP, Record, open_engine, read_all};
+use crate::disk;
+use crate::log::{AppendError, LogStore};
+
+const NEXT: &str = "next";
+const OLD: &str = "old";
+
+/// The file that the engine locks; it makes one where there is none.
+const LOCK_FILE: &str = "LOCK";
+
+/// Entries of one batch of the copy; each has 1.5 MiB at most, and most have 1 KiB.
+const BATCH_ENTRIES: usize = 256;
+
+/// Ends a replacement of the log in `dir` that was cut short.
+pub(super) fn settle(dir: &Path) -> io::Result<()> {
+    let (next, old) = (dir.with_extension(NEXT), dir.with_extension(OLD));
+    if !dir.exists() && old.exists() && next.exists() {
+        fs::rename(&next, dir)?;
+    }
+    // Without a log they may be all that is left of it.
+    for rest in [next, old].iter().filter(|r| r.exists() && dir.exists()) {
+        disk::sync_dir(disk::parent(dir))?;
+        fs::remove_dir_all(rest)?;
+        disk::sync_dir(disk::parent(dir))?;
+    }
+    Ok(())
+}
+
+impl EngineLog {
+    pub(super) fn replace_by_copy(&mut self) -> io::Result<()> {
+        self.check_usable().map_err(io::Error::other)?;
+        let dir = self.config.dir.clone();
+        settle(&dir)?;
+        if !self.has_room(self.size_bytes()) {
+            let mib = (self.size_bytes() + self.config.budget.reserve_bytes).div_ceil(1 << 20);
+            let text = format!("a copy of the raft log needs {mib} MiB of free space");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        let (_, loaded) = read_all(&self.engine, &self.config).map_err(io::Error::other)?;
+        let copied = self.copy(&loaded.entries).and_then(|batch| {
+            fs::rename(&dir, dir.with_extension(OLD))?;
+            Ok(batch)
+        });
+        let batch = copied.inspect_err(|_| drop(settle(&dir)))?;
+        // From here on the open files are not the log any more.
+        self.failed = true;
+        disk::sync_dir(disk::parent(&dir))?;
+        fs::rename(dir.with_extension(NEXT), &dir)?;
+        disk::sync_dir(disk::parent(&dir))?;
+        self.engine = open_engine(&dir, &self.fs).map_err(io::Error::other)?;
+        self.state.batch = batch;
+        self.failed = false;
+        settle(&dir)
+    }
+
+    /// Writes the copy, and returns the number of its last batch.
+    fn copy(&self, entries: &[Entry]) -> io::Result<u64> {
+        let config = EngineLogConfig {
+            dir: self.config.dir.with_extension(NEXT),
+            end_mark: None,
+            ..self.config.clone()
+        };
+        let (mut copy, _) = Self::open_settled(config).map_err(io::Error::other)?;
+        copy.state = self.state.clone();
+        // The empty batch at the end is for a log without entries.
+        for entries in entries.chunks(BATCH_ENTRIES).chain([&[][..]]) {
+            copy.write_again(entries).map_err(io::Error::other)?;
+        }
+        // A process that is being spawned shares the lock, which would refuse the next open.
+        fs::remove_file(copy.config.dir.join(LOCK_FILE))?;
+        Ok(copy.state.batch)
+    }
+
+    fn write_again(&mut self, entries: &[Entry]) -> Result<(), AppendError> {
+        let mut records = EngineBatch::default();
+        if let Err(e) = records.add_entries::<Record>(GROUP, &self.encode(entries)) {
+            return Err(self.failure(&e.to_string()));
+        }
+        let mut next = self.state.clone();
+        next.batch += 1;
+        self.write(records, next)
+    }
+}

@@ -1,0 +1,84 @@
+//! Brings the snapshot files under the current key.
+//!
+//! A file is replaced by a whole copy, and keeps its name and its identity.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::blocks::{Sink, Source};
+use super::{
+    PARTIAL_PREFIX, PREFIX, SnapshotError, SnapshotStore, TEMPORARY_PREFIX, file_names, io_error,
+};
+use crate::disk;
+
+/// Numbers the copies: one may outlive the store that began it.
+static COPIES: AtomicU64 = AtomicU64::new(0);
+
+impl SnapshotStore {
+    /// Leaves no file in clear or under a former key. Returns `false`, and has done nothing, while
+    /// one that was begun before the key changed is still being written.
+    pub fn reseal(&self) -> Result<bool, SnapshotError> {
+        if self.keys.has_outdated_lease() {
+            return Ok(false);
+        }
+        let failed = |e| io_error("seal", &self.dir, e);
+        for name in file_names(&self.dir).map_err(failed)? {
+            match self.reseal_file(&name) {
+                // It was finished or pruned meanwhile.
+                Err(SnapshotError::Io { source, .. })
+                    if source.kind() == io::ErrorKind::NotFound => {}
+                other => other?,
+            }
+        }
+        disk::sync_dir(&self.dir).map_err(failed)?;
+        Ok(true)
+    }
+
+    fn reseal_file(&self, name: &str) -> Result<(), SnapshotError> {
+        let is_finished = name.starts_with(PREFIX);
+        // What this node is writing has the current key, and may not have its header yet.
+        if !is_finished && !name.starts_with(PARTIAL_PREFIX) {
+            return Ok(());
+        }
+        let path = self.dir.join(name);
+        let remove = || fs::remove_file(&path).map_err(|e| io_error("remove", &path, e));
+        let copied = match Source::open(&path, &self.keys) {
+            Ok(source) if source.key() == self.keys.current().as_ref() => return Ok(()),
+            // A transfer begins again.
+            _ if !is_finished => return remove(),
+            source => source.and_then(|source| self.copy(source, &path)),
+        };
+        match copied {
+            Err(error @ (SnapshotError::Damaged { .. } | SnapshotError::NoKey { .. })) => {
+                tracing::error!(%error, "a snapshot that cannot be sealed anew is removed");
+                remove()
+            }
+            other => other,
+        }
+    }
+
+    fn copy(&self, source: Source, path: &Path) -> Result<(), SnapshotError> {
+        let missing_bytes = self.missing_for_own(source.len());
+        if missing_bytes > 0 {
+            return Err(SnapshotError::Full {
+                path: path.to_owned(),
+                missing_bytes,
+            });
+        }
+        let number = COPIES.fetch_add(1, Ordering::Relaxed);
+        let temporary = self.dir.join(format!("{TEMPORARY_PREFIX}copy-{number}"));
+        let copy = || {
+            let mut sink = Sink::new(disk::private_file(&temporary)?, self.keys.lease())?;
+            io::copy(&mut source.into_reader(), &mut sink)?;
+            sink.sync()?;
+            fs::rename(&temporary, path)
+        };
+        copy().map_err(|e| {
+            // Best effort: what stays is removed by the next open of the store.
+            let _removed = fs::remove_file(&temporary);
+            io_error("seal", path, e)
+        })
+    }
+}

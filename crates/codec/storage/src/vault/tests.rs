@@ -1,0 +1,191 @@
+//! Locking, following tables, and crashes between the steps of a change of keys.
+
+use std::fs;
+use std::io::{Read, Write};
+
+use consensus::{Entry, EntryKind, SnapshotMeta};
+
+use super::*;
+use crate::{DiskBudget, EngineLog, EngineLogConfig, LogBatch, LogStore, SnapshotStore};
+
+fn protection(key: Option<&Key>, version: u64) -> Protection {
+    Protection {
+        unlock_key: key.cloned(),
+        version,
+    }
+}
+
+#[test]
+fn a_locked_file_opens_only_with_its_key_and_holds_no_data_key_in_clear() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate());
+    let vault = Vault::open(dir.path()).unwrap();
+    vault.adopt(&protection(None, 1)).unwrap();
+    assert!(!Vault::open(dir.path()).unwrap().is_locked());
+    vault.adopt(&protection(Some(&key), 2)).unwrap();
+    let file = fs::read(dir.path().join(KEYS_FILE)).unwrap();
+    let keys = vault.keys().all();
+    let is_in_clear = |key: &Key| file.windows(KEY_BYTES).any(|part| part == key.expose());
+    assert!(keys.len() == 2 && !keys.iter().any(is_in_clear));
+
+    let again = Vault::open(dir.path()).unwrap();
+    assert_eq!(again.unlock(&Key::generate()), Err(WrongKey));
+    assert!(again.is_locked() && again.adopt(&protection(None, 3)).is_err());
+    again.unlock(&key).unwrap();
+    assert_eq!((again.keys().all(), again.unlock_key()), (keys, Some(key)));
+}
+
+#[test]
+fn tables_that_catch_up_do_not_bring_an_old_key_back_and_a_leader_is_always_right() {
+    let (dir, old, new) = (
+        tempfile::tempdir().unwrap(),
+        Key::generate(),
+        Key::generate(),
+    );
+    let vault = Vault::open(dir.path()).unwrap();
+    vault.adopt(&protection(Some(&new), 30)).unwrap();
+    for passing in [
+        (None, 10),
+        (Some(&old), 20),
+        (Some(&new), 25),
+        (Some(&new), 40),
+    ] {
+        assert!(
+            !vault
+                .follow(&protection(passing.0, passing.1), false)
+                .unwrap()
+        );
+    }
+    assert!(vault.follow(&protection(Some(&new), 25), true).unwrap());
+    assert!(vault.follow(&protection(None, 26), false).unwrap());
+    assert!(vault.follow(&protection(Some(&old), 20), true).unwrap());
+    assert_eq!(vault.unlock_key(), Some(old));
+    vault.remove().unwrap();
+    assert!(!vault.follow(&protection(Some(&new), 50), true).unwrap());
+}
+
+#[test]
+fn no_key_is_given_up_for_a_resealing_that_was_overtaken() {
+    let dir = tempfile::tempdir().unwrap();
+    let vault = Vault::open(dir.path()).unwrap();
+    let rotate = || vault.adopt(&protection(Some(&Key::generate()), 1)).unwrap();
+    rotate();
+    assert_eq!(vault.resealing(), None, "there was no data");
+    rotate();
+    let overtaken = vault.resealing().unwrap();
+    rotate();
+    vault.resealed(&overtaken).unwrap();
+    assert_eq!(vault.keys().all().len(), 3);
+    vault.resealed(&vault.resealing().unwrap()).unwrap();
+    assert_eq!((vault.keys().all().len(), vault.resealing()), (1, None));
+}
+
+/// What a manager does to its disk.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Step {
+    Write,
+    Lock,
+    Unlock,
+    Snapshots,
+    Log,
+    GiveUp,
+}
+
+/// A manager's disk over its restarts.
+struct Disk {
+    dir: tempfile::TempDir,
+    unlock_key: Option<Key>,
+    written: u64,
+}
+
+impl Disk {
+    /// Starts, checks that everything is there, takes these steps and ends.
+    fn run(&mut self, steps: &[Step]) -> Result<(), Box<dyn std::error::Error>> {
+        let vault = Vault::open(self.dir.path())?;
+        self.unlock_key
+            .iter()
+            .try_for_each(|key| vault.unlock(key))?;
+        let raft = self.dir.path().join("raft");
+        let (mut log, loaded) = EngineLog::open(EngineLogConfig {
+            budget: DiskBudget::NONE,
+            ..EngineLogConfig::of_member(&raft, vault.keys())
+        })?;
+        let snapshots = SnapshotStore::open(&raft.join("snapshots"))?;
+        let snapshots = snapshots.with_keys(vault.keys().clone());
+        assert_eq!(loaded.entries.len() as u64, self.written);
+        for index in 1..=self.written {
+            let info = snapshots.newest_valid(index)?.0.ok_or("no snapshot")?;
+            let mut payload = String::new();
+            snapshots.payload(&info)?.read_to_string(&mut payload)?;
+            assert_eq!(payload, index.to_string());
+        }
+        for step in steps {
+            match step {
+                Step::Write => self.write(&mut log, &snapshots)?,
+                Step::Lock | Step::Unlock => {
+                    self.unlock_key = (*step == Step::Lock).then(Key::generate);
+                    vault.adopt(&protection(self.unlock_key.as_ref(), 1))?;
+                }
+                Step::Snapshots => assert!(snapshots.reseal()?),
+                Step::Log => log.reseal()?,
+                Step::GiveUp => vault
+                    .resealing()
+                    .iter()
+                    .try_for_each(|k| vault.resealed(k))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, log: &mut EngineLog, snapshots: &SnapshotStore) -> io::Result<()> {
+        self.written += 1;
+        let (index, term) = (self.written, 1);
+        let entry = Entry {
+            term,
+            index,
+            kind: EntryKind::Normal,
+            data: "data".into(),
+        };
+        let batch = LogBatch {
+            entries: &[entry],
+            ..LogBatch::default()
+        };
+        log.append(batch).unwrap();
+        let meta = SnapshotMeta {
+            index,
+            term,
+            membership: Default::default(),
+        };
+        let mut writer = snapshots.create(meta).unwrap();
+        write!(writer, "{index}")?;
+        writer.finish().map(drop).map_err(io::Error::other)
+    }
+}
+
+/// Whether everything opens after a restart behind any of these steps, and at their end.
+fn survives(steps: &[Step]) -> bool {
+    (0..=steps.len()).all(|crash| {
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+        let mut disk = Disk {
+            dir: dir.unwrap(),
+            unlock_key: None,
+            written: 0,
+        };
+        let (before, after) = steps.split_at(crash);
+        [before, after, &[]].iter().all(|s| disk.run(s).is_ok())
+    })
+}
+
+#[test]
+fn a_restart_between_any_two_steps_of_changing_keys_loses_nothing() {
+    use Step::*;
+    let sealed = [Write, Unlock, Write, Snapshots, Log, GiveUp];
+    let rotated_twice = [
+        Lock, Write, Snapshots, Lock, Write, Snapshots, Write, Log, GiveUp,
+    ];
+    assert!(survives(
+        &[&sealed[..], &rotated_twice, &[Unlock, Write]].concat()
+    ));
+    // The check can fail: each of these gives up a key too early.
+    assert!(!survives(&[Lock, Write, Lock, Snapshots, GiveUp]));
+    assert!(!survives(&[Lock, Write, Lock, Log, GiveUp]));
+}

@@ -1,0 +1,192 @@
+//! A backup file: a snapshot of the tables with a first line and a checksum.
+//!
+//! ```text
+//! swarmd-backup 1 TIME_NS TERM PROGRAM_VERSION MANAGER_ADDRESS...\n
+//! the snapshot stream
+//! CRC-32C of all before, four bytes, most significant first
+//! ```
+//!
+//! That of a cluster that locks its managers has format 2. Each piece of its stream is a record
+//! sealed with the unlock key, behind its length in four bytes; the context is the first line and
+//! the number of the piece. The stream itself knows where it ends.
+
+use bytes::Bytes;
+use seal::{Key, OVERHEAD_BYTES, OpenError, Opener, Sealer};
+use store::State;
+use types::Timestamp;
+
+use crate::snapshot::{self, SnapshotError};
+
+const MAGIC: &str = "swarmd-backup ";
+const FORMAT: &str = "1";
+const SEALED_FORMAT: &str = "2";
+const CHECKSUM_BYTES: usize = 4;
+
+/// What a backup says of itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Header {
+    /// When it was taken.
+    pub taken_at: Timestamp,
+    /// The raft term of the leader that took it.
+    pub term: u64,
+    /// Version of the program that took it.
+    pub version: String,
+    /// Where the managers were.
+    pub managers: Vec<String>,
+}
+
+/// Why a file cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// It is some other file.
+    #[error("it is no file of `swarmctl cluster backup`; unpack it first if it is compressed")]
+    NoBackup,
+    /// Its format or its feature level is unknown.
+    #[error("it was taken by a newer version of swarmd; restore it with that one")]
+    Newer,
+    /// Bytes are missing or wrong.
+    #[error("it is cut short or damaged; take another copy of it")]
+    Damaged,
+    /// It is sealed, and no key was given.
+    #[error("it is sealed; give the unlock key of its cluster with --unlock-key-file")]
+    Sealed,
+    /// It is sealed with another key.
+    #[error("this is not the unlock key that its cluster had when it was taken")]
+    WrongKey,
+    /// It cannot be read.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
+/// Writes a backup piece by piece, sealed if the tables have an unlock key.
+///
+/// # Errors
+/// The first one of `out`.
+pub fn write<E>(
+    header: &Header,
+    state: &State,
+    mut out: impl FnMut(Bytes) -> Result<(), E>,
+) -> Result<(), E> {
+    let Header {
+        taken_at,
+        term,
+        version,
+        managers,
+    } = header;
+    let managers = managers.join(" ");
+    let key = state
+        .cluster()
+        .and_then(|cluster| seal::unlock_key(cluster));
+    let format = key.as_ref().map_or(FORMAT, |_| SEALED_FORMAT);
+    let line = format!(
+        "{MAGIC}{format} {} {term} {version} {managers}\n",
+        taken_at.0
+    );
+    let mut sealer = key.as_ref().map(Sealer::new);
+    let stored = |(number, piece): (u64, Bytes)| {
+        let Some(sealer) = &mut sealer else {
+            return piece;
+        };
+        let mut record = ((piece.len() + OVERHEAD_BYTES) as u32)
+            .to_be_bytes()
+            .to_vec();
+        sealer.seal(&context(line.as_bytes(), number), &piece, &mut record);
+        record.into()
+    };
+    let pieces = (0..).zip(snapshot::Writer::new(state)).map(stored);
+    let mut checksum = 0;
+    for piece in std::iter::once(line.clone().into()).chain(pieces) {
+        checksum = crc32c::crc32c_append(checksum, &piece);
+        out(piece)?;
+    }
+    out(Bytes::copy_from_slice(&checksum.to_be_bytes()))
+}
+
+/// Reads a backup.
+///
+/// # Errors
+/// Unless it is whole, of a version that this one knows, and in clear or sealed with `key`.
+pub fn read(
+    mut file: impl std::io::Read,
+    key: Option<&Key>,
+) -> Result<(Header, State), BackupError> {
+    use std::io::Read;
+
+    let mut bytes = Vec::new();
+    file.by_ref()
+        .take(MAGIC.len() as u64)
+        .read_to_end(&mut bytes)?;
+    if !bytes.starts_with(MAGIC.as_bytes()) {
+        return Err(BackupError::NoBackup);
+    }
+    file.read_to_end(&mut bytes)?;
+    // The checksum first, or damage would be taken for a newer version.
+    let content = checked(&bytes).ok_or(BackupError::Damaged)?;
+    let line_end = content.iter().position(|byte| *byte == b'\n');
+    let (line, stream) = content.split_at(line_end.ok_or(BackupError::Damaged)? + 1);
+    let (header, is_sealed) = read_header(line).ok_or(BackupError::Newer)?;
+    let opened = is_sealed.then(|| open(line, stream, key)).transpose()?;
+    let stream = opened.as_deref().unwrap_or(stream);
+    let mut reader = snapshot::Reader::new();
+    let fed = stream
+        .chunks(snapshot::FRAME_BYTES)
+        .try_for_each(|piece| reader.feed(piece));
+    match fed.and_then(|()| reader.finish()) {
+        Ok(state) => Ok((header, state)),
+        Err(SnapshotError::Format { .. } | SnapshotError::Unknown) => Err(BackupError::Newer),
+        Err(_) => Err(BackupError::Damaged),
+    }
+}
+
+fn context(line: &[u8], number: u64) -> Vec<u8> {
+    [line, &number.to_be_bytes()].concat()
+}
+
+/// The stream in these records.
+fn open(line: &[u8], mut records: &[u8], key: Option<&Key>) -> Result<Vec<u8>, BackupError> {
+    let mut opener = Opener::new(vec![key.ok_or(BackupError::Sealed)?.clone()]);
+    let (mut stream, mut number) = (Vec::with_capacity(records.len()), 0);
+    while let Some((length, rest)) = records.split_first_chunk() {
+        let split = rest.split_at_checked(u32::from_be_bytes(*length) as usize);
+        let (record, rest) = split.ok_or(BackupError::Damaged)?;
+        match opener.open(&context(line, number), record) {
+            Ok(piece) => stream.extend(piece),
+            Err(OpenError::NoKey) => return Err(BackupError::WrongKey),
+            Err(OpenError::Broken) => return Err(BackupError::Damaged),
+        }
+        (records, number) = (rest, number + 1);
+    }
+    Ok(stream)
+}
+
+/// A file without its checksum, if that is right.
+pub fn checked(file: &[u8]) -> Option<&[u8]> {
+    let (content, checksum) = file.split_last_chunk::<CHECKSUM_BYTES>()?;
+    (crc32c::crc32c(content) == u32::from_be_bytes(*checksum)).then_some(content)
+}
+
+/// The header, and whether what follows is sealed.
+fn read_header(line: &[u8]) -> Option<(Header, bool)> {
+    let words: Vec<_> = str::from_utf8(line).ok()?.split_whitespace().collect();
+    let [
+        _,
+        format @ (FORMAT | SEALED_FORMAT),
+        taken_at,
+        term,
+        version,
+        ref managers @ ..,
+    ] = words[..]
+    else {
+        return None;
+    };
+    let header = Header {
+        taken_at: Timestamp(taken_at.parse().ok()?),
+        term: term.parse().ok()?,
+        version: version.escape_debug().to_string(),
+        managers: managers
+            .iter()
+            .map(|addr| addr.escape_debug().to_string())
+            .collect(),
+    };
+    Some((header, format == SEALED_FORMAT))
+}

@@ -1,0 +1,296 @@
+//! What nodes are told of their networks.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use overlay::{Backend, Entry, Gate, MeshNews, News};
+use types::service::{Endpoint, LOCALHOST_PORT, PortConfig};
+use types::{Network, NodeId, TaskId};
+
+use super::{ConvertError, Problem, Result, id, list, message, required};
+use crate::api;
+use crate::swarm::v1::{self, mesh_changed, network_news::News as Told};
+
+/// Reads an address.
+fn addr<T: std::str::FromStr>(field: &str, text: &str) -> Result<T> {
+    let bad = |_| ConvertError::new(field, Problem::Address(text.to_owned()));
+    text.parse().map_err(bad)
+}
+
+/// Reads an address that may be empty.
+fn optional_addr(field: &str, text: &str) -> Result<Option<Ipv4Addr>> {
+    let text = Some(text).filter(|text| !text.is_empty());
+    text.map(|text| addr(field, text)).transpose()
+}
+
+/// Writes an address that may be absent.
+fn addr_text(addr: Option<Ipv4Addr>) -> String {
+    addr.map(|addr| addr.to_string()).unwrap_or_default()
+}
+
+impl TryFrom<v1::NetworkEntry> for (Ipv4Addr, Entry) {
+    type Error = ConvertError;
+
+    fn try_from(entry: v1::NetworkEntry) -> Result<Self> {
+        let known = Entry {
+            node: id("node_id", &entry.node_id)?,
+            host: optional_addr("host", &entry.host)?,
+            task: id("task_id", &entry.task_id)?,
+            name: entry.name,
+            service: entry.service,
+            aliases: entry.aliases,
+            virtual_ip: optional_addr("virtual_ip", &entry.virtual_ip)?,
+            serves: entry.serves,
+            has_nameservers: entry.has_nameservers,
+            hostname: entry.hostname,
+            container: entry.container,
+            stack: entry.stack,
+            answers_probes: entry.answers_probes,
+        };
+        Ok((addr("addr", &entry.addr)?, known))
+    }
+}
+
+fn entry((addr, entry): &(Ipv4Addr, Entry)) -> v1::NetworkEntry {
+    v1::NetworkEntry {
+        addr: addr.to_string(),
+        node_id: entry.node.to_string(),
+        host: addr_text(entry.host),
+        task_id: entry.task.to_string(),
+        name: entry.name.clone(),
+        service: entry.service.clone(),
+        aliases: entry.aliases.clone(),
+        virtual_ip: addr_text(entry.virtual_ip),
+        serves: entry.serves,
+        has_nameservers: entry.has_nameservers,
+        hostname: entry.hostname.clone(),
+        container: entry.container.clone(),
+        stack: entry.stack.clone(),
+        answers_probes: entry.answers_probes,
+    }
+}
+
+impl TryFrom<mesh_changed::Gate> for (NodeId, Option<Gate>) {
+    type Error = ConvertError;
+
+    fn try_from(gate: mesh_changed::Gate) -> Result<Self> {
+        let node = id("node_id", &gate.node_id)?;
+        if gate.addr.is_empty() {
+            return Ok((node, None));
+        }
+        let known = Gate {
+            address: addr("addr", &gate.addr)?,
+            host: optional_addr("host", &gate.host)?,
+            answers_probes: gate.answers_probes,
+        };
+        Ok((node, Some(known)))
+    }
+}
+
+impl TryFrom<mesh_changed::Backend> for (TaskId, Option<Backend>) {
+    type Error = ConvertError;
+
+    fn try_from(backend: mesh_changed::Backend) -> Result<Self> {
+        let task = id("task_id", &backend.task_id)?;
+        if backend.node_id.is_empty() {
+            return Ok((task, None));
+        }
+        let mut endpoint: Endpoint = message("endpoint", backend.endpoint)?;
+        let on_localhost: Vec<PortConfig> = list("localhost_ports", backend.localhost_ports)?;
+        endpoint.ports.extend(on_localhost);
+        let known = Backend {
+            node: id("node_id", &backend.node_id)?,
+            endpoint: Arc::new(endpoint),
+            serves: backend.serves,
+        };
+        Ok((task, Some(known)))
+    }
+}
+
+fn gate((node, gate): &(NodeId, Option<Gate>)) -> mesh_changed::Gate {
+    mesh_changed::Gate {
+        node_id: node.to_string(),
+        addr: addr_text(gate.map(|gate| gate.address)),
+        host: addr_text(gate.and_then(|gate| gate.host)),
+        answers_probes: gate.is_some_and(|gate| gate.answers_probes),
+    }
+}
+
+fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend {
+    let known = backend.as_ref();
+    let mut endpoint: Option<api::Endpoint> = known.map(|known| (&*known.endpoint).into());
+    let localhost_ports = endpoint.as_mut().map_or_else(Vec::new, |endpoint| {
+        let ports = endpoint.ports.extract_if(.., |p| p.name == LOCALHOST_PORT);
+        ports.collect()
+    });
+    mesh_changed::Backend {
+        task_id: task.to_string(),
+        node_id: known
+            .map(|known| known.node.to_string())
+            .unwrap_or_default(),
+        endpoint,
+        localhost_ports,
+        serves: known.is_some_and(|known| known.serves),
+    }
+}
+
+/// Reads news; `None` where a message only says that nothing more follows.
+///
+/// # Errors
+/// If a field cannot be read.
+pub fn network_news(message: v1::NetworkNews) -> Result<Option<News>> {
+    Ok(Some(match message.news {
+        None => return Ok(None),
+        Some(Told::Left(network)) => News::Left(id("left", &network)?),
+        Some(Told::Joined(joined)) => {
+            let network: Network = required("joined.network", joined.network)?;
+            let port = joined.vxlan_port;
+            let range = |_| ConvertError::new("joined.vxlan_port", Problem::Range(port.into()));
+            News::Joined {
+                network: Arc::new(network),
+                vxlan_port: port.try_into().map_err(range)?,
+            }
+        }
+        Some(Told::Mesh(mesh)) => News::Mesh(MeshNews {
+            nodes: list("mesh.gates", mesh.gates)?,
+            backends: list("mesh.backends", mesh.backends)?,
+        }),
+        Some(Told::Changed(changed)) => {
+            let gone = changed.gone.iter().map(|gone| addr("changed.gone", gone));
+            News::Changed {
+                network: id("changed.network_id", &changed.network_id)?,
+                entries: list("changed.entries", changed.entries)?,
+                gone: gone.collect::<Result<_>>()?,
+            }
+        }
+    }))
+}
+
+impl From<&News> for v1::NetworkNews {
+    fn from(news: &News) -> Self {
+        let news = match news {
+            News::Joined {
+                network,
+                vxlan_port,
+            } => Told::Joined(v1::NetworkJoined {
+                network: Some((&**network).into()),
+                vxlan_port: (*vxlan_port).into(),
+            }),
+            News::Changed {
+                network,
+                entries,
+                gone,
+            } => Told::Changed(v1::NetworkChanged {
+                network_id: network.to_string(),
+                entries: entries.iter().map(entry).collect(),
+                gone: gone.iter().map(ToString::to_string).collect(),
+            }),
+            News::Mesh(mesh) => Told::Mesh(v1::MeshChanged {
+                gates: mesh.nodes.iter().map(gate).collect(),
+                backends: mesh.backends.iter().map(backend).collect(),
+            }),
+            News::Left(network) => Told::Left(network.to_string()),
+        };
+        Self {
+            news: Some(news),
+            more: false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{Meta, NetworkId, NetworkSpec, NodeId, TaskId};
+
+    use super::*;
+
+    #[test]
+    fn a_port_on_localhost_is_kept_from_agents_that_would_open_it_to_everybody() {
+        let port = PortConfig {
+            name: LOCALHOST_PORT.into(),
+            published_port: 5432,
+            ..PortConfig::default()
+        };
+        let known = Backend {
+            node: NodeId::MIN,
+            endpoint: Arc::new(Endpoint {
+                ports: vec![PortConfig::default(), port],
+                ..Endpoint::default()
+            }),
+            serves: true,
+        };
+        let told = (TaskId::MIN, Some(known));
+        let sent = backend(&told);
+        assert_eq!(sent.endpoint.as_ref().unwrap().ports.len(), 1);
+        assert_eq!(sent.try_into(), Ok(told));
+    }
+
+    #[test]
+    fn news_of_networks_arrive_as_they_were_told() {
+        let network = Network {
+            id: NetworkId::from_u128(7).unwrap(),
+            meta: Meta::default(),
+            spec: NetworkSpec::default(),
+            driver_state: None,
+            ipam: None,
+            pending_delete: false,
+        };
+        let known = Entry {
+            node: NodeId::from_u128(1).unwrap(),
+            host: "192.0.2.1".parse().ok(),
+            task: TaskId::from_u128(2).unwrap(),
+            name: "web.1.x".into(),
+            service: "web".into(),
+            aliases: vec!["www".into()],
+            virtual_ip: Some("10.0.0.2".parse().unwrap()),
+            serves: true,
+            has_nameservers: true,
+            hostname: "web-1".into(),
+            container: "0123456789ab".into(),
+            stack: "shop".into(),
+            answers_probes: true,
+        };
+        let bare = Entry {
+            host: None,
+            virtual_ip: None,
+            serves: false,
+            ..known.clone()
+        };
+        let at = |n| Ipv4Addr::new(10, 0, 0, n);
+        let gate = Gate {
+            address: at(1),
+            host: Some(at(2)),
+            answers_probes: true,
+        };
+        let backend = Backend {
+            node: known.node,
+            endpoint: Arc::default(),
+            serves: true,
+        };
+        for news in [
+            News::Left(network.id),
+            News::Mesh(MeshNews {
+                nodes: vec![(known.node, Some(gate)), (known.node, None)],
+                backends: vec![(known.task, Some(backend)), (known.task, None)],
+            }),
+            News::Changed {
+                network: network.id,
+                entries: vec![(at(3), known), (at(4), bare)],
+                gone: vec![at(5)],
+            },
+            News::Joined {
+                network: Arc::new(network),
+                vxlan_port: 4789,
+            },
+        ] {
+            let read = network_news((&news).into()).unwrap();
+            assert_eq!(read, Some(news));
+        }
+        assert_eq!(network_news(v1::NetworkNews::default()), Ok(None));
+        let cut = v1::NetworkNews {
+            news: Some(Told::Left("x".into())),
+            more: false,
+        };
+        assert!(network_news(cut).is_err());
+    }
+}

@@ -1,0 +1,84 @@
+//! Labels of other tools that begin with `swarm.`, such as `swarm.cronjob.enable`.
+//!
+//! In a stored service that prefix is for options, and a manager that meets an unknown key below it
+//! cannot read the entry. So such labels are stored under an escaped key; clients see their own.
+
+use types::Labels;
+use types::options::PREFIX;
+
+/// Stands in front of an escaped key.
+const ESCAPE: &str = "escaped.";
+
+/// The first words of the keys of options.
+const OPTIONS: [&str; 9] = [
+    "affinity",
+    "depends-on",
+    "preemption",
+    "priority",
+    "rebalance",
+    "rebalancing",
+    "schedule",
+    "strategy",
+    "update",
+];
+
+/// Gives the labels of other tools the keys under which they are stored.
+pub fn escape(labels: &mut Labels) {
+    let foreign: Vec<_> = labels.extract_if(.., |key, _| is_foreign(key)).collect();
+    for (key, value) in foreign {
+        labels.insert(format!("{ESCAPE}{key}"), value);
+    }
+}
+
+/// Gives them their own keys again.
+pub fn unescape(labels: &mut Labels) {
+    let is_escaped = |key: &str| key.strip_prefix(ESCAPE).is_some_and(is_foreign);
+    let escaped: Vec<_> = labels.extract_if(.., |key, _| is_escaped(key)).collect();
+    for (key, value) in escaped {
+        labels.insert(key[ESCAPE.len()..].to_owned(), value);
+    }
+}
+
+/// A misspelt option is not foreign: it must be refused, not pass for a plain label.
+fn is_foreign(key: &str) -> bool {
+    let word = key
+        .strip_prefix(PREFIX)
+        .and_then(|rest| rest.split('.').next());
+    word.is_some_and(|word| !OPTIONS.iter().any(|option| is_typo_of(word, option)))
+}
+
+/// Whether two words differ in at most two neighbouring letters.
+fn is_typo_of(word: &str, option: &str) -> bool {
+    let (word, option) = (word.as_bytes(), option.as_bytes());
+    let same = |(a, b): &(&u8, &u8)| a.eq_ignore_ascii_case(b);
+    let head = word.iter().zip(option).take_while(same).count();
+    let ends = word[head..].iter().rev().zip(option[head..].iter().rev());
+    word.len().max(option.len()) - head - ends.take_while(same).count() <= 2
+}
+
+#[cfg(test)]
+mod tests {
+    use types::options::ServiceOptions;
+
+    use super::*;
+
+    #[test]
+    fn labels_of_other_tools_pass_and_misspelt_options_do_not() {
+        for (key, passes) in [
+            ("swarm.cronjob.schedule", true),
+            ("swarm.autoscaler", true),
+            ("escaped.other", true),
+            ("swarm.stratgy", false),
+            ("swarm.depends_on", false),
+            ("swarm.PRIORITY", false),
+            ("swarm.schedule.zone", false),
+        ] {
+            let given = Labels::from([(key.to_owned(), "1".to_owned())]);
+            let mut labels = given.clone();
+            escape(&mut labels);
+            assert_eq!(ServiceOptions::take(&mut labels).is_ok(), passes, "{key}");
+            unescape(&mut labels);
+            assert_eq!(labels, given);
+        }
+    }
+}

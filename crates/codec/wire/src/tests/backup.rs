@@ -1,0 +1,99 @@
+//! Backups: whole or refused.
+
+use proptest::prelude::*;
+use types::Timestamp;
+
+use super::snapshot::state;
+use crate::backup::{BackupError, Header, read, write};
+
+fn file(header: &Header, state: &store::State) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write(header, state, |piece| {
+        std::io::Write::write_all(&mut bytes, &piece)
+    })
+    .unwrap();
+    bytes
+}
+
+fn header() -> Header {
+    Header {
+        taken_at: Timestamp(7),
+        term: 3,
+        version: "1.2.3".into(),
+        managers: vec!["m1:2377".into()],
+    }
+}
+
+fn seeded() -> ProptestConfig {
+    ProptestConfig {
+        cases: 64,
+        rng_seed: prop::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    }
+}
+
+proptest! {
+    #![proptest_config(seeded())]
+
+    #[test]
+    fn a_backup_reads_back_and_no_damage_goes_unseen(seed: u64, at: prop::sample::Index) {
+        let mut bytes = file(&header(), &state(seed, 3));
+        let (header, tables) = read(&bytes[..], None).unwrap();
+        prop_assert_eq!(&file(&header, &tables), &bytes);
+        let at = at.index(bytes.len());
+        bytes[at] ^= 1 << (seed % 8);
+        for spoilt in [&bytes[..at], &bytes[..]] {
+            let refused = read(spoilt, None).err();
+            prop_assert!(matches!(refused, Some(BackupError::Damaged | BackupError::NoBackup)));
+        }
+    }
+}
+
+#[test]
+fn newer_formats_and_levels_are_not_called_damage() {
+    let whole = file(&header(), &state(1, 1));
+    let line = whole.iter().position(|byte| *byte == b'\n').unwrap();
+    for at in ["swarmd-backup ".len(), line + "\nswarmsn".len()] {
+        let mut bytes = whole[..whole.len() - 4].to_vec();
+        bytes[at] = b'9';
+        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        assert!(matches!(read(&bytes[..], None), Err(BackupError::Newer)));
+    }
+}
+
+#[test]
+fn an_endless_file_of_another_kind_is_refused_at_once() {
+    assert!(matches!(
+        read(std::io::repeat(0), None),
+        Err(BackupError::NoBackup)
+    ));
+}
+
+#[test]
+fn that_of_a_locked_cluster_opens_only_with_its_key_and_as_it_was_written() {
+    let key = seal::Key::generate();
+    let mut cluster = types::Cluster::new(types::ClusterId::MIN, Default::default());
+    cluster.root_ca.ca_cert_hash = "canary".into();
+    seal::set_unlock_key(&mut cluster, Some(&key));
+    let mut draft = store::Draft::new(&store::State::default(), Timestamp::ZERO);
+    let create = store::Action::Create(cluster.into());
+    draft.add(store::Step::together(vec![create])).unwrap();
+    let tables = draft.finish().2;
+    let whole = file(&header(), &tables);
+    assert!(!whole.windows(6).any(|bytes| bytes == b"canary"));
+    let (_, restored) = read(&whole[..], Some(&key)).unwrap();
+    assert_eq!(restored.cluster(), tables.cluster());
+    assert!(matches!(read(&whole[..], None), Err(BackupError::Sealed)));
+    let wrong = read(&whole[..], Some(&seal::Key::generate()));
+    assert!(matches!(wrong, Err(BackupError::WrongKey)));
+    // The checksum is no protection against whoever means it.
+    let content = &whole[..whole.len() - 4];
+    for at in 0..content.len() {
+        let mut changed = content.to_vec();
+        changed[at] ^= 1;
+        for mut bytes in [changed, content[..at].to_vec()] {
+            bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+            assert!(read(&bytes[..], Some(&key)).is_err(), "byte {at}");
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! Addresses on cluster networks: each slot of a service keeps its own.
+//!
+//! What is held is read from the committed tasks and services and from nothing else, so a new
+//! leader, a migration or a restart of the task changes no address. An address belongs to the slot
+//! as long as a record of the slot names it: a slot's next task takes the address of the one
+//! before, also while that one is still stopping or its node is down. Only a task that runs beside
+//! another (start-first, runs of a job) gets one more. The address is free again when the slot is
+//! given up: when the last record that names it is gone, or when all of them are on their way out
+//! and have ended.
+//!
+//! A service keeps its virtual address as long as it is on the network.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use store::State;
+use types::level::ADDRESS_HANDOVER;
+use types::network::IpamConfig;
+use types::subnet::number;
+use types::{
+    Network, NetworkId, NodeId, NodeState, ServiceId, SlotKey, Subnet, Task, TaskId, TaskState,
+};
+
+use crate::claims::{Claim, Claims, parse};
+
+/// Why there is no address.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// The network's subnet cannot be read, or has no room for hosts.
+    #[error("network {network} has no subnet to take addresses from: {subnet:?}")]
+    NoSubnet {
+        /// Name of the network.
+        network: String,
+        /// What it has.
+        subnet: String,
+    },
+    /// The network is gone.
+    #[error("network {network} was removed from the cluster")]
+    Removed {
+        /// As the spec names it.
+        network: String,
+    },
+    /// Every address is in use.
+    #[error("no address is left in {subnet} of network {network}, remove tasks or make it larger")]
+    Exhausted {
+        /// Name of the network.
+        network: String,
+        /// The subnet.
+        subnet: String,
+    },
+}
+
+/// Who holds an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Holder {
+    /// The network itself: gateway or set aside.
+    Network,
+    /// A node, in the mesh.
+    Node(NodeId),
+    /// A service: its virtual address.
+    Service(ServiceId),
+    /// A slot of a service.
+    Slot(ServiceId, SlotKey),
+    /// A task without a service.
+    Task(TaskId),
+}
+
+impl Holder {
+    fn is_of_tasks(self) -> bool {
+        matches!(self, Self::Slot(..) | Self::Task(_))
+    }
+
+    /// Who holds the addresses of a task.
+    pub fn of(task: &Task) -> Self {
+        match task.service_id {
+            Some(service) => Self::Slot(service, SlotKey::of(task)),
+            None => Self::Task(task.id),
+        }
+    }
+}
+
+/// A task that has an address and has not ended.
+#[derive(Debug, Clone, Copy)]
+struct User {
+    task: TaskId,
+    holder: Holder,
+    /// It was told to stop, and all managers know what to make of an address that two tasks have.
+    hands_over: bool,
+    is_node_lost: bool,
+}
+
+impl User {
+    /// A task that is given its address now.
+    fn new(task: &Task) -> Self {
+        Self {
+            task: task.id,
+            holder: Holder::of(task),
+            hands_over: false,
+            is_node_lost: false,
+        }
+    }
+
+    fn read(view: &State, task: &Task) -> Self {
+        let is_stopping = task.desired_state >= TaskState::Shutdown;
+        Self {
+            hands_over: is_stopping && view.feature_level() >= ADDRESS_HANDOVER,
+            is_node_lost: is_stopping && is_node_lost(view, task),
+            ..Self::new(task)
+        }
+    }
+
+    /// Whether its address may go to this task: to a successor that is held back until it has
+    /// ended, or to any successor if its end is not waited for.
+    fn yields_to(&self, next: &Task) -> bool {
+        let is_successor = self.hands_over && self.holder == Holder::of(next);
+        let waits = next.desired_state < TaskState::Running;
+        self.task == next.id || (is_successor && (waits || self.is_node_lost))
+    }
+}
+
+fn is_node_lost(view: &State, task: &Task) -> bool {
+    let node = task.node_id.map(|id| view.nodes().get(id));
+    node.is_some_and(|node| node.is_none_or(|node| node.status.state == NodeState::Down))
+}
+
+/// The addresses of one network while a plan is made: those that records claim, and those that the
+/// plan has given out.
+#[derive(Debug)]
+pub(crate) struct Held {
+    view: State,
+    claims: Arc<Claims>,
+    id: NetworkId,
+    network: String,
+    subnet: Subnet,
+    hosts: RangeInclusive<u128>,
+    /// Those of the network itself.
+    own: BTreeSet<u128>,
+    given: BTreeMap<u128, Holder>,
+    /// What services and nodes were given.
+    given_for: BTreeMap<Holder, u128>,
+    /// The tasks that were given an address.
+    users: BTreeMap<u128, Vec<User>>,
+    /// None below is free.
+    searched: u128,
+    /// None is left: whoever asks next need not look.
+    is_full: bool,
+}
+
+impl Held {
+    /// Begins with the claims of these tables.
+    ///
+    /// # Errors
+    /// If the network has no subnet.
+    pub(crate) fn new(
+        view: &State,
+        claims: &Arc<Claims>,
+        network: &Network,
+    ) -> Result<Self, AddressError> {
+        let ipam = network.ipam.as_ref().or(network.spec.ipam.as_ref());
+        let config = ipam
+            .and_then(|i| i.configs.first())
+            .cloned()
+            .unwrap_or_default();
+        let name = network.spec.annotations.name.clone();
+        let subnet = config.subnet.parse::<Subnet>();
+        let (Ok(subnet), Some(hosts)) = (subnet, hosts(&config)) else {
+            return Err(AddressError::NoSubnet {
+                network: name,
+                subnet: config.subnet,
+            });
+        };
+        let mut held = Self {
+            view: view.clone(),
+            claims: claims.clone(),
+            id: network.id,
+            network: name,
+            subnet,
+            searched: *hosts.start(),
+            hosts,
+            own: BTreeSet::new(),
+            given: BTreeMap::new(),
+            given_for: BTreeMap::new(),
+            users: BTreeMap::new(),
+            is_full: false,
+        };
+        let own = config.reserved.values().chain([&config.gateway]);
+        held.own = own.filter_map(|own| held.number(parse(own)?)).collect();
+        Ok(held)
+    }
+
+    fn number(&self, addr: IpAddr) -> Option<u128> {
+        let number = number(addr);
+        (self.subnet.contains(addr) && self.hosts.contains(&number)).then_some(number)
+    }
+
+    fn claims_to(&self, number: u128) -> impl DoubleEndedIterator<Item = Claim> {
+        self.claims.to(self.id, self.subnet.address(number))
+    }
+
+    /// The addresses that are claimed from this one on.
+    fn claimed(&self, from: u128) -> impl DoubleEndedIterator<Item = u128> {
+        let addresses = self.subnet.address(from)..=self.subnet.address(*self.hosts.end());
+        self.claims.within(self.id, addresses).map(number)
+    }
+
+    /// The addresses that the records of a holder name.
+    fn had(&self, holder: Holder) -> impl Iterator<Item = u128> {
+        let had = self.claims.of_holder(self.id, holder);
+        had.filter_map(|address| self.number(address))
+    }
+
+    /// Who holds an address: whoever uses it, else whoever has the first claim.
+    fn holder_of(&self, number: u128) -> Option<Holder> {
+        let last = self.claims_to(number).next_back();
+        let live = last.filter(|claim| matches!(claim, Claim::Live(..)));
+        let given = self.given.get(&number).copied();
+        given
+            .or(live.map(Claim::holder))
+            .or(self.own.contains(&number).then_some(Holder::Network))
+            .or_else(|| self.claims_to(number).next().map(Claim::holder))
+    }
+
+    /// The tasks that may still be using an address.
+    fn users_of(&self, number: u128) -> impl Iterator<Item = User> {
+        let live = self.claims_to(number).filter_map(|claim| match claim {
+            Claim::Live(task, _) => Some(User::read(&self.view, self.view.tasks().get(task)?)),
+            _ => None,
+        });
+        live.chain(self.users.get(&number).into_iter().flatten().copied())
+    }
+
+    /// Gives a task its address, in CIDR notation: the lowest of its slot that no other task goes
+    /// on using, else a free one. Addresses are given out upwards, so the lowest is the slot's
+    /// first, whichever records are kept.
+    ///
+    /// # Errors
+    /// If every address is held.
+    pub(crate) fn choose(&mut self, task: &Task) -> Result<String, AddressError> {
+        let holder = Holder::of(task);
+        let kept = self.had(holder).find(|n| self.is_for(task, *n));
+        let number = self.give(holder, kept)?;
+        debug_assert!(self.is_for(task, number), "no other task goes on using it");
+        self.users.entry(number).or_default().push(User::new(task));
+        Ok(self.write(number))
+    }
+
+    /// Whether a task can have an address that its slot had: nobody else may have it by now.
+    fn is_for(&self, task: &Task, number: u128) -> bool {
+        let is_idle = self.users_of(number).all(|user| user.yields_to(task));
+        is_idle && self.holder_of(number).is_none_or(Holder::is_of_tasks)
+    }
+
+    /// Gives a service or a node its address, in CIDR notation: the one it has, else a free one.
+    ///
+    /// # Errors
+    /// If every address is held.
+    pub(crate) fn choose_for(&mut self, holder: Holder) -> Result<String, AddressError> {
+        let had = self
+            .had(holder)
+            .find(|n| self.holder_of(*n) == Some(holder));
+        let number = self.give(holder, had.or(self.given_for.get(&holder).copied()))?;
+        self.given_for.insert(holder, number);
+        Ok(self.write(number))
+    }
+
+    /// Takes back what was just given to a task.
+    pub(crate) fn take_back(&mut self, task: &Task, address: &str) {
+        let Some(number) = parse(address).and_then(|address| self.number(address)) else {
+            return;
+        };
+        let users = self.users.entry(number).or_default();
+        users.retain(|user| user.task != task.id);
+        if users.is_empty() {
+            self.given.remove(&number);
+        }
+        self.searched = self.searched.min(number);
+        self.is_full = false;
+    }
+
+    fn give(&mut self, holder: Holder, kept: Option<u128>) -> Result<u128, AddressError> {
+        let number = kept.or_else(|| if self.is_full { None } else { self.free() });
+        self.is_full |= number.is_none();
+        let number = number.ok_or_else(|| AddressError::Exhausted {
+            network: self.network.clone(),
+            subnet: self.subnet.to_string(),
+        })?;
+        debug_assert!(
+            self.hosts.contains(&number),
+            "addresses come from the range"
+        );
+        debug_assert!(
+            self.holder_of(number)
+                .is_none_or(|by| by == holder || by.is_of_tasks()),
+            "the address of a gateway, node or service goes to nobody else"
+        );
+        self.given.insert(number, holder);
+        Ok(number)
+    }
+
+    /// The address after the highest that is held, so that one that was given up is not used again
+    /// soon; else the lowest free one.
+    fn free(&mut self) -> Option<u128> {
+        let (first, last) = (*self.hosts.start(), *self.hosts.end());
+        let highest = self.own.last().max(self.given.keys().next_back()).copied();
+        let highest = highest.max(self.claimed(first).next_back());
+        match highest {
+            None => Some(first),
+            Some(highest) if highest < last => Some(highest + 1),
+            Some(_) => {
+                let gap = self.gap();
+                self.searched = gap.unwrap_or(last);
+                gap.or_else(|| self.idle())
+            }
+        }
+    }
+
+    /// The lowest that nobody holds.
+    fn gap(&self) -> Option<u128> {
+        let mut claimed = self.claimed(self.searched).peekable();
+        (self.searched..=*self.hosts.end()).find(|number| {
+            claimed.next_if_eq(number).is_none()
+                && !self.own.contains(number)
+                && !self.given.contains_key(number)
+        })
+    }
+
+    /// One that a slot keeps although nothing of it runs.
+    fn idle(&self) -> Option<u128> {
+        self.claimed(*self.hosts.start()).find(|number| {
+            self.holder_of(*number).is_some_and(Holder::is_of_tasks)
+                && self.users_of(*number).next().is_none()
+        })
+    }
+
+    fn write(&self, number: u128) -> String {
+        let addr = self.subnet.address(number);
+        format!("{addr}/{}", self.subnet.prefix_len())
+    }
+}
+
+/// The numbers of the addresses that a subnet gives out: those of its range, where it has one.
+fn hosts(config: &IpamConfig) -> Option<RangeInclusive<u128>> {
+    let all = config.subnet.parse::<Subnet>().ok()?.hosts()?;
+    let Ok(range) = config.range.parse::<Subnet>() else {
+        return Some(all);
+    };
+    let first = number(range.base());
+    let last = range.last();
+    let part = first.max(*all.start())..=last.min(*all.end());
+    (!part.is_empty()).then_some(part)
+}
+
+#[cfg(test)]
+mod tests;

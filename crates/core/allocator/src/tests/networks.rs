@@ -1,0 +1,251 @@
+//! Services and tasks on networks of the cluster.
+
+use std::sync::Arc;
+
+use store::{Action, Key, Object};
+use types::network::{IpamConfig, IpamOptions, NetworkAttachmentConfig};
+use types::node::{EngineDescription, NodeDescription, PluginDescription};
+use types::service::ResolutionMode;
+use types::{
+    Annotations, Network, NetworkSpec, Node, NodeId, NodeSpec, ServiceId, ServiceSpec, TaskId,
+    TaskState,
+};
+
+use super::{Bench, spec};
+use crate::{SubnetError, settle};
+
+fn wanted(name: &str, subnet: &str) -> NetworkSpec {
+    let config = IpamConfig {
+        subnet: subnet.to_owned(),
+        ..IpamConfig::default()
+    };
+    NetworkSpec {
+        annotations: Annotations::named(name),
+        ipam: (!subnet.is_empty()).then(|| IpamOptions {
+            driver: None,
+            configs: vec![config],
+        }),
+        ..NetworkSpec::default()
+    }
+}
+
+fn on(name: &str, networks: &[&str]) -> ServiceSpec {
+    let attached = networks.iter().map(|target| NetworkAttachmentConfig {
+        target: (*target).to_owned(),
+        aliases: vec!["www".to_owned()],
+        ..NetworkAttachmentConfig::default()
+    });
+    let mut spec = spec(name, Vec::new());
+    spec.task.networks = attached.collect();
+    spec
+}
+
+impl Bench {
+    fn network(&mut self, name: &str, subnet: &str) -> Result<Network, SubnetError> {
+        let spec = wanted(name, subnet);
+        let network = settle(&self.state, spec, &mut self.entropy)?;
+        self.apply(vec![Action::Create(Object::from(network.clone()))]);
+        Ok(network)
+    }
+
+    fn virtual_ips(&self, id: ServiceId) -> Vec<String> {
+        let service = self.state.services().get(id).unwrap();
+        let endpoint = service.endpoint.iter().flat_map(|e| &e.virtual_ips);
+        endpoint.map(|ip| ip.addr.clone()).collect()
+    }
+
+    fn addresses(&self, id: TaskId) -> Vec<String> {
+        let networks = self.get(id).networks.iter();
+        networks.flat_map(|n| n.addresses.clone()).collect()
+    }
+
+    fn redeclare(&mut self, id: ServiceId, spec: ServiceSpec) {
+        let mut service = types::Service::clone(self.state.services().get(id).unwrap());
+        service.spec = spec.into();
+        service.spec_version = service.meta.version;
+        self.apply(vec![Action::Update(Object::from(service))]);
+    }
+
+    fn end(&mut self, id: TaskId) {
+        let mut status = self.get(id).status.clone();
+        status.state = TaskState::Failed;
+        let status = Box::new(status);
+        self.apply(vec![Action::Report { task: id, status }]);
+    }
+}
+
+#[test]
+fn a_service_gets_a_virtual_address_and_each_of_its_tasks_one_of_its_own() {
+    let mut bench = Bench::new();
+    let front = bench.network("front", "").unwrap();
+    let service = bench.declare(on("web", &["front", "host"]));
+    let (one, two) = (bench.task(service), bench.task(service));
+    bench.settle();
+    assert_eq!(bench.virtual_ips(service), ["10.0.0.2/24"]);
+    let mut given = [bench.addresses(one), bench.addresses(two)].concat();
+    given.sort();
+    assert_eq!(given, ["10.0.0.3/24", "10.0.0.4/24"]);
+    let task = bench.get(one);
+    assert_eq!(task.status.state, TaskState::Pending);
+    assert_eq!(task.networks[0].aliases, ["www"]);
+    assert_eq!(task.networks[0].network.vni(), front.vni());
+    let shared = bench.state.networks().get(front.id).unwrap();
+    assert!(Arc::ptr_eq(shared, &task.networks[0].network));
+}
+
+#[test]
+fn a_task_on_a_network_that_was_removed_waits_and_says_so() {
+    let mut bench = Bench::new();
+    bench.network("front", "").unwrap();
+    let service = bench.declare(on("web", &["front", "lost"]));
+    let one = bench.task(service);
+    bench.settle();
+    let task = bench.get(one);
+    assert_eq!(task.status.state, TaskState::New);
+    assert_eq!(
+        &*task.status.err,
+        "network lost was removed from the cluster"
+    );
+    // What it cannot use is left to others.
+    let other = bench.declare(on("db", &["front"]));
+    let two = bench.task(other);
+    bench.settle();
+    assert_eq!(bench.addresses(two), ["10.0.0.4/24"]);
+}
+
+#[test]
+fn virtual_addresses_follow_the_spec_and_stay_where_it_says_the_same() {
+    let mut bench = Bench::new();
+    bench.network("front", "").unwrap();
+    bench.network("back", "").unwrap();
+    let service = bench.declare(on("web", &["front"]));
+    bench.settle();
+    let other = bench.declare(on("db", &["front"]));
+    bench.settle();
+    assert_eq!(bench.virtual_ips(other), ["10.0.0.3/24"]);
+    bench.redeclare(service, on("web", &["back", "front"]));
+    bench.settle();
+    assert_eq!(bench.virtual_ips(service), ["10.0.1.2/24", "10.0.0.2/24"]);
+    let mut by_name = on("web", &["front"]);
+    by_name.endpoint.as_mut().unwrap().mode = ResolutionMode::DnsRoundRobin;
+    bench.redeclare(service, by_name);
+    bench.settle();
+    assert_eq!(bench.virtual_ips(service), [""; 0]);
+}
+
+#[test]
+fn a_task_without_an_address_says_so_and_passes_when_one_is_free() {
+    let mut bench = Bench::new();
+    // Four addresses are left beside the gateway, one is the service's.
+    bench.network("small", "192.0.2.0/29").unwrap();
+    let service = bench.declare(on("web", &["small"]));
+    let tasks: Vec<_> = (0..5).map(|_| bench.task(service)).collect();
+    bench.settle();
+    let waits = |bench: &Bench| -> Vec<_> {
+        let states = tasks.iter().map(|id| (*id, bench.get(*id).clone()));
+        states
+            .filter(|(_, t)| t.status.state == TaskState::New)
+            .collect()
+    };
+    let waiting = waits(&bench);
+    assert_eq!(waiting.len(), 1);
+    let why = &waiting[0].1.status.err;
+    assert!(
+        why.starts_with("no address is left in 192.0.2.0/29 of network small"),
+        "{why}"
+    );
+    let ended = *tasks.iter().find(|id| **id != waiting[0].0).unwrap();
+    bench.end(ended);
+    bench.apply(vec![Action::Remove(Key::Task(ended))]);
+    bench.now = bench.now.plus(std::time::Duration::from_secs(60));
+    bench.settle();
+    assert_eq!(bench.get(waiting[0].0).status.state, TaskState::Pending);
+}
+
+#[test]
+fn networks_get_subnets_that_overlap_with_no_other_and_hold_no_node() {
+    let mut bench = Bench::new();
+    let subnet = |network: &Network| network.subnet().unwrap().subnet.clone();
+    let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
+    node.status.addr = "10.0.1.7:2377".into();
+    bench.apply(vec![Action::Create(Object::from(node))]);
+    let (one, two) = (
+        bench.network("a", "").unwrap(),
+        bench.network("b", "").unwrap(),
+    );
+    assert_eq!(
+        (&*subnet(&one), &*subnet(&two)),
+        ("10.0.0.0/24", "10.0.2.0/24")
+    );
+    assert_ne!(one.vni(), two.vni());
+    let refused = bench.network("c", "10.0.2.128/25").unwrap_err().to_string();
+    assert_eq!(
+        refused,
+        "subnet 10.0.2.128/25 overlaps with 10.0.2.0/24 of network b, choose another"
+    );
+    bench.apply(vec![Action::Remove(Key::Network(two.id))]);
+    assert_eq!(
+        subnet(&bench.network("c", "10.0.2.128/25").unwrap()),
+        "10.0.2.128/25"
+    );
+}
+
+#[test]
+fn a_port_of_every_node_founds_the_mesh_and_gives_each_node_that_can_a_place_in_it() {
+    let mut bench = Bench::new();
+    let node = |n: u128, plugins: Vec<PluginDescription>| {
+        let mut node = Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default());
+        let engine = EngineDescription {
+            plugins,
+            ..EngineDescription::default()
+        };
+        node.description = Some(Arc::new(NodeDescription {
+            engine,
+            ..NodeDescription::default()
+        }));
+        Action::Create(Object::from(node))
+    };
+    let able = || vec![PluginDescription::of_networks()];
+    bench.apply(vec![node(1, able()), node(2, Vec::new())]);
+    bench.service("inner", vec![super::host_port(80, 0)]);
+    bench.settle();
+    assert!(bench.state.networks().is_empty(), "nobody asks for it");
+    bench.service("web", vec![super::port(80, 8080)]);
+    bench.settle();
+    bench.apply(vec![node(3, able())]);
+    bench.settle();
+    let mesh = bench.state.networks().iter().next().unwrap();
+    assert!(mesh.spec.ingress && mesh.vni().is_some());
+    let places = bench.state.nodes().iter().map(|node| {
+        let places = node.attachments.iter().flat_map(|a| &a.addresses);
+        places.map(String::as_str).collect::<Vec<_>>()
+    });
+    let places: Vec<_> = places.collect();
+    let none: Vec<&str> = Vec::new();
+    assert_eq!(
+        places,
+        [vec!["169.254.64.2/18"], none, vec!["169.254.64.3/18"]]
+    );
+}
+
+#[test]
+fn a_subnet_is_not_chosen_where_a_node_has_a_route_while_another_is_left() {
+    for (routes, chosen) in [
+        ("10.0.0.0/16 10.0.3.0/24 10.1.0.250/32", "10.1.1.0/24"),
+        ("10.0.0.0/8 10.0.0.0/24 nonsense", "10.0.1.0/24"),
+        ("10.0.0.0/9 10.128.0.0/9", "10.0.0.0/24"),
+    ] {
+        let mut description = NodeDescription::default();
+        let label = types::network_status::ROUTES_LABEL;
+        description
+            .engine
+            .labels
+            .insert(label.into(), routes.into());
+        let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
+        node.description = Some(Arc::new(description));
+        let mut bench = Bench::new();
+        bench.apply(vec![Action::Create(Object::from(node))]);
+        let network = bench.network("a", "").unwrap();
+        assert_eq!(network.subnet().unwrap().subnet, chosen);
+    }
+}

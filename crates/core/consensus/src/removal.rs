@@ -1,0 +1,73 @@
+//! Whether a member believes another that says that it was removed.
+//!
+//! A member that believes it sets its log aside. One that was forced to go on alone says so to all
+//! others, so its word alone must not end a majority that lives, or writes that it never had.
+
+use crate::config::ELECTION_TICKS;
+use crate::member::Consensus;
+use crate::types::{LogPosition, RaftId, Removal};
+
+/// Ticks after its last word for which a rival is remembered. It repeats it to every call.
+const RIVAL_TICKS: u64 = 100;
+
+/// Ticks without a leader after which a member gives up writes that it does not know to be
+/// committed: time for some elections.
+const DOUBT_TICKS: u64 = 6 * ELECTION_TICKS as u64;
+
+impl LogPosition {
+    /// Whether a log that ends at `end` lacks this entry.
+    fn is_past(self, end: Self) -> bool {
+        self.index > end.index || self.term > end.term
+    }
+}
+
+impl Consensus {
+    pub(crate) fn told_removed(&mut self, by: RaftId, fork: Option<LogPosition>) {
+        debug_assert_ne!(by, self.config.raft_id, "others say so");
+        let believes = match fork {
+            _ if self.removal != Removal::No => true,
+            Some(fork) if self.newest_write.is_past(fork) => false,
+            Some(fork) if self.may_yet_commit_past(fork) => return,
+            Some(_) => true,
+            None if self.raw.raft.leader_id == by.get() => true,
+            // Who was removed by the log soon hears no leader, asks for votes, and is told again.
+            None => !self.hears_majority() && self.rival().is_none(),
+        };
+        if believes {
+            self.note_removal(Removal::Done);
+        } else if fork.is_some() || self.lead.is_some() {
+            self.rival = Some((by, self.ticks));
+        }
+    }
+
+    /// The member whose word was not believed of late.
+    pub(crate) fn rival(&self) -> Option<RaftId> {
+        let (rival, at) = self.rival?;
+        (self.ticks < at + RIVAL_TICKS).then_some(rival)
+    }
+
+    /// The commit index reaches the disk late, so the last acknowledged write looks uncommitted
+    /// after a power cut. If a majority has it, an election will tell.
+    fn may_yet_commit_past(&self, fork: LogPosition) -> bool {
+        let waits = self.lead.is_some() || self.ticks < self.led_at + DOUBT_TICKS;
+        waits
+            && self
+                .raw
+                .store()
+                .last_write()
+                .is_some_and(|last| last.is_past(fork))
+    }
+
+    fn hears_majority(&self) -> bool {
+        if self.lead.is_none() {
+            return self.raw.raft.leader_id != 0
+                && self.ticks < self.led_at + ELECTION_TICKS as u64;
+        }
+        let active = self
+            .membership
+            .voters
+            .iter()
+            .filter(|id| self.is_active(**id));
+        active.count() >= self.membership.quorum()
+    }
+}

@@ -1,0 +1,53 @@
+//! Nodes whose daemon was stopped in order. Nothing is taken on trust: such a node is awaited one
+//! grace period at a time, as any other, for as long as its stand-in calls.
+
+use std::sync::Arc;
+
+use types::{Availability, NodeId, Task, TaskState};
+
+use super::{Context, Dispatcher, grace, heartbeat_period};
+use crate::error::CallError;
+use crate::input::{Absence, Answer};
+use crate::node::Presence;
+
+impl Dispatcher {
+    pub(super) fn absent(
+        &mut self,
+        id: NodeId,
+        absence: Absence,
+        cx: Context<'_>,
+    ) -> Result<Answer, CallError> {
+        let node = cx.view.nodes().get(id).ok_or(CallError::NoSuchNode(id))?;
+        let since = match self.nodes.get(&id).map(|entry| &entry.presence) {
+            // The daemon has not stopped yet, or is back.
+            Some(Presence::Present(session)) if session.streams().next().is_some() => {
+                return Err(CallError::StaleSession);
+            }
+            Some(Presence::Present(_) | Presence::Awaited) => None,
+            Some(Presence::Away { since }) => Some(*since),
+            // Its tasks were given to others.
+            Some(Presence::Absent | Presence::Lost { .. }) | None => {
+                return Err(CallError::NotRegistered);
+            }
+        };
+        let period = heartbeat_period(cx.view);
+        // A drain would wait for stops that nobody carries out, and a slot for a start.
+        let is_starting =
+            |t: &Arc<Task>| t.is_runnable() && t.is_active() && t.status.state < TaskState::Running;
+        let is_awaited = absence == Absence::TasksRun
+            && node.spec.availability != Availability::Drain
+            && !cx.view.tasks().on_node(id).any(is_starting);
+        if is_awaited {
+            self.end_session(id, &CallError::Replaced);
+            let since = since.unwrap_or(cx.now);
+            self.nodes.entry(id).or_default().presence = Presence::Away { since };
+            self.heartbeats.set(id, cx.now.plus(grace(period)));
+            self.reconcile(id, cx);
+        } else if let Some(since) = since {
+            // A quick restart has as much time as without a stand-in.
+            self.heartbeats
+                .set(id, since.plus(grace(period)).max(cx.now));
+        }
+        Ok(Answer::Heartbeat { period })
+    }
+}

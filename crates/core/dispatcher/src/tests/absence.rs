@@ -1,0 +1,123 @@
+//! A node whose daemon was stopped in order, and one that is back after a power cut.
+
+use types::Availability;
+
+use super::*;
+
+/// A node whose daemon has just stopped.
+fn stopped() -> Rig {
+    let mut rig = Rig::new(1, NodeState::Unknown);
+    let stream = rig.open(node_id(0), "");
+    rig.input(Input::StreamClosed { stream });
+    rig
+}
+
+fn say(rig: &mut Rig, absence: Absence) -> Result<Answer, CallError> {
+    let (call, node) = (CallId(rig.fresh()), node_id(0));
+    rig.input(Input::Absent {
+        call,
+        node,
+        absence,
+    });
+    rig.answer(call).unwrap()
+}
+
+/// The node's state after its stand-in has said the same for so many seconds.
+fn after(rig: &mut Rig, absence: Absence, seconds: u64) -> NodeState {
+    for _ in 0..seconds {
+        let _answer = say(rig, absence);
+        rig.pass(secs(1));
+    }
+    rig.node(node_id(0)).status.state
+}
+
+#[test]
+fn a_node_is_awaited_by_every_leader_while_its_stand_in_calls_and_no_longer() {
+    let mut rig = stopped();
+    assert_eq!(
+        after(&mut rig, Absence::TasksRun, 2),
+        NodeState::Disconnected
+    );
+    let written = rig.proposals();
+    assert_eq!(
+        after(&mut rig, Absence::TasksRun, 100),
+        NodeState::Disconnected
+    );
+    assert_eq!(rig.proposals(), written);
+    rig.new_leader(2);
+    assert_eq!(
+        after(&mut rig, Absence::TasksRun, 100),
+        NodeState::Disconnected
+    );
+    rig.pass(3 * PERIOD);
+    assert_eq!(after(&mut rig, Absence::TasksRun, 2), NodeState::Down);
+}
+
+#[test]
+fn the_end_of_an_absence_counts_at_once_but_not_before_a_crash_would() {
+    let mut rig = stopped();
+    after(&mut rig, Absence::TasksRun, 1);
+    assert_eq!(after(&mut rig, Absence::Over, 4), NodeState::Disconnected);
+    assert_eq!(after(&mut rig, Absence::Over, 2), NodeState::Down);
+    let mut rig = stopped();
+    after(&mut rig, Absence::TasksRun, 60);
+    assert_eq!(after(&mut rig, Absence::Over, 1), NodeState::Down);
+}
+
+#[test]
+fn a_drained_node_is_not_awaited() {
+    let mut rig = stopped();
+    after(&mut rig, Absence::TasksRun, 60);
+    let mut node = rig.node(node_id(0)).clone();
+    node.spec.availability = Availability::Drain;
+    rig.act(Action::Update(Object::from(node)));
+    assert_eq!(after(&mut rig, Absence::TasksRun, 1), NodeState::Down);
+}
+
+#[test]
+fn a_node_with_a_task_that_has_yet_to_start_is_not_awaited() {
+    for (state, wanted) in [
+        (TaskState::Preparing, NodeState::Down),
+        (TaskState::Running, NodeState::Disconnected),
+    ] {
+        let (mut rig, task) = (stopped(), task_id(0));
+        rig.add_task(task, node_id(0), &[]);
+        let status = Box::new(status(state, ""));
+        rig.act(Action::Report { task, status });
+        assert_eq!(after(&mut rig, Absence::TasksRun, 20), wanted);
+    }
+}
+
+#[test]
+fn a_stand_in_takes_nothing_from_a_daemon_that_is_back() {
+    let mut rig = stopped();
+    after(&mut rig, Absence::TasksRun, 60);
+    let session = rig.register(node_id(0));
+    for absence in [Absence::TasksRun, Absence::Over] {
+        assert_eq!(say(&mut rig, absence), Err(CallError::StaleSession));
+    }
+    assert!(rig.heartbeat(node_id(0), &session).is_ok());
+    assert_eq!(rig.node(node_id(0)).status.state, NodeState::Ready);
+}
+
+#[test]
+fn a_task_that_was_told_to_stop_has_not_failed() {
+    let mut rig = Rig::new(1, NodeState::Unknown);
+    let session = rig.register(node_id(0));
+    let tasks = [task_id(0), task_id(1)];
+    tasks.iter().for_each(|t| rig.add_task(*t, node_id(0), &[]));
+    let (task, state) = (tasks[0], TaskState::Shutdown);
+    rig.act(Action::Desire { task, state });
+    let (call, node) = (CallId(rig.fresh()), node_id(0));
+    let updates = tasks
+        .map(|t| (t, status(TaskState::Failed, "started")))
+        .into();
+    rig.input(Input::UpdateStatus {
+        call,
+        node,
+        session,
+        updates,
+    });
+    rig.pass(secs(1));
+    assert_eq!(tasks.map(|t| rig.task_state(t)), [state, TaskState::Failed]);
+}

@@ -1,0 +1,65 @@
+//! Sessions under a period that changes, and claimed by a second machine.
+
+use types::{Cluster, ClusterId, ClusterSpec};
+
+use super::*;
+
+fn set_period(rig: &mut Rig, period: u64) {
+    if let Some(cluster) = rig.state.cluster() {
+        rig.act(Action::Remove(store::Key::Cluster(cluster.id)));
+    }
+    let spec = ClusterSpec {
+        heartbeat_period: Some(secs(period)),
+        ..ClusterSpec::default()
+    };
+    rig.act(Action::Create(Cluster::new(ClusterId::MIN, spec).into()));
+}
+
+fn open_from(rig: &mut Rig, machine: u64) -> StreamId {
+    let stream = StreamId(rig.fresh());
+    rig.input(Input::OpenSession(OpenSession {
+        stream,
+        node: node_id(0),
+        description: None,
+        session: String::new(),
+        addr: format!("10.0.0.{machine}"),
+        machine: Some(machine),
+    }));
+    rig.pass(limits::BATCH_PACE);
+    stream
+}
+
+#[test]
+fn a_new_period_counts_for_a_node_that_is_silent_already() {
+    let mut rig = Rig::new(1, NodeState::Unknown);
+    let stream = open_from(&mut rig, 1);
+    set_period(&mut rig, 600);
+    rig.pass(secs(60));
+    set_period(&mut rig, 2);
+    assert_eq!(rig.closed(stream), Some(CallError::PeriodShortened));
+    rig.pass(limits::AWAITED_MIN - secs(1));
+    assert_eq!(rig.node(node_id(0)).status.state, NodeState::Ready);
+    rig.pass(secs(2));
+    assert_eq!(rig.node(node_id(0)).status.state, NodeState::Down);
+}
+
+#[test]
+fn a_second_machine_is_a_duplicate_only_once_the_first_is_heard_again() {
+    let mut rig = Rig::new(1, NodeState::Unknown);
+    open_from(&mut rig, 1);
+    let first = open_from(&mut rig, 1);
+    let session = rig.session_of(first).expect("a restart is let in at once");
+    for _ in 0..limits::HEARTBEATS_AS_PROOF {
+        let second = open_from(&mut rig, 2);
+        assert!(matches!(rig.closed(second), Some(CallError::Contested(_))));
+        rig.heartbeat(node_id(0), &session).unwrap();
+    }
+    let second = open_from(&mut rig, 2);
+    assert_eq!(rig.closed(second).unwrap().code(), Code::AlreadyExists);
+    assert!(rig.node(node_id(0)).status.message.contains("10.0.0.2"));
+    assert_eq!(rig.closed(first), None);
+
+    rig.input(Input::StreamClosed { stream: first });
+    let rebooted = open_from(&mut rig, 3);
+    assert!(rig.session_of(rebooted).is_some());
+}

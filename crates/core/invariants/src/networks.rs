@@ -1,0 +1,100 @@
+//! What holds for addresses (W1) and for networks (W3).
+
+use store::{Change, State};
+use types::network::NetworkAttachment;
+use types::{Network, NetworkId, SlotKey, Subnet, Task, TaskState};
+
+use crate::{Verdict, must};
+
+/// Checks one change; `after` are the tables after its transaction.
+pub(crate) fn check(after: &State, change: &Change) -> Verdict {
+    match change {
+        Change::Task(diff) => {
+            let had = diff.old.as_ref().map_or(0, |old| old.networks.len());
+            let new = diff.new.iter().filter(|new| new.networks.len() != had);
+            are_its_own(after, new.flat_map(|new| new.networks.iter()))
+        }
+        Change::Node(diff) => {
+            let changed = |new: &&_| diff.old.as_ref().map(|old| &old.attachments) != Some(*new);
+            let new = diff.new.iter().map(|new| &new.attachments).filter(changed);
+            are_its_own(after, new.flatten())
+        }
+        Change::Service(diff) => {
+            let ips = diff.new.iter().flat_map(|new| &new.endpoint);
+            for ip in ips.flat_map(|endpoint| &endpoint.virtual_ips) {
+                is_its_own(after, ip.network_id, &ip.addr)?;
+            }
+            Ok(())
+        }
+        Change::Network(diff) => diff.new.as_ref().map_or(Ok(()), |new| is_apart(after, new)),
+        _ => Ok(()),
+    }
+}
+
+fn are_its_own<'a>(
+    after: &State,
+    attached: impl Iterator<Item = &'a NetworkAttachment>,
+) -> Verdict {
+    for attached in attached {
+        for address in &attached.addresses {
+            is_its_own(after, attached.network.id, address)?;
+        }
+    }
+    Ok(())
+}
+
+/// W1: an address belongs to one task that may run, one service or one node. Others of that
+/// task's slot may still have it if they were told to stop.
+fn is_its_own(after: &State, network: NetworkId, address: &str) -> Verdict {
+    let has = |attached: &NetworkAttachment| {
+        attached.network.id == network && attached.addresses.iter().any(|a| a == address)
+    };
+    let tasks = after
+        .tasks()
+        .iter()
+        .filter(|t| !t.status.state.is_terminal());
+    let tasks = tasks.filter(|t| t.networks.iter().any(has));
+    let nodes = after
+        .nodes()
+        .iter()
+        .filter(|n| n.attachments.iter().any(has));
+    let services = after.services().iter().filter(|s| {
+        let mut ips = s.endpoint.iter().flat_map(|e| &e.virtual_ips);
+        ips.any(|ip| ip.network_id == network && ip.addr == address)
+    });
+    let mut tasks: Vec<_> = tasks.collect();
+    tasks.sort_by_key(|t| t.desired_state);
+    tasks.dedup_by(|other, first| has_passed_on(other, first));
+    let mut holders: Vec<String> = tasks.iter().map(|t| format!("task {}", t.id)).collect();
+    holders.extend(nodes.map(|n| format!("node {}", n.id)));
+    holders.extend(services.map(|s| format!("service {}", s.id)));
+    must!(
+        holders.len() <= 1,
+        "W1",
+        "{} all have {address} on network {network}",
+        holders.join(", ")
+    );
+    Ok(())
+}
+
+fn has_passed_on(old: &Task, next: &Task) -> bool {
+    let slot = |task: &Task| Some((task.service_id?, SlotKey::of(task)));
+    old.desired_state >= TaskState::Shutdown && slot(old).is_some() && slot(old) == slot(next)
+}
+
+/// W3: networks have numbers of their own on the wire, and no address in common.
+fn is_apart(after: &State, network: &Network) -> Verdict {
+    let subnet = |n: &Network| n.subnet().and_then(|s| s.subnet.parse::<Subnet>().ok());
+    let own = subnet(network);
+    for other in after.networks().iter().filter(|n| n.id != network.id) {
+        let overlap = own.zip(subnet(other)).is_some_and(|(a, b)| a.overlaps(b));
+        must!(
+            !overlap && (network.vni().is_none() || network.vni() != other.vni()),
+            "W3",
+            "networks {} and {} are not apart",
+            network.id,
+            other.id
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! The leader's pipeline: passes of the stages over the speculative head.
+//!
+//! Stages never call each other. Each sees what the one before proposed in the same pass, because
+//! the caller proposes a plan and lets the pipeline catch up before it asks the next stage.
+
+use std::sync::Arc;
+
+use store::{Plan, Resume, State};
+use types::{Entropy, Timestamp};
+
+use crate::stages::{MakeStages, Stage, StageKind};
+
+/// The stages of one leadership, and what they have seen.
+pub struct Pipeline {
+    make: Arc<MakeStages>,
+    stages: Vec<Box<dyn Stage>>,
+    head: State,
+    /// Version of the head when the present pass began.
+    began: u64,
+    /// Stages that have had their turn in the present pass.
+    turns: usize,
+    timer: Option<Timestamp>,
+}
+
+impl Pipeline {
+    /// A pipeline at the beginning of its first pass.
+    pub fn new(make: Arc<MakeStages>, head: State, now: Timestamp) -> Self {
+        Self {
+            stages: make(&head, now),
+            began: head.version(),
+            turns: 0,
+            timer: None,
+            make,
+            head,
+        }
+    }
+
+    /// The newest tables that the stages have seen.
+    pub fn head(&self) -> &State {
+        &self.head
+    }
+
+    /// Shows the stages a newer head, and `news`: what led to it from [`Self::head`].
+    pub fn catch_up(&mut self, head: State, news: Resume, now: Timestamp) {
+        assert!(
+            head.version() >= self.head.version(),
+            "a head never goes back"
+        );
+        match news {
+            Resume::Commits(commits) => {
+                for change in commits.iter().flat_map(|commit| &commit.changes) {
+                    self.stages
+                        .iter_mut()
+                        .for_each(|stage| stage.observe(change));
+                }
+            }
+            Resume::Compacted => self.stages = (self.make)(&head, now),
+        }
+        self.head = head;
+    }
+
+    /// Begins a pass.
+    pub fn begin(&mut self) {
+        (self.began, self.turns, self.timer) = (self.head.version(), 0, None);
+    }
+
+    /// Gives the next stage its turn; `None` at the end of the pass.
+    pub fn advance(&mut self) -> Option<StageKind> {
+        let kind = self.stages.get(self.turns)?.kind();
+        self.turns += 1;
+        Some(kind)
+    }
+
+    /// The plan of the stage whose turn it is.
+    pub fn plan(&mut self, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
+        assert!(self.turns > 0, "a stage plans in its turn");
+        let plan = self.stages[self.turns - 1].plan(&self.head, now, entropy);
+        self.timer = self.timer.into_iter().chain(plan.wake_at).min();
+        plan
+    }
+
+    /// The earliest moment that a stage has asked for in this pass.
+    pub fn timer(&self) -> Option<Timestamp> {
+        self.timer
+    }
+
+    /// When the next pass is due, should the head not move before.
+    pub fn next_pass(&self, now: Timestamp) -> Option<Timestamp> {
+        assert_eq!(
+            self.turns,
+            self.stages.len(),
+            "every stage has had its turn"
+        );
+        // Stages that planned before a change have seen it by now, but not acted on it, whoever
+        // made it: a plan of which every step was dropped tells of one as well.
+        match self.head.version() == self.began {
+            true => self.timer,
+            false => Some(now),
+        }
+    }
+}
+
+impl std::fmt::Debug for Pipeline {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Pipeline at version {}", self.head.version())
+    }
+}

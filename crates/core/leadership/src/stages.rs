@@ -1,0 +1,91 @@
+//! The stages of the pipeline, in the order in which they run.
+
+use allocator::Allocator;
+use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer};
+use scheduler::Scheduler;
+use store::{Change, Plan, State};
+use types::{Entropy, Timestamp};
+
+/// Which stage one is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StageKind {
+    /// Evicts tasks whose node no longer fits.
+    Enforcer,
+    /// Makes tasks of services.
+    Orchestrator,
+    /// Moves tasks to better nodes.
+    Rebalancer,
+    /// Gives ports and addresses.
+    Allocator,
+    /// Places tasks.
+    Scheduler,
+    /// Deletes records.
+    Reaper,
+}
+
+/// A part of the pipeline: it remembers what to look at again and plans from state.
+pub trait Stage: Send {
+    /// Which one it is.
+    fn kind(&self) -> StageKind;
+
+    /// Marks what a change makes worth looking at.
+    fn observe(&mut self, change: &Change);
+
+    /// Plans for everything marked.
+    fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan;
+}
+
+/// Makes the stages of a new leader, or of one that fell behind its own feed.
+pub type MakeStages = dyn Fn(&State, Timestamp) -> Vec<Box<dyn Stage>> + Send + Sync;
+
+impl StageKind {
+    /// Name, for logs and figures.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Enforcer => "constraint enforcer",
+            Self::Orchestrator => "orchestrator",
+            Self::Rebalancer => "rebalancer",
+            Self::Allocator => "allocator",
+            Self::Scheduler => "scheduler",
+            Self::Reaper => "task reaper",
+        }
+    }
+}
+
+macro_rules! stage {
+    ($type:ident $(, $entropy:ident)?) => {
+        impl Stage for $type {
+            fn kind(&self) -> StageKind {
+                StageKind::$type
+            }
+
+            fn observe(&mut self, change: &Change) {
+                <$type>::observe(self, change);
+            }
+
+            fn plan(&mut self, view: &State, now: Timestamp, _entropy: &mut dyn Entropy) -> Plan {
+                $(let $entropy = _entropy;)?
+                <$type>::plan(self, view, now $(, $entropy)?)
+            }
+        }
+    };
+}
+
+stage!(Enforcer);
+stage!(Orchestrator, entropy);
+stage!(Rebalancer, entropy);
+stage!(Allocator, entropy);
+stage!(Scheduler, entropy);
+stage!(Reaper);
+
+/// All stages of a new leader. Tasks that one makes are seen by the next in the same pass.
+pub fn make(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
+    vec![
+        Box::new(Enforcer::new(view, now)),
+        Box::new(Orchestrator::new(view, now)),
+        Box::new(Rebalancer::new(view, now)),
+        Box::new(Allocator::new(view, now)),
+        Box::new(Scheduler::new(view, now)),
+        Box::new(Reaper::new(view, now)),
+    ]
+}

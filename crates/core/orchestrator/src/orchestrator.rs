@@ -1,0 +1,483 @@
+//! The stage that turns services into tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use store::{Action, Change, Diff, Plan, State, Step};
+use types::{
+    Entropy, Node, NodeId, ServiceId, ServiceMode, SlotKey, Task, TaskState, Timers, Timestamp,
+};
+
+use crate::budget::{Budget, Guarded};
+use crate::mode::{self, Want};
+use crate::schedule;
+use crate::service_view::ServiceView;
+use crate::settle::{self, settle};
+use crate::slot::{Slot, fits_nowhere, records};
+use crate::slot_index::{SlotIndex, SlotSummary};
+use crate::slot_step::SlotStep;
+use crate::update;
+
+/// What is to be looked at in a service.
+#[derive(Debug)]
+enum Dirty {
+    /// Every slot.
+    All,
+    /// These slots, and the service as a whole as far as the slot index tells.
+    Slots(BTreeSet<SlotKey>),
+}
+
+/// What waits: a slot, of jobs in one of the runs, or a service as a whole.
+type Place = (ServiceId, Option<(Option<u64>, SlotKey)>);
+
+/// Makes, replaces, starts and stops the tasks of all services.
+#[derive(Debug, Default)]
+pub struct Orchestrator {
+    dirty: BTreeMap<ServiceId, Dirty>,
+    /// Nodes whose change may matter to the tasks on them.
+    nodes: BTreeSet<NodeId>,
+    slot_indexes: BTreeMap<ServiceId, SlotIndex>,
+    /// When to look again at what waits for a moment and not for a change.
+    alarms: Timers<Place>,
+    /// What the latest plan was decided from: also a change of it that changes no decision counts.
+    planned: Guarded,
+    /// The service that was last worked on: a huge one must not keep others waiting.
+    last: Option<ServiceId>,
+    /// Nothing was looked at yet.
+    fresh: bool,
+}
+
+/// Tasks of services, with the numbers of their slots.
+type Grouped<'a> = BTreeMap<ServiceId, Vec<(u64, &'a Arc<Task>)>>;
+
+impl Orchestrator {
+    /// A stage that has everything to look at.
+    pub fn new(view: &State, _now: Timestamp) -> Self {
+        let services = view.services().iter().map(|s| s.id);
+        Self {
+            dirty: services.map(|id| (id, Dirty::All)).collect(),
+            fresh: true,
+            ..Self::default()
+        }
+    }
+
+    /// Notes where to look again.
+    pub fn observe(&mut self, change: &Change) {
+        match change {
+            Change::Service(diff) => {
+                self.dirty.insert(diff.latest().id, Dirty::All);
+            }
+            Change::Node(diff)
+                if node_matters(diff) || self.planned.nodes.contains(&diff.latest().id) =>
+            {
+                self.nodes.insert(diff.latest().id);
+            }
+            Change::Task(diff)
+                if task_matters(diff) || self.planned.tasks.contains(&diff.latest().id) =>
+            {
+                let task = diff.latest();
+                if let Some(service) = task.service_id {
+                    self.mark(service, SlotKey::of(task));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// What to change now.
+    pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
+        self.ring(now);
+        self.look_at_nodes(view);
+        let grouped = self.first_look(view);
+        let mut work = Work {
+            view,
+            now,
+            entropy,
+            budget: Budget::new(),
+            grouped,
+        };
+        while let Some(id) = self.next_service() {
+            if work.budget.is_spent() {
+                break;
+            }
+            self.last = Some(id);
+            if let Some(dirty) = self.dirty.remove(&id) {
+                self.reconcile(id, dirty, &mut work);
+            }
+        }
+        let mut plan = work.budget.into_plan();
+        self.planned = Guarded::by(&plan);
+        if !self.dirty.is_empty() {
+            plan.wake(now);
+        }
+        if let Some(at) = self.alarms.next() {
+            plan.wake(at);
+        }
+        plan
+    }
+
+    fn mark(&mut self, service: ServiceId, key: SlotKey) {
+        let dirty = self
+            .dirty
+            .entry(service)
+            .or_insert_with(|| Dirty::Slots(BTreeSet::new()));
+        if let Dirty::Slots(slots) = dirty {
+            slots.insert(key);
+        }
+    }
+
+    /// Marks what waited for this moment.
+    fn ring(&mut self, now: Timestamp) {
+        while let Some((service, slot)) = self.alarms.pop(now) {
+            match slot {
+                Some((_, key)) => self.mark(service, key),
+                None => self.mark_whole(service),
+            }
+        }
+    }
+
+    /// All of the service is looked at anew, or the service is gone.
+    fn forget_alarms(&mut self, service: ServiceId) {
+        let alarms = &mut self.alarms;
+        alarms.clear_while((service, None), |(id, _)| *id == service);
+    }
+
+    fn mark_whole(&mut self, service: ServiceId) {
+        self.dirty
+            .entry(service)
+            .or_insert_with(|| Dirty::Slots(BTreeSet::new()));
+    }
+
+    /// Marks the slots that a change of these nodes may matter to.
+    fn look_at_nodes(&mut self, view: &State) {
+        if self.nodes.is_empty() {
+            return;
+        }
+        let globals = view.services().iter().filter(|s| s.spec.mode.is_global());
+        let globals: Vec<_> = globals.map(|service| service.id).collect();
+        for node in std::mem::take(&mut self.nodes) {
+            for task in view.tasks().on_node(node) {
+                if let Some(service) = task.service_id.filter(|_| !task.status.state.is_terminal())
+                {
+                    self.mark(service, SlotKey::of(task));
+                }
+            }
+            for service in &globals {
+                self.mark(*service, SlotKey::Node(node));
+            }
+        }
+    }
+
+    /// The first time, all tasks by service: read in one go, which is several times faster than
+    /// service by service. Tasks of services that are gone are looked at too.
+    fn first_look<'a>(&mut self, view: &'a State) -> Grouped<'a> {
+        let mut grouped = Grouped::new();
+        if std::mem::take(&mut self.fresh) {
+            for task in view.tasks().iter() {
+                if let Some(service) = task.service_id {
+                    let tasks = grouped.entry(service).or_default();
+                    tasks.push((task.slot, task));
+                }
+            }
+            for service in grouped.keys() {
+                self.dirty.insert(*service, Dirty::All);
+            }
+        }
+        grouped
+    }
+
+    fn next_service(&self) -> Option<ServiceId> {
+        let after = self.last.map_or(Unbounded, Excluded);
+        let mut rest = self.dirty.range((after, Unbounded));
+        let (id, _) = rest.next().or_else(|| self.dirty.first_key_value())?;
+        Some(*id)
+    }
+
+    fn reconcile(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
+        let view = work.view;
+        let Some(service) = view.services().get(id) else {
+            self.slot_indexes.remove(&id);
+            self.forget_alarms(id);
+            return self.forget(id, dirty, work);
+        };
+        let mut service_view = ServiceView::new(view, service, work.now);
+        let known = self.slot_indexes.remove(&id);
+        let (slots, mut slot_index, before) = match (dirty, known) {
+            (Dirty::Slots(keys), Some(slot_index)) => {
+                let slots = keys.iter().map(|key| Slot::read(&service_view, *key));
+                (slots.collect(), slot_index, SlotIndex::default())
+            }
+            (_, before) => {
+                self.forget_alarms(id);
+                let slots = match work.grouped.remove(&id) {
+                    Some(tasks) => Slot::sort_all(&service_view, tasks),
+                    None => Slot::read_all(&service_view),
+                };
+                let mut slot_index = SlotIndex::default();
+                slot_index.has_earlier_runs =
+                    !schedule::open_earlier_runs(&service_view).is_empty();
+                (slots, slot_index, before.unwrap_or_default())
+            }
+        };
+        service_view.learn(slots.iter().flat_map(|s| s.records.iter().copied()));
+        let room = work.budget.left();
+        for slot in &slots {
+            let before = slot_index.get(slot.key).or(before.get(slot.key)).copied();
+            let facts = self.visit(&service_view, slot, before, work);
+            slot_index.put(slot.key, facts);
+        }
+        self.fill(&service_view, &slot_index, work);
+        if !self.give_up(&service_view, &slot_index, work) {
+            let untouched = work.budget.left() == room;
+            self.update(&service_view, &slot_index, untouched, work);
+        }
+        if slot_index.has_earlier_runs {
+            slot_index.has_earlier_runs = self.go_on_with_earlier_runs(&service_view, work);
+        }
+        self.slot_indexes.insert(id, slot_index);
+    }
+
+    /// Settles the runs of a job that go on beside the present one. Whether there are any.
+    fn go_on_with_earlier_runs(&mut self, present: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
+        let runs = schedule::open_earlier_runs(present);
+        for (run, mode) in &runs {
+            let service_view = present.of_run(*run, *mode);
+            let mut slot_index = SlotIndex::default();
+            for slot in Slot::read_all(&service_view) {
+                let facts = self.visit(&service_view, &slot, None, work);
+                slot_index.put(slot.key, facts);
+            }
+            self.fill(&service_view, &slot_index, work);
+            let over = schedule::is_over(&service_view, &slot_index);
+            for step in schedule::close(&service_view).filter(|_| over) {
+                if work.budget.is_spent() {
+                    self.mark_whole(service_view.service.id);
+                    break;
+                }
+                work.budget.push(step);
+            }
+        }
+        !runs.is_empty()
+    }
+
+    /// The service is gone: its tasks follow.
+    fn forget(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
+        let stays = |task: &&Arc<Task>| task.desired_state < TaskState::Remove;
+        let mut slots = match dirty {
+            Dirty::Slots(slots) => slots,
+            Dirty::All => {
+                let tasks = work.view.tasks().of_service(id).filter(stays);
+                tasks.map(|task| SlotKey::of(task)).collect()
+            }
+        };
+        while let Some(key) = slots.first().copied() {
+            for task in records(work.view, id, key).into_iter().filter(stays) {
+                if work.budget.is_spent() {
+                    self.dirty.insert(id, Dirty::Slots(slots));
+                    return;
+                }
+                work.budget.push(Step::unguarded(Action::Desire {
+                    task: task.id,
+                    state: TaskState::Remove,
+                }));
+            }
+            slots.pop_first();
+        }
+    }
+
+    /// Settles one slot and says how it stands.
+    fn visit(
+        &mut self,
+        service_view: &ServiceView<'_>,
+        slot: &Slot<'_>,
+        before: Option<SlotSummary>,
+        work: &mut Work<'_>,
+    ) -> Option<SlotSummary> {
+        let service = service_view.service.id;
+        let place = (service, Some((service_view.run, slot.key)));
+        let want = mode::want(service_view, slot.key);
+        if want == Want::Keep
+            && let Some(facts) = SlotSummary::of_quiet(service_view, slot)
+        {
+            self.alarms.clear(place);
+            debug_assert_eq!(
+                facts,
+                SlotSummary::of(service_view, slot, want, before.as_ref())
+            );
+            debug_assert!(settle(service_view, slot, want, work.entropy).is_settled());
+            return Some(facts);
+        }
+        let mut facts = SlotSummary::of(service_view, slot, want, before.as_ref());
+        if work.budget.is_spent() {
+            self.mark(service, slot.key);
+            facts.defer();
+            return slot.newest().map(|_| facts);
+        }
+        let settled = settle(service_view, slot, want, work.entropy);
+        self.alarms.set(place, settled.wake_at);
+        if !settled.step.actions.is_empty() {
+            facts.defer();
+            work.budget.push(settled.step);
+        } else if want == Want::Keep && !facts.held && mode::fills_at_sight(service_view, slot.key)
+        {
+            work.fill(service_view, slot);
+        }
+        slot.newest().map(|_| facts)
+    }
+
+    /// Fills numbered slots.
+    fn fill(
+        &mut self,
+        service_view: &ServiceView<'_>,
+        slot_index: &SlotIndex,
+        work: &mut Work<'_>,
+    ) {
+        for key in mode::missing(service_view, slot_index) {
+            if work.budget.is_spent() {
+                return;
+            }
+            work.fill(service_view, &Slot::read(service_view, key));
+            if work.budget.is_spent() {
+                self.mark_whole(service_view.service.id);
+            }
+        }
+    }
+
+    /// Gives up numbered slots that are too many, and what is left of empty ones. Whether there
+    /// were any.
+    fn give_up(
+        &mut self,
+        service_view: &ServiceView<'_>,
+        slot_index: &SlotIndex,
+        work: &mut Work<'_>,
+    ) -> bool {
+        let ServiceMode::Replicated { replicas } = service_view.service.spec.mode else {
+            return false;
+        };
+        let mut slots = mode::surplus(service_view, slot_index);
+        if slot_index.held() >= replicas {
+            slots.extend(slot_index.vacant());
+        }
+        for key in &slots {
+            if work.budget.is_spent() {
+                self.mark_whole(service_view.service.id);
+                break;
+            }
+            work.give_up(service_view, &Slot::read(service_view, *key));
+        }
+        !slots.is_empty()
+    }
+
+    /// Takes the update of the service further.
+    /// `untouched` is whether none of its slots needs anything now.
+    fn update(
+        &mut self,
+        service_view: &ServiceView<'_>,
+        slot_index: &SlotIndex,
+        untouched: bool,
+        work: &mut Work<'_>,
+    ) {
+        let turn = if !service_view.mode.is_job() {
+            update::next(service_view, slot_index)
+        } else if work.budget.is_spent() {
+            // The tasks of a run are made before the next run begins.
+            return self.mark_whole(service_view.service.id);
+        } else {
+            update::next_of_job(
+                service_view,
+                untouched && schedule::is_over(service_view, slot_index),
+            )
+        };
+        self.alarms
+            .set((service_view.service.id, None), turn.wake_at);
+        if let Some(step) = turn.status {
+            work.budget.push(step);
+        }
+        for key in turn.unplaced {
+            if work.budget.is_spent() {
+                return self.mark_whole(service_view.service.id);
+            }
+            let slot = Slot::read(service_view, key);
+            let step = update::empty(service_view, &slot, work.entropy);
+            work.budget.push(step);
+        }
+        for key in turn.slots {
+            if work.budget.is_spent() {
+                return self.mark_whole(service_view.service.id);
+            }
+            let slot = Slot::read(service_view, key);
+            let step = update::replace(service_view, &slot, work.entropy);
+            work.budget.push(step);
+        }
+    }
+}
+
+/// One call of `plan`.
+struct Work<'a> {
+    view: &'a State,
+    now: Timestamp,
+    entropy: &'a mut dyn Entropy,
+    budget: Budget,
+    grouped: Grouped<'a>,
+}
+
+impl Work<'_> {
+    /// Puts a task into an empty slot. What was displaced comes back as it was.
+    fn fill(&mut self, service_view: &ServiceView<'_>, slot: &Slot<'_>) {
+        if slot.tasks().any(|t| service_view.is_wanted(t)) {
+            return;
+        }
+        let displaced = slot.displaced(service_view);
+        let version = displaced.and_then(|t| settle::version_after(service_view, t));
+        let mut step = SlotStep::new(service_view, slot, self.entropy);
+        step.create(version.unwrap_or(service_view.service.spec_version));
+        self.budget.push(step.finish());
+    }
+
+    /// Gives a slot up with all its records.
+    fn give_up(&mut self, service_view: &ServiceView<'_>, slot: &Slot<'_>) {
+        let mut step = SlotStep::new(service_view, slot, self.entropy);
+        step.give_up();
+        self.budget.push(step.finish());
+    }
+}
+
+/// Whether a change of a task can change a decision. Tasks that come nearer to running cannot,
+/// but for READY, from where on pull credentials no longer matter.
+fn task_matters(diff: &Diff<Task>) -> bool {
+    let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
+        return true;
+    };
+    let (was, is) = (old.status.state, new.status.state);
+    let crossed = |state| was < state && is >= state;
+    // What fits nowhere has its turn in an update after all others.
+    old.desired_state != new.desired_state
+        || old.node_id != new.node_id
+        || (was != is && is >= TaskState::Running)
+        || fits_nowhere(old) != fits_nowhere(new)
+        || crossed(TaskState::Ready)
+        || crossed(TaskState::Assigned)
+}
+
+/// Whether a change of a node can change where tasks may be.
+fn node_matters(diff: &Diff<Node>) -> bool {
+    let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
+        return true;
+    };
+    let described = |n: &Node| {
+        let d = n.description.as_ref();
+        d.map(|d| {
+            (
+                d.hostname.clone(),
+                d.platform.clone(),
+                d.engine.labels.clone(),
+            )
+        })
+    };
+    old.status.state != new.status.state
+        || old.status.addr != new.status.addr
+        || old.spec != new.spec
+        || old.role != new.role
+        || described(old) != described(new)
+}

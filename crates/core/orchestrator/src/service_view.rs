@@ -1,0 +1,264 @@
+//! What all decisions about one service are made from.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use store::State;
+use types::service::{UpdateConfig, UpdateOrder, UpdateState};
+use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp};
+
+use crate::slot::{ended_by_itself, iteration};
+use crate::spec_change::is_resumed;
+use crate::spec_diff::Difference;
+
+/// One service in one view at one moment.
+#[derive(Debug)]
+pub(crate) struct ServiceView<'a> {
+    /// All tables.
+    pub(crate) view: &'a State,
+    /// The service.
+    pub(crate) service: &'a Arc<Service>,
+    /// The moment.
+    pub(crate) now: Timestamp,
+    /// The run of a job that is looked at: the present one but where an earlier one goes on.
+    pub(crate) run: Option<u64>,
+    /// The mode of that run, else of the service.
+    pub(crate) mode: ServiceMode,
+    differences: BTreeMap<u64, Difference>,
+}
+
+/// How a task that is meant to run stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TaskCondition {
+    /// It ended.
+    Ended,
+    /// Its node is down or gone.
+    Lost,
+    /// Its node is being drained.
+    Leaving,
+    /// It may run, but is not what the service asks for any more.
+    Outdated,
+    /// It is as it should be.
+    Current,
+}
+
+impl<'a> ServiceView<'a> {
+    /// The view of one service.
+    pub(crate) fn new(view: &'a State, service: &'a Arc<Service>, now: Timestamp) -> Self {
+        Self {
+            view,
+            service,
+            now,
+            run: iteration(service),
+            mode: service.spec.mode,
+            differences: BTreeMap::new(),
+        }
+    }
+
+    /// The same view for an earlier run of the job, which began with this mode.
+    pub(crate) fn of_run(&self, run: u64, mode: ServiceMode) -> Self {
+        Self {
+            run: Some(run),
+            mode,
+            differences: self.differences.clone(),
+            ..*self
+        }
+    }
+
+    /// Whether what is looked at is not an earlier run of a job.
+    pub(crate) fn is_present(&self) -> bool {
+        self.run == iteration(self.service)
+    }
+
+    /// Compares the spec versions of these tasks once, however many tasks share them.
+    pub(crate) fn learn<'t>(&mut self, tasks: impl Iterator<Item = &'t Arc<Task>>) {
+        for task in tasks {
+            let Some(version) = task.spec_version else {
+                continue;
+            };
+            let (old, new) = (&task.service_spec, &self.service.spec);
+            self.differences
+                .entry(version)
+                .or_insert_with(|| difference(old, new));
+        }
+    }
+
+    /// Whether a task is not what the service asks for.
+    pub(crate) fn is_outdated(&self, task: &Task) -> bool {
+        self.is_outdated_on(task, self.node_of(task))
+    }
+
+    fn is_outdated_on(&self, task: &Task, node: Option<&Node>) -> bool {
+        let difference = self.difference(task);
+        difference.outdates(task, self.is_misplaced(difference, node))
+    }
+
+    /// Whether a task with this difference is where it may not be any more. A paused node keeps
+    /// what it has when it changes; only an update takes it away.
+    fn is_misplaced(&self, difference: Difference, node: Option<&Node>) -> bool {
+        let spec = &self.service.spec;
+        let before = self.service.previous_spec.as_ref();
+        let is_old = || before.is_some_and(|s| s.task.placement == spec.task.placement);
+        let keeps = |n: &Node| {
+            let paused = n.spec.availability == Availability::Pause;
+            let is_newer = || n.meta.version > self.service.meta.version;
+            paused && self.is_over() && (is_newer() || is_old())
+        };
+        difference.misplaces(node, spec) && !node.is_some_and(keeps)
+    }
+
+    /// Whether no update is under way or paused.
+    fn is_over(&self) -> bool {
+        self.update_state().is_over()
+    }
+
+    fn difference(&self, task: &Task) -> Difference {
+        let known = task.spec_version.and_then(|v| self.differences.get(&v));
+        let found = || difference(&task.service_spec, &self.service.spec);
+        known.copied().unwrap_or_else(found)
+    }
+
+    /// Whether a task is to be followed by its like, since only an update, in its turn, takes a
+    /// slot to what is asked for now. Where nothing but the placement differs, that is so as long
+    /// as there is an update: afterwards a task that is misplaced was overtaken by its node.
+    pub(crate) fn is_followed_by_its_like(&self, task: &Task) -> bool {
+        match self.difference(task) {
+            Difference::Hard => true,
+            soft => !self.is_over() && soft.misplaces(self.node_of(task), &self.service.spec),
+        }
+    }
+
+    /// Whether an update has to come to a slot of which this is the latest task; `for_good` is
+    /// whether nothing follows that but an update.
+    pub(crate) fn is_due(&self, task: &Task, for_good: bool) -> bool {
+        if !task.status.state.is_terminal() {
+            self.is_outdated(task)
+        } else if for_good {
+            self.difference(task).revives(task) || self.is_tried_again(task)
+        } else {
+            self.is_followed_by_its_like(task)
+        }
+    }
+
+    /// Whether a task failed for good before its update was resumed.
+    fn is_tried_again(&self, task: &Task) -> bool {
+        let failed = ended_by_itself(task) && task.status.state != TaskState::Complete;
+        failed && self.is_earlier(task) && is_resumed(self.service)
+    }
+
+    /// Whether a task is from before the newest update began.
+    pub(crate) fn is_earlier(&self, task: &Task) -> bool {
+        task.meta.created_at < self.update_started_at()
+    }
+
+    /// Whether a task ended before the newest update began: it says nothing of that.
+    pub(crate) fn was_tried(&self, task: &Task) -> bool {
+        task.desired_state >= TaskState::Shutdown && task.meta.updated_at < self.update_started_at()
+    }
+
+    /// The node of a task.
+    pub(crate) fn node_of(&self, task: &Task) -> Option<&'a Node> {
+        let node = task.node_id.and_then(|id| self.view.nodes().get(id));
+        node.map(Arc::as_ref)
+    }
+
+    /// Whether the node that the task has is down or gone.
+    pub(crate) fn is_lost(&self, task: &Task) -> bool {
+        task.node_id.is_some() && gone(self.node_of(task))
+    }
+
+    /// Whether the node that the task has is being drained.
+    pub(crate) fn is_leaving(&self, task: &Task) -> bool {
+        self.node_of(task).is_some_and(drains)
+    }
+
+    /// How a task that is meant to run stands.
+    pub(crate) fn standing(&self, task: &Task) -> TaskCondition {
+        if task.status.state.is_terminal() {
+            return match task.status.state {
+                TaskState::Orphaned => TaskCondition::Lost,
+                _ => TaskCondition::Ended,
+            };
+        }
+        let node = self.node_of(task);
+        if task.node_id.is_some() && gone(node) {
+            TaskCondition::Lost
+        } else if node.is_some_and(drains) {
+            TaskCondition::Leaving
+        } else if self.is_outdated_on(task, node) {
+            TaskCondition::Outdated
+        } else {
+            TaskCondition::Current
+        }
+    }
+
+    /// Whether the task may be running on a node that is there to stop it.
+    pub(crate) fn occupies(&self, task: &Task) -> bool {
+        task.is_active() && !self.is_lost(task)
+    }
+
+    /// What tasks of the service are meant to reach.
+    pub(crate) fn goal(&self) -> TaskState {
+        if self.service.spec.mode.is_job() {
+            TaskState::Complete
+        } else {
+            TaskState::Running
+        }
+    }
+
+    /// Whether a task is still meant to run.
+    pub(crate) fn is_wanted(&self, task: &Task) -> bool {
+        task.desired_state <= self.goal()
+    }
+
+    /// When the newest update of the service began; never, if there is none.
+    pub(crate) fn update_started_at(&self) -> Timestamp {
+        let status = self.service.update_status.as_ref();
+        status.map_or(Timestamp::MAX, |s| s.started_at)
+    }
+
+    /// Where an update stands.
+    pub(crate) fn update_state(&self) -> UpdateState {
+        let status = self.service.update_status.as_ref();
+        status.map_or(UpdateState::Unknown, |s| s.state)
+    }
+
+    /// Whether an update stands still until somebody asks for another.
+    pub(crate) fn is_paused(&self) -> bool {
+        let state = self.update_state();
+        matches!(state, UpdateState::Paused | UpdateState::RollbackPaused)
+    }
+
+    /// The policy by which tasks are replaced now.
+    pub(crate) fn update_config(&self) -> UpdateConfig {
+        let spec = &self.service.spec;
+        let back = matches!(
+            self.update_state(),
+            UpdateState::RollbackStarted | UpdateState::RollbackPaused
+        );
+        let config = if back { spec.rollback } else { spec.update };
+        config.unwrap_or_default()
+    }
+
+    /// Whether a replacement runs before the old task stops.
+    pub(crate) fn starts_first(&self) -> bool {
+        self.update_config().order == UpdateOrder::StartFirst
+    }
+}
+
+/// Whether a node is down or removed.
+fn gone(node: Option<&Node>) -> bool {
+    node.is_none_or(|n| n.status.state == NodeState::Down)
+}
+
+fn drains(node: &Node) -> bool {
+    node.spec.availability == Availability::Drain
+}
+
+fn difference(old: &Arc<types::ServiceSpec>, new: &Arc<types::ServiceSpec>) -> Difference {
+    if Arc::ptr_eq(old, new) {
+        Difference::NONE
+    } else {
+        Difference::between(old, new)
+    }
+}

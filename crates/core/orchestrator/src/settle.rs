@@ -1,0 +1,382 @@
+//! The slot reconciler: what one slot needs now, whatever the mode of its service.
+//!
+//! A slot is settled when it has one current task, or one outdated task that waits for its turn
+//! in an update, or its last task ended and may not be replaced. Scaling and updates are decided
+//! for the service as a whole, elsewhere.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::Step;
+use types::{Entropy, Task, TaskState, Timestamp};
+
+use crate::mode::Want;
+use crate::needs;
+use crate::restart::{Candidate, delay, may_restart, start_at};
+use crate::schedule;
+use crate::service_view::{ServiceView, TaskCondition};
+use crate::slot::{Slot, age, ended_by_itself, reached_at};
+use crate::slot_step::SlotStep;
+use crate::update::{PLACED_DEADLINE, monitored};
+
+/// How long a task that was made to move another one may wait for a node: it was made because
+/// one had room.
+const MOVE_UNPLACED_MAX: Duration = Duration::from_secs(60);
+
+/// How long an old task runs beside its successor at most. Monitor periods of an hour are meant for
+/// updates, and must not hold up a drain.
+const OVERLAP_MAX: Duration = Duration::from_secs(30);
+
+/// What a slot needs.
+#[derive(Debug)]
+pub(crate) struct Settled {
+    /// What to change; empty when there is nothing to do now.
+    pub(crate) step: Step,
+    /// When to look again although nothing changed.
+    pub(crate) wake_at: Option<Timestamp>,
+}
+
+impl Settled {
+    /// Whether there is nothing to do, now or later.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.step.actions.is_empty() && self.wake_at.is_none()
+    }
+}
+
+/// The tasks of a slot that are meant to run, by how they stand; each list oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Reading<'a> {
+    pub(crate) gone: Vec<&'a Arc<Task>>,
+    pub(crate) leaving: Vec<&'a Arc<Task>>,
+    pub(crate) outdated: Vec<&'a Arc<Task>>,
+    pub(crate) current: Vec<&'a Arc<Task>>,
+}
+
+impl<'a> Reading<'a> {
+    /// Sorts the tasks of a slot.
+    pub(crate) fn of(service_view: &ServiceView<'_>, slot: &Slot<'a>) -> Self {
+        let mut reading = Self::default();
+        for task in slot.tasks().filter(|t| service_view.is_wanted(t)) {
+            match service_view.standing(task) {
+                TaskCondition::Ended | TaskCondition::Lost => reading.gone.push(task),
+                TaskCondition::Leaving => reading.leaving.push(task),
+                TaskCondition::Outdated => reading.outdated.push(task),
+                TaskCondition::Current => reading.current.push(task),
+            }
+        }
+        reading
+    }
+}
+
+/// Decides what a slot needs.
+pub(crate) fn settle(
+    service_view: &ServiceView<'_>,
+    slot: &Slot<'_>,
+    want: Want,
+    entropy: &mut dyn Entropy,
+) -> Settled {
+    let mut settler = Settler {
+        service_view,
+        slot,
+        step: SlotStep::new(service_view, slot, entropy),
+        wake_at: None,
+    };
+    settler.forget_past_runs();
+    match want {
+        Want::Keep => settler.keep(),
+        Want::Stop => settler.stop(),
+        Want::Forget => settler.step.give_up(),
+    }
+    Settled {
+        step: settler.step.finish(),
+        wake_at: settler.wake_at,
+    }
+}
+
+struct Settler<'a, 'g> {
+    service_view: &'g ServiceView<'a>,
+    slot: &'g Slot<'a>,
+    step: SlotStep<'a, 'g>,
+    wake_at: Option<Timestamp>,
+}
+
+impl Settler<'_, '_> {
+    fn forget_past_runs(&mut self) {
+        let scheduled = schedule::schedule(self.service_view.service).is_some();
+        for task in self.slot.records.iter().filter(|t| self.slot.is_past(t)) {
+            let ended = task.status.state.is_terminal();
+            match scheduled {
+                // The runs of a schedule are kept as history.
+                true if !ended || schedule::is_of_open_run(task) => self.leave(task),
+                false if !ended => self.step.forget(task),
+                _ => {}
+            }
+        }
+    }
+
+    fn leave(&mut self, task: &Task) {
+        if self.service_view.is_wanted(task) {
+            self.step.stop(task);
+        }
+    }
+
+    fn stop(&mut self) {
+        let done = |t: &Task| t.status.state == TaskState::Complete;
+        for task in self.slot.tasks().filter(|t| self.service_view.is_wanted(t)) {
+            if !(self.service_view.service.spec.mode.is_job() && done(task)) {
+                self.step.stop(task);
+            }
+        }
+    }
+
+    fn keep(&mut self) {
+        let reading = Reading::of(self.service_view, self.slot);
+        if is_completed(self.service_view, self.slot) {
+            return self.stop();
+        }
+        let current = self.moved(&reading.current);
+        let current = current.or_else(|| self.single(&reading.current));
+        let outdated = self.single(&reading.outdated);
+        match (current, outdated) {
+            (Some(current), outdated) => {
+                let old = outdated.into_iter().chain(reading.leaving.iter().copied());
+                self.take_over(current, old);
+                self.stop_all(&reading.gone);
+                self.start_when_due(current);
+            }
+            (None, Some(outdated)) => {
+                self.take_over(outdated, reading.leaving.iter().copied());
+                if is_moving(self.service_view, self.slot) {
+                    self.wake(moves_until(outdated));
+                }
+                self.retry_beside(outdated, &reading.gone);
+                self.start_when_due(outdated);
+            }
+            (None, None) if !reading.leaving.is_empty() => {
+                self.move_away(&reading.leaving, &reading.gone);
+            }
+            (None, None) => self.replace(&reading.gone),
+        }
+    }
+
+    /// The task that is to take over from one like it that runs: a move of a start-first service.
+    /// It goes on beside the other until it has proved itself; one that does not run in time is
+    /// given up.
+    fn moved<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
+        let [old, new] = tasks else {
+            return None;
+        };
+        if !self.service_view.starts_first() || old.status.state != TaskState::Running {
+            return None;
+        }
+        if new.status.state == TaskState::Running {
+            self.take_over(new, [*old].into_iter());
+            return Some(new);
+        }
+        let until = moves_until(new);
+        if until <= self.service_view.now {
+            return None;
+        }
+        self.wake(until);
+        Some(new)
+    }
+
+    /// The task to keep of several that are alike: one that runs, else the oldest.
+    fn single<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
+        let running = |t: &&&Arc<Task>| t.status.state == TaskState::Running;
+        let keeper = *tasks.iter().find(running).or(tasks.first())?;
+        for task in tasks.iter().filter(|t| t.id != keeper.id) {
+            self.step.stop_beside(task, keeper);
+        }
+        Some(keeper)
+    }
+
+    /// Old tasks stop at once. If the service starts first they stop when the new one runs, and
+    /// those that run when it has proved itself.
+    fn take_over<'t>(&mut self, new: &Task, old: impl Iterator<Item = &'t Arc<Task>>) {
+        let proved_at = match self.service_view.starts_first() {
+            true => proved_at(self.service_view, new),
+            false => Some(Timestamp::ZERO),
+        };
+        let Some(proved_at) = proved_at else { return };
+        for task in old {
+            if task.status.state == TaskState::Running && proved_at > self.service_view.now {
+                self.wake(proved_at);
+            } else {
+                self.step.stop_beside(task, new);
+            }
+        }
+    }
+
+    fn stop_all(&mut self, tasks: &[&Arc<Task>]) {
+        tasks.iter().for_each(|t| self.step.stop(t));
+    }
+
+    fn start_when_due(&mut self, task: &Task) {
+        if task.desired_state >= self.service_view.goal() {
+            return;
+        }
+        let due = start_at(self.service_view, self.slot, &Candidate::task(task));
+        if due <= self.service_view.now {
+            self.step.start(task);
+        } else {
+            self.wake(due);
+        }
+    }
+
+    /// The tasks of a node that is being drained.
+    fn move_away(&mut self, leaving: &[&Arc<Task>], gone: &[&Arc<Task>]) {
+        let Some(task) = self.single(leaving) else {
+            return;
+        };
+        if !may_restart(task, self.slot) {
+            self.stop_all(gone);
+            return self.step.stop(task);
+        }
+        let version = version_after(self.service_view, task);
+        if !self.service_view.starts_first() || task.status.state != TaskState::Running {
+            self.stop_all(gone);
+            return self.follow(task, version);
+        }
+        let present = || self.service_view.is_paused().then_some(self.present());
+        let Some(version) = version.or_else(present) else {
+            // It goes on until the update, which is under way, comes to its slot.
+            return self.stop_all(gone);
+        };
+        // What a paused update tried beside it says nothing of its like.
+        let alike = |t: &Task| t.spec_version == Some(version);
+        let tried = |t: &&Arc<Task>| {
+            let later = t.id != task.id && t.meta.created_at >= task.meta.created_at;
+            later && alike(t) && ended_by_itself(t)
+        };
+        match self.slot.tasks().rfind(tried) {
+            Some(last) if !may_restart(last, self.slot) => self.stop_all(gone),
+            Some(last) if self.retry_at(last, version) > self.service_view.now => {
+                self.wake(self.retry_at(last, version));
+            }
+            _ => {
+                self.stop_all(gone);
+                self.step.create_beside(task, version);
+            }
+        }
+    }
+
+    /// When the next task may start beside one that goes on, after this one ended.
+    fn retry_at(&self, last: &Task, version: u64) -> Timestamp {
+        let service = self.service_view.service;
+        let revision = self.service_view.view.revision(service.id, version);
+        let next = Candidate {
+            id: None,
+            node: None,
+            created_at: self.service_view.now,
+            spec: revision.map_or(&service.spec, |r| &r.spec),
+        };
+        reached_at(last).plus(delay(self.service_view, &next, self.slot))
+    }
+
+    /// Nothing of the slot runs: the last task is replaced if its policy says so.
+    fn replace(&mut self, gone: &[&Arc<Task>]) {
+        let Some((last, earlier)) = gone.split_last() else {
+            return;
+        };
+        self.stop_all(earlier);
+        if !may_restart(last, self.slot) {
+            return self.step.stop(last);
+        }
+        // A task that ends while it is still held back must not shorten the delay.
+        let held = last.desired_state < self.service_view.goal()
+            && self.service_view.standing(last) == TaskCondition::Ended;
+        let pause = delay(self.service_view, &Candidate::task(last), self.slot);
+        let due = last.meta.created_at.plus(pause);
+        if held && due > self.service_view.now {
+            return self.wake(due);
+        }
+        self.follow(last, version_after(self.service_view, last));
+    }
+
+    /// Stops a task for good and makes the next one. Without a version to make it from, the slot is
+    /// given up, to be filled with the present spec like any empty one.
+    fn follow(&mut self, task: &Task, version: Option<u64>) {
+        self.step.stop(task);
+        if let Some(version) = version {
+            self.step.create(version);
+        }
+    }
+
+    /// A replacement that was to start beside an outdated task ended: it is tried again after
+    /// the restart delay, while the outdated task goes on. The slot has yet to have its turn where
+    /// the order is another by now, or what ended is the older of the two, which a rollback made
+    /// the current one.
+    fn retry_beside(&mut self, outdated: &Task, gone: &[&Arc<Task>]) {
+        let Some((last, earlier)) = gone.split_last() else {
+            return;
+        };
+        self.stop_all(earlier);
+        let beside = self.service_view.starts_first() && age(last) > age(outdated);
+        if !beside || self.service_view.is_outdated(last) || !may_restart(last, self.slot) {
+            return self.step.stop(last);
+        }
+        let version = self.present();
+        let due = self.retry_at(last, version);
+        if due > self.service_view.now {
+            return self.wake(due);
+        }
+        self.step.stop(last);
+        self.step.create_beside(outdated, version);
+    }
+
+    fn present(&self) -> u64 {
+        self.service_view.service.spec_version
+    }
+
+    fn wake(&mut self, at: Timestamp) {
+        self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at)));
+    }
+}
+
+/// The version to make a replacement from: the task's own where it is followed by its like, else
+/// the present one. `None` if its like could never start, because what it needs was removed.
+pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Option<u64> {
+    let like = service_view.is_followed_by_its_like(task);
+    let own = task.spec_version.filter(|_| like);
+    match own {
+        Some(_) if needs::removed(service_view.view, &task.service_spec).is_some() => None,
+        Some(own) => Some(own),
+        None => Some(service_view.service.spec_version),
+    }
+}
+
+/// When a task has run for long enough to take over from one that runs; `None` unless it runs.
+fn proved_at(service_view: &ServiceView<'_>, task: &Task) -> Option<Timestamp> {
+    let overlap = monitored(&service_view.update_config()).min(OVERLAP_MAX);
+    (task.status.state == TaskState::Running).then(|| reached_at(task).plus(overlap))
+}
+
+/// Until when a task that is to take over from one that goes on may take to run.
+fn moves_until(new: &Task) -> Timestamp {
+    let patience = if new.status.state >= TaskState::Assigned {
+        PLACED_DEADLINE
+    } else {
+        MOVE_UNPLACED_MAX
+    };
+    new.meta.created_at.plus(patience)
+}
+
+/// Whether an outdated task that runs is on its way to another node, by its like that is to run
+/// there first. An update that came to the slot now would stop the like, which would be made again.
+pub(crate) fn is_moving(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
+    let runs = |t: &Task| t.status.state == TaskState::Running;
+    let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));
+    wanted().next_back().is_some_and(|like| {
+        proved_at(service_view, like).is_none_or(|at| at > service_view.now)
+            && service_view.standing(like) == TaskCondition::Outdated
+            && moves_until(like) > service_view.now
+            && wanted().any(|t| runs(t) && service_view.standing(t) == TaskCondition::Leaving)
+    })
+}
+
+/// Whether the slot of a job has its completion.
+pub(crate) fn is_completed(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
+    let done = |t: &Arc<Task>| t.status.state == TaskState::Complete;
+    service_view.service.spec.mode.is_job() && slot.tasks().any(done)
+}

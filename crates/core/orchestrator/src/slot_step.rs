@@ -1,0 +1,194 @@
+//! Writes the step that changes one slot.
+
+use store::{Action, Guard, NewTask, Step};
+use types::task::{TaskStatus, message};
+use types::{Entropy, Task, TaskId, TaskState};
+
+use crate::restart::{Candidate, start_at};
+use crate::service_view::ServiceView;
+use crate::slot::Slot;
+
+/// The step for one slot under construction.
+pub(crate) struct SlotStep<'a, 'g> {
+    service_view: &'g ServiceView<'a>,
+    slot: &'g Slot<'a>,
+    entropy: &'g mut dyn Entropy,
+    step: Step,
+}
+
+impl<'a, 'g> SlotStep<'a, 'g> {
+    /// An empty step.
+    pub(crate) fn new(
+        service_view: &'g ServiceView<'a>,
+        slot: &'g Slot<'a>,
+        entropy: &'g mut dyn Entropy,
+    ) -> Self {
+        Self {
+            service_view,
+            slot,
+            entropy,
+            step: Step::default(),
+        }
+    }
+
+    /// The step. Whatever it does, it does for what the service asks for now and for nodes as they
+    /// are now: what is taken back at once must not cost a task.
+    pub(crate) fn finish(mut self) -> Step {
+        if !self.step.actions.is_empty() {
+            self.guard_service();
+            self.guard_nodes();
+        }
+        self.step
+    }
+
+    /// The task shall stop and its record stay as history. A task that no node has seen is
+    /// ended on the spot.
+    pub(crate) fn stop(&mut self, task: &Task) {
+        self.guard(task);
+        if task.desired_state < TaskState::Shutdown {
+            self.desire(task, TaskState::Shutdown);
+        }
+        if task.status.state < TaskState::Assigned {
+            let status = TaskStatus {
+                timestamp: self.service_view.now,
+                state: TaskState::Shutdown,
+                message: message("stopped before it was placed"),
+                ..TaskStatus::default()
+            };
+            self.step.actions.push(Action::Report {
+                task: task.id,
+                status: Box::new(status),
+            });
+        }
+    }
+
+    /// The task shall stop and its record be deleted.
+    pub(crate) fn forget(&mut self, task: &Task) {
+        if task.desired_state < TaskState::Remove {
+            self.guard(task);
+            self.desire(task, TaskState::Remove);
+        }
+    }
+
+    /// The task shall stop because another one of the slot does its work.
+    pub(crate) fn stop_beside(&mut self, task: &Task, other: &Task) {
+        debug_assert_ne!(task.id, other.id, "another task does its work");
+        self.guard(other);
+        self.stop(task);
+    }
+
+    /// All records of the slot go.
+    pub(crate) fn give_up(&mut self) {
+        let slot = self.slot;
+        slot.records.iter().for_each(|t| self.forget(t));
+    }
+
+    /// The task that was held back may start.
+    pub(crate) fn start(&mut self, task: &Task) {
+        self.guard(task);
+        self.guard_open();
+        self.desire(task, self.service_view.goal());
+    }
+
+    /// A new task that starts as soon as delay and slot allow.
+    pub(crate) fn create(&mut self, spec_version: u64) {
+        let spec = self
+            .service_view
+            .view
+            .revision(self.service_view.service.id, spec_version);
+        let Some(revision) = spec else {
+            return self.create_as(self.service_view.service.spec_version, TaskState::Ready);
+        };
+        let candidate = Candidate {
+            id: None,
+            node: None,
+            created_at: self.service_view.now,
+            spec: &revision.spec,
+        };
+        let due = start_at(self.service_view, self.slot, &candidate) <= self.service_view.now;
+        let goal = self.service_view.goal();
+        self.create_as(spec_version, if due { goal } else { TaskState::Ready });
+    }
+
+    /// A new task that starts at once, beside one of the slot that goes on. Should that one end by
+    /// itself meanwhile, it is for its restart policy to say what follows.
+    pub(crate) fn create_beside(&mut self, old: &Task, spec_version: u64) {
+        debug_assert!(
+            self.service_view.starts_first(),
+            "two tasks of a slot run only where replacements start first"
+        );
+        self.guard(old);
+        self.create_as(spec_version, self.service_view.goal());
+    }
+
+    fn create_as(&mut self, spec_version: u64, desired_state: TaskState) {
+        debug_assert!(
+            !self
+                .step
+                .actions
+                .iter()
+                .any(|a| matches!(a, Action::NewTask(_))),
+            "a step makes one task in its slot"
+        );
+        let service = self.service_view.service;
+        self.guard_open();
+        self.step.actions.push(Action::NewTask(NewTask {
+            id: TaskId::random(self.entropy),
+            service: service.id,
+            spec_version,
+            slot: self.slot.key.number(),
+            node: self.slot.key.node(),
+            desired_state,
+            job_iteration: self.service_view.run,
+        }));
+    }
+
+    fn desire(&mut self, task: &Task, state: TaskState) {
+        debug_assert!(state > task.desired_state, "wishes only rise");
+        debug_assert!(
+            self.step.guards.contains(&Guard::task(task)),
+            "a wish is for the task as it was seen"
+        );
+        self.step.actions.push(Action::Desire {
+            task: task.id,
+            state,
+        });
+    }
+
+    fn guard_service(&mut self) {
+        self.push_guard(Guard::service(self.service_view.service));
+    }
+
+    /// A task of a job that was given up may complete after all, and then its slot is done.
+    fn guard_open(&mut self) {
+        if self.service_view.service.spec.mode.is_job() {
+            let open = self.slot.tasks().filter(|t| !t.status.state.is_terminal());
+            open.for_each(|t| self.guard(t));
+        }
+    }
+
+    /// What was on a node that is down is not waited for, and what is on one that is being drained
+    /// moves: a node that is back has it running. Of a service with a task per node it is the node
+    /// that decides.
+    fn guard_nodes(&mut self) {
+        let service_view = self.service_view;
+        let active = self.slot.records.iter().filter(|t| t.is_active());
+        let left = active.filter(|t| service_view.is_lost(t) || service_view.is_leaving(t));
+        let left = left.filter_map(|t| service_view.node_of(t));
+        let own = self.slot.key.node();
+        let own = own.and_then(|id| service_view.view.nodes().get(id));
+        for node in left.chain(own.map(AsRef::as_ref)) {
+            self.push_guard(Guard::node(node));
+        }
+    }
+
+    fn guard(&mut self, task: &Task) {
+        self.push_guard(Guard::task(task));
+    }
+
+    fn push_guard(&mut self, guard: Guard) {
+        if !self.step.guards.contains(&guard) {
+            self.step.guards.push(guard);
+        }
+    }
+}

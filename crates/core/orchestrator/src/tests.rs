@@ -1,0 +1,13 @@
+//! Tests of the stages as a whole, on a small cluster in memory.
+
+mod cluster;
+mod enforcing;
+mod later;
+mod modes;
+mod monitoring;
+mod properties;
+mod races;
+mod restarts;
+mod schedules;
+mod updates;
+mod upstream;

@@ -1,0 +1,123 @@
+//! What a bad version costs, and a node that rejects a task.
+
+use std::time::Duration;
+
+use types::service::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
+use types::task::RestartCondition;
+use types::{Availability, TaskId, TaskState};
+
+use super::cluster::{Behaviour, Cluster, replicated, restart, set_image};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A service on two nodes with the default policies, but for `edit`.
+fn service(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> Cluster {
+    let mut spec = replicated(replicas);
+    edit(spec.update.insert(UpdateConfig::default()));
+    let mut c = Cluster::new(2, spec);
+    c.run(60 * SECOND);
+    c
+}
+
+fn start_first(config: &mut UpdateConfig) {
+    config.order = UpdateOrder::StartFirst;
+}
+
+fn newest(c: &Cluster) -> TaskId {
+    c.created.last().unwrap().2
+}
+
+fn running(c: &Cluster) -> Vec<TaskId> {
+    c.running().iter().map(|t| t.id).collect()
+}
+
+#[test]
+fn a_version_that_dies_within_the_monitor_period_costs_one_replica() {
+    let mut c = service(3, |_| {});
+    let before = running(&c);
+    c.update(|s| set_image(s, "v2"));
+    c.run(2 * SECOND);
+    c.change_leader();
+    c.run(2 * SECOND);
+    c.fail(newest(&c));
+    c.run(60 * SECOND);
+    assert_eq!(c.update_state(), UpdateState::Paused);
+    assert_eq!(running(&c).iter().filter(|t| before.contains(t)).count(), 2);
+}
+
+#[test]
+fn an_update_that_goes_on_over_failures_waits_for_no_judgement() {
+    let mut c = service(3, |u| u.failure_action = FailureAction::Continue);
+    c.update(|s| set_image(s, "v2"));
+    c.settle();
+    assert_eq!(c.update_state(), UpdateState::Completed);
+}
+
+#[test]
+fn start_first_keeps_the_old_task_for_a_version_that_dies_within_the_monitor_period() {
+    let mut c = service(1, start_first);
+    let old = running(&c);
+    c.update(|s| set_image(s, "v2"));
+    c.run(4 * SECOND);
+    assert_eq!(running(&c).len(), 2);
+    c.images.insert("v2".to_owned(), Behaviour::Crashes);
+    c.run(120 * SECOND);
+    assert_eq!((c.update_state(), running(&c)), (UpdateState::Paused, old));
+}
+
+#[test]
+fn a_drained_task_goes_on_until_a_successor_has_proved_itself() {
+    let mut c = service(1, |u| {
+        start_first(u);
+        u.monitor = Some(3_600 * SECOND);
+    });
+    let old = c.running()[0].clone();
+    let at = c.nodes.iter().position(|n| Some(*n) == old.node_id);
+    c.set_availability(at.unwrap(), Availability::Drain);
+    c.run(SECOND);
+    c.fail(newest(&c));
+    c.run(30 * SECOND);
+    assert_eq!(running(&c), [old.id, newest(&c)]);
+    // Five seconds of restart delay, then half a minute, not the hour.
+    c.run(6 * SECOND);
+    assert_eq!(running(&c), [newest(&c)]);
+}
+
+#[test]
+fn a_rejected_task_is_tried_on_another_node_at_once_and_on_the_same_after_the_delay() {
+    for moves in [true, false] {
+        let mut spec = replicated(1);
+        spec.task.restart = restart(RestartCondition::Any, 0);
+        let mut c = Cluster::new(1, spec);
+        c.images.insert("v1".to_owned(), Behaviour::Slow);
+        c.settle();
+        if moves {
+            c.add_node();
+            c.set_availability(0, Availability::Pause);
+        }
+        c.act(c.report(c.tasks()[0], TaskState::Rejected));
+        c.images.clear();
+        c.run(SECOND / 2);
+        assert_eq!(c.running().len(), usize::from(moves));
+    }
+}
+
+#[test]
+fn what_every_node_rejects_is_not_hurried_through_all_of_them() {
+    for history in [0, 2, 5, -1] {
+        let mut c = Cluster::new(20, replicated(1));
+        c.set_history(history);
+        c.images.insert("v1".to_owned(), Behaviour::Missing);
+        for _ in 0..40 {
+            // As the scheduler does, leave out the nodes that have rejected it.
+            let tried: Vec<_> = c.tasks().iter().filter_map(|t| t.node_id).collect();
+            for at in 0..c.nodes.len() {
+                if tried.contains(&c.nodes[at]) {
+                    c.set_availability(at, Availability::Pause);
+                }
+            }
+            c.run(SECOND / 4);
+        }
+        assert!(c.created.len() <= 7, "{history}: {}", c.created.len());
+    }
+}

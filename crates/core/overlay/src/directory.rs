@@ -1,0 +1,175 @@
+//! What a node knows of the networks that its tasks are on.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use types::{Network, NetworkId, NodeId, TaskId};
+
+use crate::mesh::Mesh;
+use crate::names::Meaning;
+use crate::news::News;
+
+/// A task on a network, as nodes are told of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// The node that runs it.
+    pub node: NodeId,
+    /// Where packets to it are sent; `None` while nobody knows.
+    pub host: Option<Ipv4Addr>,
+    /// Task.
+    pub task: TaskId,
+    /// Its name, such as `web.1.9glogtc6m7sbjzd`; without the id it is that of its slot.
+    pub name: String,
+    /// Name of its service.
+    pub service: String,
+    /// Other names of the service on this network.
+    pub aliases: Vec<String>,
+    /// The address that stands for the service on this network, if it has one.
+    pub virtual_ip: Option<Ipv4Addr>,
+    /// Whether its service sends it work.
+    pub serves: bool,
+    /// Whether its spec names servers that it asks about all other names.
+    pub has_nameservers: bool,
+    /// The host name that its spec gives it; empty if there is none.
+    pub hostname: String,
+    /// Short id of its container, which is the host name by default; empty until it runs.
+    pub container: String,
+    /// The stack of its service; empty if there is none.
+    pub stack: String,
+    /// Whether its node is up and answers probes of the UDP port.
+    pub answers_probes: bool,
+}
+
+/// One network as a node knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Directory {
+    /// The network.
+    pub network: Arc<Network>,
+    /// UDP port of the traffic between nodes.
+    pub vxlan_port: u16,
+    pub(crate) entries: OrdMap<Ipv4Addr, Entry>,
+    /// Addresses that go by a name, in lower case.
+    pub(crate) names: OrdMap<String, OrdMap<Ipv4Addr, Meaning>>,
+}
+
+/// All networks that the tasks of a node are on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Attached {
+    /// The node.
+    pub node: NodeId,
+    /// By id.
+    pub networks: BTreeMap<NetworkId, Arc<Directory>>,
+    /// The ports that every node opens, if this one takes part.
+    pub mesh: Option<Arc<Mesh>>,
+}
+
+impl Attached {
+    /// A node that is on no network.
+    pub fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            networks: BTreeMap::new(),
+            mesh: None,
+        }
+    }
+
+    /// Learns what managers tell.
+    pub fn learn(&mut self, news: News) {
+        match news {
+            News::Joined {
+                network,
+                vxlan_port,
+            } if network.spec.ingress => {
+                self.mesh = Some(Arc::new(Mesh::new(network, vxlan_port)));
+            }
+            News::Joined {
+                network,
+                vxlan_port,
+            } => {
+                let id = network.id;
+                let directory = Directory::new(network, vxlan_port);
+                self.networks.insert(id, Arc::new(directory));
+            }
+            News::Changed {
+                network,
+                entries,
+                gone,
+            } => {
+                let Some(directory) = self.networks.get_mut(&network) else {
+                    return;
+                };
+                let directory = Arc::make_mut(directory);
+                gone.iter().for_each(|address| directory.remove(*address));
+                for (address, entry) in entries {
+                    directory.insert(address, entry);
+                }
+            }
+            News::Mesh(news) => {
+                let mesh = self.mesh.as_mut();
+                mesh.into_iter()
+                    .for_each(|mesh| Arc::make_mut(mesh).learn(news.clone()));
+            }
+            News::Left(network) => {
+                self.networks.remove(&network);
+                self.mesh.take_if(|mesh| mesh.network.id == network);
+            }
+        }
+    }
+}
+
+impl Directory {
+    /// A network on which nobody is.
+    pub fn new(network: Arc<Network>, vxlan_port: u16) -> Self {
+        Self {
+            network,
+            vxlan_port,
+            entries: OrdMap::new(),
+            names: OrdMap::new(),
+        }
+    }
+
+    /// Who is on it, by address.
+    pub fn entries(&self) -> &OrdMap<Ipv4Addr, Entry> {
+        &self.entries
+    }
+
+    /// The addresses that stand for services, each with those of the tasks that serve.
+    pub fn virtual_ips(&self) -> BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> {
+        let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (address, entry) in &self.entries {
+            if let Some(virtual_ip) = entry.virtual_ip {
+                let serving = all.entry(virtual_ip).or_default();
+                serving.extend(entry.serves.then_some(*address));
+            }
+        }
+        all
+    }
+
+    fn insert(&mut self, address: Ipv4Addr, entry: Entry) {
+        self.remove(address);
+        for (name, meaning) in entry.names(&self.network) {
+            self.names.entry(name).or_default().insert(address, meaning);
+        }
+        self.entries.insert(address, entry);
+    }
+
+    fn remove(&mut self, address: Ipv4Addr) {
+        debug_assert!(
+            !self.entries.is_empty() || self.names.is_empty(),
+            "names go with their tasks"
+        );
+        let Some(entry) = self.entries.remove(&address) else {
+            return;
+        };
+        for (name, _) in entry.names(&self.network) {
+            if let Some(addresses) = self.names.get_mut(&name) {
+                addresses.remove(&address);
+                if addresses.is_empty() {
+                    self.names.remove(&name);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Who is on which network of the cluster, where, and under which names.
+//!
+//! Managers read it from the tables ([`Registry`]) and tell each node of the networks that its
+//! tasks are on ([`Told`]); a node keeps what it was told ([`Attached`]) and answers from it what a
+//! name means. The ports that every node opens are known in the same way ([`Mesh`]). Nothing here
+//! chooses an address (the allocator does), sends a message or touches a kernel.
+
+mod directory;
+mod mesh;
+mod names;
+mod news;
+mod registry;
+
+#[cfg(test)]
+mod tests;
+
+pub use directory::{Attached, Directory, Entry};
+pub use mesh::{Backend, Gate, Mesh, MeshNews};
+pub use names::{Next, engine_network_name};
+pub use news::{ENTRIES_PER_NEWS_MAX, News, Told};
+pub use registry::{Registry, VXLAN_PORT_DEFAULT};

@@ -1,0 +1,151 @@
+//! The routing mesh: ports that every node opens, and the tasks behind them.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use types::network::plain_address;
+use types::service::{Endpoint, PortConfig, PublishMode};
+use types::{Network, NetworkId, Node, NodeId, Task, TaskId};
+
+use crate::registry::{answers_probes, host_of, serves};
+
+/// All of the mesh, which every node that takes part knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mesh {
+    /// The network that the tunnels between nodes are.
+    pub network: Arc<Network>,
+    /// UDP port of the traffic between nodes.
+    pub vxlan_port: u16,
+    /// The nodes that take part.
+    pub nodes: OrdMap<NodeId, Gate>,
+    /// Tasks with ports that every node opens.
+    pub backends: OrdMap<TaskId, Backend>,
+}
+
+/// A node of the mesh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gate {
+    /// Its address in the tunnels.
+    pub address: Ipv4Addr,
+    /// Where packets to it are sent; `None` while nobody knows.
+    pub host: Option<Ipv4Addr>,
+    /// Whether it is up and answers probes of the UDP port.
+    pub answers_probes: bool,
+}
+
+/// A task behind ports that every node opens.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Backend {
+    /// The node that runs it.
+    pub node: NodeId,
+    /// The ports, those of the node alone among them.
+    pub endpoint: Arc<Endpoint>,
+    /// Whether its service sends it work.
+    pub serves: bool,
+}
+
+/// What is new of the mesh; `None` for what is gone.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MeshNews {
+    /// Nodes.
+    pub nodes: Vec<(NodeId, Option<Gate>)>,
+    /// Tasks.
+    pub backends: Vec<(TaskId, Option<Backend>)>,
+}
+
+impl Mesh {
+    /// A mesh that nobody takes part in.
+    pub fn new(network: Arc<Network>, vxlan_port: u16) -> Self {
+        Self {
+            network,
+            vxlan_port,
+            nodes: OrdMap::new(),
+            backends: OrdMap::new(),
+        }
+    }
+
+    /// Takes in what is new.
+    pub(crate) fn learn(&mut self, news: MeshNews) {
+        for (node, gate) in news.nodes {
+            put(&mut self.nodes, node, gate);
+        }
+        for (task, backend) in news.backends {
+            put(&mut self.backends, task, backend);
+        }
+    }
+
+    /// What whoever knows this has to be told to know `newer`.
+    pub(crate) fn news(&self, newer: &Self) -> MeshNews {
+        MeshNews {
+            nodes: differences(&self.nodes, &newer.nodes),
+            backends: differences(&self.backends, &newer.backends),
+        }
+    }
+}
+
+impl Backend {
+    /// The ports that every node opens.
+    pub fn ports(&self) -> impl Iterator<Item = &PortConfig> {
+        published(&self.endpoint)
+    }
+
+    /// The place of a task in the mesh, if it has one.
+    pub(crate) fn of(task: &Task, is_node_up: bool) -> Option<Self> {
+        let endpoint = task.endpoint.as_ref().filter(|_| task.is_active())?;
+        published(endpoint).next()?;
+        Some(Self {
+            node: task.node_id?,
+            endpoint: endpoint.clone(),
+            serves: is_node_up && serves(task),
+        })
+    }
+}
+
+impl Gate {
+    /// The place of a node in the mesh, if it has one.
+    pub(crate) fn of(node: &Node, mesh: NetworkId) -> Option<Self> {
+        let attached = node.attachments.iter().find(|a| a.network.id == mesh)?;
+        Some(Self {
+            address: plain_address(attached.addresses.first()?)?,
+            host: host_of(node),
+            answers_probes: answers_probes(node),
+        })
+    }
+}
+
+fn published(endpoint: &Endpoint) -> impl Iterator<Item = &PortConfig> {
+    let ports = endpoint.ports.iter();
+    ports.filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port != 0)
+}
+
+/// Makes a map hold this, or nothing; returns whether that is new.
+pub(crate) fn put<K: Ord + Clone, V: Clone + PartialEq>(
+    map: &mut OrdMap<K, V>,
+    key: K,
+    value: Option<V>,
+) -> bool {
+    if map.get(&key) == value.as_ref() {
+        return false;
+    }
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+    true
+}
+
+fn differences<K: Ord + Clone, V: Clone + PartialEq>(
+    old: &OrdMap<K, V>,
+    new: &OrdMap<K, V>,
+) -> Vec<(K, Option<V>)> {
+    let difference = |difference: DiffItem<'_, '_, K, V>| match difference {
+        DiffItem::Add(key, value)
+        | DiffItem::Update {
+            new: (key, value), ..
+        } => (key.clone(), Some(value.clone())),
+        DiffItem::Remove(key, _) => (key.clone(), None),
+    };
+    old.diff(new).map(difference).collect()
+}

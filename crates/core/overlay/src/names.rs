@@ -1,0 +1,199 @@
+//! What names mean on a network.
+//!
+//! | name | means |
+//! |---|---|
+//! | `web`, or an alias | the service: its virtual address, or all tasks that serve |
+//! | `tasks.web`, also with an alias | all tasks that serve |
+//! | `web.1` | the task in that slot, whether it serves or not |
+//! | `web.1.9glogtc6m7sb…` | that task |
+//! | a host name, a short container id | the tasks that have it and serve; if none does, all |
+//!
+//! Each also with the name of the network behind it: `web.front`. Names are told apart regardless
+//! of case. Where a name means several things, the asker's own stack comes first, then any other
+//! name before a host name, then the network on which it is asked.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use types::{Network, NetworkId};
+
+use crate::directory::{Attached, Directory, Entry};
+
+/// Characters of an id that tell it from others, as engines print them.
+pub(crate) const SHORT_ID_LEN: usize = 12;
+
+/// What engines call a network of the cluster, for a task of `service`. The id is in it because an
+/// engine may have a network of that name itself.
+///
+/// An engine answers for the host names of the containers on one of its networks before the cluster
+/// is asked. So a service that sets host names has a network of the engine to itself.
+pub fn engine_network_name(network: &Network, service: &str, has_hostname: bool) -> String {
+    let (name, id) = (&network.spec.annotations.name, network.id.to_string());
+    let shared = format!("{name}.{id:.SHORT_ID_LEN$}");
+    match has_hostname {
+        true => format!("{shared}.{service}"),
+        false => shared,
+    }
+}
+
+/// What a name means to a task that goes by it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Meaning {
+    Task,
+    Service,
+    AllTasks,
+    Host,
+}
+
+/// A task that goes by a name.
+struct Match<'a> {
+    address: Ipv4Addr,
+    entry: &'a Entry,
+    meaning: Meaning,
+}
+
+/// Whom a task asks about names that are not the cluster's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Next {
+    /// The name servers of its node.
+    OfNode,
+    /// Those that its spec names.
+    Own,
+    /// Nobody: it has no way out.
+    Nobody,
+}
+
+impl Attached {
+    /// The addresses that a name means to the task that has `asker` as its address on `network`:
+    /// none while a service has no task that serves, `None` if nothing in the cluster goes by it.
+    /// It is looked for on all networks of the task.
+    pub fn resolve(
+        &self,
+        network: NetworkId,
+        asker: Ipv4Addr,
+        name: &str,
+    ) -> Option<Vec<Ipv4Addr>> {
+        let name = name.trim_end_matches('.').to_lowercase();
+        let own = self.networks.get(&network)?.entries.get(&asker);
+        let stack = own.map(|own| &own.stack).filter(|stack| !stack.is_empty());
+        let mut ranked = Vec::new();
+        for (order, directory) in self.networks_of(network, asker).enumerate() {
+            ranked.extend(directory.lookup(&name).map(|found| {
+                let is_foreign = Some(&found.entry.stack) != stack;
+                let is_host = found.meaning == Meaning::Host;
+                let is_idle_host = is_host && !found.entry.serves;
+                ((is_foreign, is_host, is_idle_host, order), found.answer())
+            }));
+        }
+        let best = ranked.iter().map(|(rank, _)| *rank).min()?;
+        let meant = ranked.into_iter().filter(|(rank, _)| *rank == best);
+        let meant: BTreeSet<_> = meant.filter_map(|(_, address)| address).collect();
+        Some(meant.into_iter().collect())
+    }
+
+    /// Whom the task at `asker` may ask about all else. Whoever is not known on an internal network
+    /// may ask nobody: a container can claim any address.
+    pub fn next(&self, network: NetworkId, asker: Ipv4Addr) -> Next {
+        let Some(here) = self.networks.get(&network) else {
+            return Next::Nobody;
+        };
+        let entry = here.entries.get(&asker);
+        let mut networks = self.networks_of(network, asker);
+        let is_inside = networks.all(|directory| directory.network.spec.internal);
+        match entry {
+            _ if is_inside => Next::Nobody,
+            Some(entry) if entry.has_nameservers => Next::Own,
+            _ => Next::OfNode,
+        }
+    }
+
+    /// The name of whoever has an address, as the task at `asker` sees it. It is the one that the
+    /// engine gives on the task's own node, where the cluster is not asked.
+    pub fn name_of(
+        &self,
+        network: NetworkId,
+        asker: Ipv4Addr,
+        address: Ipv4Addr,
+    ) -> Option<String> {
+        self.networks_of(network, asker).find_map(|directory| {
+            let entry = directory.entries.get(&address)?;
+            Some(entry.reverse_name(&directory.network))
+        })
+    }
+
+    /// This network, then the others of the task that is at `asker` there.
+    fn networks_of(&self, network: NetworkId, asker: Ipv4Addr) -> impl Iterator<Item = &Directory> {
+        let here = self.networks.get(&network);
+        let own = here.and_then(|here| here.entries.get(&asker));
+        let others = self.networks.values().filter(move |other| {
+            other.network.id != network && own.is_some_and(|own| other.has_task_of(own))
+        });
+        here.into_iter().chain(others).map(|directory| &**directory)
+    }
+}
+
+impl Directory {
+    fn has_task_of(&self, entry: &Entry) -> bool {
+        let name = entry.name.to_lowercase();
+        self.lookup(&name).any(|m| m.entry.task == entry.task)
+    }
+
+    /// Who goes by a name, which is in lower case.
+    fn lookup(&self, name: &str) -> impl Iterator<Item = Match<'_>> {
+        let network = self.network.spec.annotations.name.to_lowercase();
+        let bare = || name.strip_suffix(&network)?.strip_suffix('.');
+        let known = self.names.get(name).or_else(|| self.names.get(bare()?));
+        known
+            .into_iter()
+            .flatten()
+            .filter_map(|(address, meaning)| {
+                Some(Match {
+                    address: *address,
+                    entry: self.entries.get(address)?,
+                    meaning: *meaning,
+                })
+            })
+    }
+}
+
+impl Match<'_> {
+    /// What it adds to the answer.
+    fn answer(&self) -> Option<Ipv4Addr> {
+        let serving = Some(self.address).filter(|_| self.entry.serves);
+        match self.meaning {
+            Meaning::Task | Meaning::Host => Some(self.address),
+            Meaning::AllTasks => serving,
+            Meaning::Service => serving.map(|own| self.entry.virtual_ip.unwrap_or(own)),
+        }
+    }
+}
+
+impl Entry {
+    /// What the engine of its node calls the network.
+    pub fn engine_network_name(&self, network: &Network) -> String {
+        engine_network_name(network, &self.service, !self.hostname.is_empty())
+    }
+
+    fn reverse_name(&self, network: &Network) -> String {
+        format!("{}.{}", self.name, self.engine_network_name(network))
+    }
+
+    /// All that it goes by, in lower case. Of two equal names the later one counts.
+    pub(crate) fn names(&self, network: &Network) -> Vec<(String, Meaning)> {
+        let mut names = Vec::new();
+        let mut add = |name: &str, meaning| {
+            names.extend((!name.is_empty()).then(|| (name.to_lowercase(), meaning)));
+        };
+        add(&self.hostname, Meaning::Host);
+        add(&self.container, Meaning::Host);
+        for service in self.aliases.iter().chain([&self.service]) {
+            add(service, Meaning::Service);
+            add(&format!("tasks.{service}"), Meaning::AllTasks);
+        }
+        let slot = self.name.rsplit_once('.').map_or("", |(slot, _)| slot);
+        for own in [slot, &self.name, &self.reverse_name(network)] {
+            add(own, Meaning::Task);
+        }
+        names
+    }
+}

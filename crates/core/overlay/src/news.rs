@@ -1,0 +1,183 @@
+//! What a node is told, and what it was told before.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use imbl::ordmap::DiffItem;
+use types::{Network, NetworkId, NodeId};
+
+use crate::directory::{Directory, Entry};
+use crate::mesh::{Mesh, MeshNews};
+use crate::registry::{Place, Registry, Roster};
+
+/// Most entries told at a time; one is a few hundred bytes.
+pub const ENTRIES_PER_NEWS_MAX: usize = 1_000;
+
+/// Something new about the networks of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum News {
+    /// A task of the node is on this network, or the node takes part in the mesh, if it is that of
+    /// the mesh. Who else is there follows.
+    Joined {
+        /// The network.
+        network: Arc<Network>,
+        /// UDP port of the traffic between nodes.
+        vxlan_port: u16,
+    },
+    /// Others came to the network, went, or changed.
+    Changed {
+        /// The network.
+        network: NetworkId,
+        /// Who came or changed, by address.
+        entries: Vec<(Ipv4Addr, Entry)>,
+        /// Addresses that nobody has any more.
+        gone: Vec<Ipv4Addr>,
+    },
+    /// The mesh changed.
+    Mesh(MeshNews),
+    /// The node is not on this network any more.
+    Left(NetworkId),
+}
+
+impl News {
+    /// What makes this network known to somebody who knows nothing of it.
+    pub fn of(directory: &Directory) -> [Self; 2] {
+        let entries = directory.entries().iter();
+        [
+            Self::Joined {
+                network: directory.network.clone(),
+                vxlan_port: directory.vxlan_port,
+            },
+            Self::Changed {
+                network: directory.network.id,
+                entries: entries.map(|(at, entry)| (*at, entry.clone())).collect(),
+                gone: Vec::new(),
+            },
+        ]
+    }
+}
+
+/// What one node was told so far.
+#[derive(Debug)]
+pub struct Told {
+    node: NodeId,
+    rosters: BTreeMap<NetworkId, Arc<Roster>>,
+    mesh: Option<Mesh>,
+}
+
+impl Told {
+    /// Nothing yet.
+    pub fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            rosters: BTreeMap::new(),
+            mesh: None,
+        }
+    }
+
+    /// What the node is to be told to know what `registry` knows of its networks.
+    pub fn news(&mut self, registry: &Registry) -> Vec<News> {
+        let mut news = Vec::new();
+        let networks = registry
+            .networks_of
+            .get(&self.node)
+            .cloned()
+            .unwrap_or_default();
+        self.rosters.retain(|id, _| {
+            let stays = networks.contains(id);
+            if !stays {
+                news.push(News::Left(*id));
+            }
+            stays
+        });
+        for (id, roster) in networks
+            .iter()
+            .filter_map(|id| registry.rosters.get_key_value(id))
+        {
+            let told = self.rosters.insert(*id, roster.clone());
+            if told.as_ref().is_some_and(|told| Arc::ptr_eq(told, roster)) {
+                continue;
+            }
+            if told.is_none() {
+                news.push(News::Joined {
+                    network: roster.network.clone(),
+                    vxlan_port: registry.vxlan_port,
+                });
+            }
+            let changes = changes(*id, told.as_deref(), roster);
+            news.extend(in_parts(*id, &changes));
+        }
+        self.mesh_news(registry, &mut news);
+        news
+    }
+
+    fn mesh_news(&mut self, registry: &Registry, news: &mut Vec<News>) {
+        let mesh = registry.mesh.as_ref();
+        let mesh = mesh.filter(|mesh| mesh.nodes.contains_key(&self.node));
+        let id = |mesh: &Mesh| mesh.network.id;
+        if let Some(left) = self
+            .mesh
+            .take_if(|told| Some(told.network.id) != mesh.map(id))
+        {
+            news.push(News::Left(left.network.id));
+        }
+        let Some(mesh) = mesh else { return };
+        let told = self.mesh.take().unwrap_or_else(|| {
+            let (network, vxlan_port) = (mesh.network.clone(), mesh.vxlan_port);
+            news.push(News::Joined {
+                network: network.clone(),
+                vxlan_port,
+            });
+            Mesh::new(network, vxlan_port)
+        });
+        let MeshNews { nodes, backends } = told.news(mesh);
+        let nodes = nodes.chunks(ENTRIES_PER_NEWS_MAX).map(|part| MeshNews {
+            nodes: part.to_vec(),
+            ..MeshNews::default()
+        });
+        let backends = backends.chunks(ENTRIES_PER_NEWS_MAX).map(|part| MeshNews {
+            backends: part.to_vec(),
+            ..MeshNews::default()
+        });
+        news.extend(nodes.chain(backends).map(News::Mesh));
+        self.mesh = Some(mesh.clone());
+    }
+}
+
+/// Addresses and who is there now, if anybody is.
+fn changes(
+    network: NetworkId,
+    told: Option<&Roster>,
+    roster: &Roster,
+) -> Vec<(Ipv4Addr, Option<Entry>)> {
+    let nothing = imbl::OrdMap::new();
+    let told = told.map_or(&nothing, |told| &told.places);
+    let differences = told.diff(&roster.places);
+    let change = |difference: DiffItem<'_, '_, Ipv4Addr, Place>| match difference {
+        DiffItem::Add(address, place) => (*address, place.entry(network)),
+        DiffItem::Update {
+            new: (address, place),
+            ..
+        } => (*address, place.entry(network)),
+        DiffItem::Remove(address, _) => (*address, None),
+    };
+    differences.map(change).collect()
+}
+
+fn in_parts(
+    network: NetworkId,
+    changes: &[(Ipv4Addr, Option<Entry>)],
+) -> impl Iterator<Item = News> {
+    changes.chunks(ENTRIES_PER_NEWS_MAX).map(move |part| {
+        let entries = part
+            .iter()
+            .filter_map(|(a, entry)| Some((*a, entry.clone()?)));
+        let gone = part.iter().filter(|(_, entry)| entry.is_none());
+        News::Changed {
+            network,
+            entries: entries.collect(),
+            gone: gone.map(|(address, _)| *address).collect(),
+        }
+    })
+}

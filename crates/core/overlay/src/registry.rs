@@ -1,0 +1,393 @@
+//! What managers know of networks, kept up to date with the tables.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use store::{Change, State};
+use types::naming::STACK_LABEL;
+use types::network::plain_address;
+use types::network_status;
+use types::template::{TemplateContext, expand_text};
+use types::{Network, NetworkId, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp};
+
+use crate::directory::Entry;
+use crate::mesh::{Backend, Gate, Mesh, MeshNews, put};
+use crate::names::SHORT_ID_LEN;
+
+/// UDP port of the traffic between nodes where the cluster names none (IANA's for VXLAN).
+pub const VXLAN_PORT_DEFAULT: u16 = 4_789;
+
+/// Who is on each network. Cloning costs nothing, and a clone never changes.
+#[derive(Debug, Clone)]
+pub struct Registry {
+    pub(crate) rosters: OrdMap<NetworkId, Arc<Roster>>,
+    /// The networks that a node has tasks on.
+    pub(crate) networks_of: OrdMap<NodeId, OrdSet<NetworkId>>,
+    pub(crate) vxlan_port: u16,
+    pub(crate) mesh: Option<Mesh>,
+}
+
+/// Who is on one network.
+#[derive(Debug, Clone)]
+pub(crate) struct Roster {
+    pub(crate) network: Arc<Network>,
+    /// Whom each address leads to.
+    pub(crate) places: OrdMap<Ipv4Addr, Place>,
+    /// Tasks that have one of those addresses too: they wait for it, or have passed it on.
+    standby: OrdMap<Ipv4Addr, Vec<Place>>,
+    /// Nodes with tasks on it, and how many.
+    pub(crate) nodes: OrdMap<NodeId, usize>,
+}
+
+/// A task on a network, and where it is.
+#[derive(Debug, Clone)]
+pub(crate) struct Place {
+    task: Arc<Task>,
+    node: NodeId,
+    at: Whereabouts,
+    hostname: Arc<str>,
+}
+
+/// How a node is reached.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Whereabouts {
+    /// Its address, once that is known.
+    host: Option<Ipv4Addr>,
+    is_up: bool,
+    answers_probes: bool,
+}
+
+impl Registry {
+    /// Reads the tables.
+    pub fn new(view: &State) -> Self {
+        let port = view
+            .cluster()
+            .and_then(|c| u16::try_from(c.vxlan_udp_port).ok());
+        let mut registry = Self {
+            rosters: OrdMap::new(),
+            networks_of: OrdMap::new(),
+            vxlan_port: port.filter(|p| *p != 0).unwrap_or(VXLAN_PORT_DEFAULT),
+            mesh: None,
+        };
+        for task in view.tasks().iter() {
+            registry.put(task, view);
+        }
+        registry.read_mesh(view);
+        registry
+    }
+
+    fn read_mesh(&mut self, view: &State) {
+        let ingress = view.networks().iter().find(|network| network.spec.ingress);
+        self.mesh = ingress.map(|network| {
+            let mut mesh = Mesh::new(network.clone(), self.vxlan_port);
+            let id = network.id;
+            let gates = view
+                .nodes()
+                .iter()
+                .map(|node| (node.id, Gate::of(node, id)));
+            let backends = view
+                .tasks()
+                .iter()
+                .map(|task| (task.id, backend(task, view)));
+            mesh.learn(MeshNews {
+                nodes: gates.collect(),
+                backends: backends.filter(|(_, backend)| backend.is_some()).collect(),
+            });
+            mesh
+        });
+    }
+
+    /// Takes a change into account; `view` holds it already. Returns whether it mattered.
+    pub fn observe(&mut self, change: &Change, view: &State) -> bool {
+        let of_mesh = self.observe_mesh(change, view);
+        let of_networks = self.observe_networks(change, view);
+        of_mesh || of_networks
+    }
+
+    fn observe_mesh(&mut self, change: &Change, view: &State) -> bool {
+        if let Change::Network(diff) = change
+            && diff.latest().spec.ingress
+        {
+            self.read_mesh(view);
+            return true;
+        }
+        let Some(mesh) = &mut self.mesh else {
+            return false;
+        };
+        match change {
+            Change::Task(diff) => {
+                let task = diff.new.as_ref();
+                let backend = task.and_then(|task| backend(task, view));
+                put(&mut mesh.backends, diff.latest().id, backend)
+            }
+            Change::Node(diff) => {
+                let (node, id) = (diff.latest().id, mesh.network.id);
+                let gate = diff.new.as_ref().and_then(|node| Gate::of(node, id));
+                let mut mattered = put(&mut mesh.nodes, node, gate);
+                if is_up(diff.old.as_ref()) != is_up(diff.new.as_ref()) {
+                    for task in view.tasks().on_node(node) {
+                        mattered |= put(&mut mesh.backends, task.id, backend(task, view));
+                    }
+                }
+                mattered
+            }
+            _ => false,
+        }
+    }
+
+    fn observe_networks(&mut self, change: &Change, view: &State) -> bool {
+        match change {
+            Change::Task(diff) => {
+                let touched = |task: &Option<Arc<Task>>| task.as_deref().is_some_and(is_placed);
+                if !touched(&diff.old) && !touched(&diff.new) {
+                    return false;
+                }
+                diff.old.iter().for_each(|old| self.take(old));
+                diff.new.iter().for_each(|new| self.put(new, view));
+                true
+            }
+            Change::Node(diff) => {
+                let old = diff.old.as_deref().map(whereabouts);
+                let new = diff.new.as_deref().map(whereabouts);
+                old != new && self.find(diff.latest().id, new.unwrap_or_default())
+            }
+            _ => false,
+        }
+    }
+
+    fn put(&mut self, task: &Arc<Task>, view: &State) {
+        let Some(node) = task.node_id.filter(|_| is_placed(task)) else {
+            return;
+        };
+        let known = view.nodes().get(node).map(|node| &**node);
+        let place = Place {
+            task: task.clone(),
+            node,
+            at: known.map(whereabouts).unwrap_or_default(),
+            hostname: hostname(task, known).unwrap_or_default().into(),
+        };
+        for attached in task.networks.iter() {
+            let empty = || Roster::new(attached.network.clone());
+            let roster = self.rosters.entry(attached.network.id);
+            let roster = Arc::make_mut(roster.or_insert_with(|| Arc::new(empty())));
+            for address in attached.addresses.iter().filter_map(|a| plain_address(a)) {
+                roster.change(address, |places| places.push(place.clone()));
+                *roster.nodes.entry(node).or_default() += 1;
+            }
+            let networks = self.networks_of.entry(node).or_default();
+            networks.insert(attached.network.id);
+        }
+    }
+
+    fn take(&mut self, task: &Task) {
+        let Some(node) = task.node_id.filter(|_| is_placed(task)) else {
+            return;
+        };
+        for attached in task.networks.iter() {
+            let Some(roster) = self.rosters.get_mut(&attached.network.id) else {
+                continue;
+            };
+            let roster = Arc::make_mut(roster);
+            for address in attached.addresses.iter().filter_map(|a| plain_address(a)) {
+                roster.change(address, |places| places.retain(|p| p.task.id != task.id));
+                roster.leave(node);
+            }
+            let (is_left, is_empty) = (!roster.nodes.contains_key(&node), roster.nodes.is_empty());
+            if let Some(networks) = self.networks_of.get_mut(&node).filter(|_| is_left) {
+                networks.remove(&attached.network.id);
+                if networks.is_empty() {
+                    self.networks_of.remove(&node);
+                }
+            }
+            if is_empty {
+                debug_assert!(
+                    roster.places.is_empty(),
+                    "a network without nodes has no tasks"
+                );
+                self.rosters.remove(&attached.network.id);
+            }
+        }
+    }
+
+    /// A node has another address, or is up or down. Returns whether it has tasks on a network.
+    fn find(&mut self, node: NodeId, at: Whereabouts) -> bool {
+        let networks = self.networks_of.get(&node).cloned().unwrap_or_default();
+        for id in &networks {
+            let Some(roster) = self.rosters.get_mut(id) else {
+                continue;
+            };
+            let roster = Arc::make_mut(roster);
+            let its = roster.places.iter().filter(|(_, place)| place.node == node);
+            let its = its.map(|(address, _)| address).chain(roster.standby.keys());
+            for address in its.copied().collect::<Vec<_>>() {
+                roster.change(address, |places| {
+                    let its = places.iter_mut().filter(|place| place.node == node);
+                    its.for_each(|place| place.at = at);
+                });
+            }
+        }
+        !networks.is_empty()
+    }
+}
+
+impl Roster {
+    fn new(network: Arc<Network>) -> Self {
+        Self {
+            network,
+            places: OrdMap::new(),
+            standby: OrdMap::new(),
+            nodes: OrdMap::new(),
+        }
+    }
+
+    /// Changes the tasks that have an address, and has it lead to the one with the best claim.
+    fn change(&mut self, address: Ipv4Addr, change: impl FnOnce(&mut Vec<Place>)) {
+        let mut places = self.standby.remove(&address).unwrap_or_default();
+        places.extend(self.places.remove(&address));
+        debug_assert!(
+            places.is_sorted_by_key(Place::claim),
+            "the address led to the best claim"
+        );
+        change(&mut places);
+        places.sort_by_key(Place::claim);
+        self.places.extend(places.pop().map(|best| (address, best)));
+        if !places.is_empty() {
+            self.standby.insert(address, places);
+        }
+    }
+
+    fn leave(&mut self, node: NodeId) {
+        debug_assert!(
+            self.nodes.contains_key(&node),
+            "only a node that is on it leaves"
+        );
+        let left = self
+            .nodes
+            .get(&node)
+            .map_or(0, |count| count.saturating_sub(1));
+        match left {
+            0 => self.nodes.remove(&node),
+            left => self.nodes.insert(node, left),
+        };
+    }
+}
+
+impl Place {
+    /// What nodes are told of it; nothing while nobody knows where it is.
+    pub(crate) fn entry(&self, network: NetworkId) -> Option<Entry> {
+        let (task, spec) = (&self.task, &self.task.service_spec);
+        let attached = task.networks.iter().find(|a| a.network.id == network)?;
+        let endpoint = task.endpoint.iter().flat_map(|e| &e.virtual_ips);
+        let virtual_ip = endpoint.filter(|ip| ip.network_id == network);
+        let nameservers = spec.task.container().and_then(|c| c.dns.as_ref());
+        let stack = spec.annotations.labels.get(STACK_LABEL);
+        Some(Entry {
+            node: self.node,
+            host: self.at.host,
+            task: task.id,
+            name: types::naming::task_name(task),
+            service: spec.annotations.name.clone(),
+            aliases: attached.aliases.clone(),
+            virtual_ip: virtual_ip.filter_map(|ip| plain_address(&ip.addr)).next(),
+            serves: self.serves(),
+            has_nameservers: nameservers.is_some_and(|dns| !dns.nameservers.is_empty()),
+            hostname: self.hostname.to_string(),
+            container: self.container().to_owned(),
+            stack: stack.cloned().unwrap_or_default(),
+            answers_probes: self.at.answers_probes,
+        })
+    }
+
+    /// Its node says so, and must not claim other names that way.
+    fn container(&self) -> &str {
+        let container = self.task.status.container.as_ref();
+        let id = container.and_then(|container| container.container_id.get(..SHORT_ID_LEN));
+        let id = id.filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        id.unwrap_or_default()
+    }
+
+    /// Orders the tasks of one address. One that stops keeps it for its last answers, until its
+    /// successor may start or its node is down.
+    fn claim(&self) -> (bool, bool, bool, Timestamp, TaskId) {
+        let task = &self.task;
+        let is_to_run = (TaskState::Running..=TaskState::Complete).contains(&task.desired_state);
+        let has_started = task.status.state >= TaskState::Starting;
+        (
+            is_to_run,
+            self.at.is_up,
+            has_started,
+            task.meta.created_at,
+            task.id,
+        )
+    }
+
+    fn serves(&self) -> bool {
+        self.at.is_up && serves(&self.task)
+    }
+}
+
+/// Equal where nodes would be told the same: what else an entry says is settled when the task gets
+/// its addresses.
+impl PartialEq for Place {
+    fn eq(&self, other: &Self) -> bool {
+        self.task.id == other.task.id
+            && self.at == other.at
+            && self.hostname == other.hostname
+            && self.container() == other.container()
+            && self.serves() == other.serves()
+    }
+}
+
+/// Whether a service sends work to this task, if its node answers: it runs and is meant to go on.
+pub(crate) fn serves(task: &Task) -> bool {
+    task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
+}
+
+fn backend(task: &Task, view: &State) -> Option<Backend> {
+    Backend::of(task, is_up(view.nodes().get(task.node_id?)))
+}
+
+fn is_up(node: Option<&Arc<Node>>) -> bool {
+    node.is_some_and(|node| node.status.state != NodeState::Down)
+}
+
+/// Whether a task is on a network and on a node.
+fn is_placed(task: &Task) -> bool {
+    !task.networks.is_empty() && task.is_active() && task.node_id.is_some()
+}
+
+/// The host name that the spec of a task gives it on a node.
+fn hostname(task: &Task, node: Option<&Node>) -> Option<String> {
+    let template = &task.spec().container()?.hostname;
+    if template.is_empty() {
+        return None;
+    }
+    let node = node?.description.clone().unwrap_or_default();
+    let facts = TemplateContext::of(task, task.node_id, &node.hostname, &node.platform);
+    let name = expand_text(template, &facts).ok()?;
+    // A node chooses its own name, and must not take over one of the world outside with it.
+    let is_claimed =
+        name != *template && node.hostname.contains('.') && name.contains(&node.hostname);
+    (!is_claimed).then_some(name)
+}
+
+fn whereabouts(node: &Node) -> Whereabouts {
+    Whereabouts {
+        host: host_of(node),
+        is_up: node.status.state != NodeState::Down,
+        answers_probes: answers_probes(node),
+    }
+}
+
+pub(crate) fn answers_probes(node: &Node) -> bool {
+    node.status.state != NodeState::Down && network_status::answers_probes(node)
+}
+
+/// Where others send packets for the tasks of a node. Tunnels are of IPv4.
+pub(crate) fn host_of(node: &Node) -> Option<Ipv4Addr> {
+    match node.status.ip()? {
+        IpAddr::V4(host) => Some(host).filter(|host| !host.is_loopback()),
+        IpAddr::V6(host) => host.to_ipv4_mapped(),
+    }
+}

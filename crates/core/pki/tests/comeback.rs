@@ -1,0 +1,77 @@
+//! Who is taken back with an expired certificate.
+
+use std::time::Duration;
+
+use pki::comeback::{Proof, Refused, request};
+use pki::csr::CheckedCsr;
+use pki::{CertificateOrder, ChainError, Csr, NodeChain, PrivateKeyPem, RootCa, Serial};
+use types::{ClusterId, Node, NodeId, NodeRole, NodeSpec, Timestamp};
+
+type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+const GRACE: Duration = Duration::from_secs(30 * 86_400);
+
+fn day(number: u64) -> Timestamp {
+    Timestamp::from_secs(1_790_000_000 + number * 86_400)
+}
+
+/// A certificate for one day, with what was sent for it and its key.
+fn issued(root: &RootCa, role: NodeRole, on: u64) -> Outcome<(NodeChain, Csr, PrivateKeyPem)> {
+    let (csr, key) = Csr::generate()?;
+    let order = CertificateOrder {
+        csr: &CheckedCsr::parse(csr.pem().as_bytes())?,
+        node_id: NodeId::MAX,
+        role,
+        cluster_id: ClusterId::MAX,
+        now: day(on),
+        validity: day(1).since(day(0)),
+        serial: Serial::new([1; 16]),
+    };
+    Ok((NodeChain::parse(&pki::issue(root, &order)?)?, csr, key))
+}
+
+fn record(role: NodeRole, chain: &NodeChain) -> Node {
+    let mut node = Node::new(NodeId::MAX, NodeSpec::default());
+    (node.role, node.certificate.certificate) = (role, chain.pem().into());
+    node
+}
+
+#[test]
+fn only_a_request_made_for_it_with_the_same_key_and_root_is_proof() -> Outcome {
+    let new_root = || RootCa::generate(day(0), Serial::new([2; 16]));
+    let root = new_root()?;
+    let (chain, public, key) = issued(&root, NodeRole::Worker, 0)?;
+    let refusal =
+        |root: &RootCa, csr: &Csr| Proof::check(root.bundle(), &chain, csr.pem().as_bytes()).err();
+    assert_eq!(refusal(&root, &request(&key)?), None);
+    assert_eq!(refusal(&root, &public), Some(Refused::NoProof));
+    assert_eq!(
+        refusal(&root, &request(&Csr::generate()?.1)?),
+        Some(Refused::NoProof)
+    );
+    let foreign = Refused::Chain(ChainError::UnknownAuthority);
+    assert_eq!(refusal(&new_root()?, &request(&key)?), Some(foreign));
+    Ok(())
+}
+
+#[test]
+fn the_limit_holds_for_all_but_managers_and_an_old_copy_is_refused() -> Outcome {
+    use NodeRole::{Manager, Worker};
+    let root = RootCa::generate(day(0), Serial::new([2; 16]))?;
+    let (chain, _, key) = issued(&root, Manager, 5)?;
+    let proof = Proof::check(root.bundle(), &chain, request(&key)?.pem().as_bytes())?;
+    let on =
+        |role, chain: &NodeChain, number| proof.admits(&record(role, chain), GRACE, day(number));
+    assert_eq!(on(Worker, &chain, 36), Ok(()));
+    assert!(matches!(
+        on(Worker, &chain, 37),
+        Err(Refused::TooLate { .. })
+    ));
+    assert_eq!(on(Manager, &chain, 999), Ok(()));
+    assert_eq!(on(Manager, &issued(&root, Manager, 4)?.0, 7), Ok(()));
+    assert_eq!(
+        on(Manager, &issued(&root, Manager, 6)?.0, 7),
+        Err(Refused::Superseded)
+    );
+    Ok(())
+}

@@ -1,0 +1,194 @@
+//! Tasks that were made for a node, which are those of services with a task per node: each is
+//! placed there or says why not. An urgent one displaces others there and nowhere else.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use types::{NodeId, Task};
+
+use super::{Run, Scheduler};
+use crate::filter::{self, Constraints, Counts, Filter};
+use crate::index::Place;
+use crate::preempt::{Preemption, Promise, ROOMS_PER_PLAN_MAX, WAITS};
+use crate::requirements::{Load, Requirements, displaceable};
+use crate::resolved_affinities::ResolvedAffinities;
+
+/// A task and what it asks of its node.
+struct Applicant<'a> {
+    task: &'a Arc<Task>,
+    asked: Requirements,
+    constraints: Constraints,
+    affinities: ResolvedAffinities,
+}
+
+/// Whether an urgent task gets room that others have.
+enum PreemptionResult {
+    /// Once they have ended.
+    Coming,
+    /// The next plan will tell.
+    Unknown,
+    /// No.
+    Denied,
+}
+
+impl Scheduler {
+    /// Checks the tasks of every node where something changed.
+    pub(super) fn check_made_for(&mut self, run: &mut Run) {
+        let nodes: Vec<NodeId> = self.queue.unchecked().take(run.budget + 1).collect();
+        for node in nodes {
+            if run.budget == 0 {
+                run.full = true;
+                return;
+            }
+            let tasks = self.queue.made_for(node).filter_map(|id| run.pending(id));
+            let mut tasks: Vec<_> = tasks.collect();
+            tasks.sort_by_key(|task| Reverse(task.service_spec.options.priority));
+            let mut settled = true;
+            for task in tasks {
+                settled &= self.check_one(task, node, run);
+            }
+            if settled {
+                self.queue.set_checked(node);
+            }
+        }
+    }
+
+    /// Places a task on the node it was made for, or says why not. Returns whether all is said
+    /// until the node changes.
+    fn check_one(&mut self, task: &Arc<Task>, node: NodeId, run: &mut Run) -> bool {
+        let place = self.index.place(node);
+        let Some(place) = place.filter(|p| self.index.entry(*p).node.is_some()) else {
+            let text = format!("no suitable node (node {node} does not exist)");
+            return run.tell(task, &text);
+        };
+        let mut applicant = Applicant::new(task);
+        if applicant.affinities.is_careful() && !run.placed.is_empty() {
+            run.full = true;
+            return false;
+        }
+        applicant.affinities.learn(run.view);
+        let promised = self.take_promises(&[task.id]).remove(&task.id);
+        let Some(failed) = self.objection(&applicant, place, run) else {
+            self.settle_in(&applicant, place, run);
+            return false;
+        };
+        let room = match failed {
+            Filter::Resources | Filter::HostPorts => {
+                self.room_for(&applicant, place, promised, run)
+            }
+            _ => {
+                promised.iter().for_each(|p| self.index.reopen(p.place));
+                PreemptionResult::Denied
+            }
+        };
+        match room {
+            PreemptionResult::Coming => run.tell(task, WAITS),
+            PreemptionResult::Unknown => false,
+            PreemptionResult::Denied => {
+                let mut counts = Counts::default();
+                counts.add(failed, 1);
+                run.tell(task, &counts.text())
+            }
+        }
+    }
+
+    /// The first rule that the node fails.
+    fn objection(&self, applicant: &Applicant, place: Place, run: &Run) -> Option<Filter> {
+        let entry = self.index.entry(place);
+        let node = entry.node.as_ref()?;
+        let asked = &applicant.asked;
+        let here = u64::from(self.index.service_tasks(applicant.task.service_id, place));
+        let bound = || !applicant.affinities.hold(&self.index, run.view, place);
+        filter::check_node(asked, &applicant.constraints, node)
+            .or_else(|| bound().then_some(Filter::Affinity))
+            .or_else(|| filter::check_room(asked, node, &entry.account))
+            .or_else(|| {
+                let reached = asked.max_replicas > 0 && here >= asked.max_replicas;
+                reached.then_some(Filter::MaxReplicas)
+            })
+    }
+
+    fn settle_in(&mut self, applicant: &Applicant, place: Place, run: &mut Run) {
+        let (task, asked) = (applicant.task, &applicant.asked);
+        let entry = self.index.entry(place);
+        let Some(node) = entry.node.as_ref().filter(|_| run.take()) else {
+            return;
+        };
+        let load = Load {
+            nano_cpus: asked.nano_cpus,
+            memory_bytes: asked.memory_bytes,
+            generic: entry.account.claim(asked, node),
+            ports: asked.ports.clone(),
+            active: true,
+            promised: false,
+            displaceable: displaceable(task),
+        };
+        run.assign(task, node, load.generic.clone());
+        self.index.charge(place, task.service_id, &load);
+        run.placed.push((place, task.service_id, load));
+    }
+
+    /// Has tasks of lower priority end on the node, if that helps. What was promised before and is
+    /// still to come is enough.
+    fn room_for(
+        &mut self,
+        applicant: &Applicant,
+        place: Place,
+        promised: Option<Promise>,
+        run: &mut Run,
+    ) -> PreemptionResult {
+        let task = applicant.task;
+        if let Some(promise) = promised {
+            if self.is_coming(&promise, run) {
+                self.promise(task.id, promise);
+                return PreemptionResult::Coming;
+            }
+            self.index.reopen(place);
+        }
+        let priority = task.service_spec.options.priority;
+        if !run.options.preemption || priority == 0 || task.service_id.is_none() {
+            return PreemptionResult::Denied;
+        }
+        if run.preemptions == ROOMS_PER_PLAN_MAX || run.budget == 0 {
+            run.full = true;
+            return PreemptionResult::Unknown;
+        }
+        let preemption = Preemption {
+            view: run.view,
+            index: &self.index,
+            asked: &applicant.asked,
+            affinities: &applicant.affinities,
+            priority,
+            service: task.service_id,
+            group: None,
+            failed: self.failures.of((task.service_id, task.spec_version)),
+            leaving: &run.displaced,
+        };
+        match preemption.room(&[place]) {
+            Some(promise) => {
+                // One node is soon looked at: only what is found counts.
+                run.preemptions += 1;
+                self.displace(task, promise, run);
+                PreemptionResult::Coming
+            }
+            None => {
+                self.look_again_when_forgiven((task.service_id, task.spec_version));
+                PreemptionResult::Denied
+            }
+        }
+    }
+}
+
+impl<'a> Applicant<'a> {
+    fn new(task: &'a Arc<Task>) -> Self {
+        let asked = Requirements::of(task);
+        let constraints = filter::read_constraints(&asked);
+        let affinities = ResolvedAffinities::of(constraints.affinities.as_ref());
+        Self {
+            task,
+            asked,
+            constraints,
+            affinities,
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! What did change: the feed that every stage and watcher lives on.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use types::{
+    Cluster, Config, Extension, Network, Node, Resource, Secret, Service, Task, Timestamp, Volume,
+};
+
+use crate::digest::Digest;
+use crate::error::Kind;
+
+/// Bytes of content that count as one more change in a [`History`].
+const PAYLOAD_BYTES_PER_CHANGE: usize = 512;
+
+/// An object before and after a transaction.
+#[derive(Debug, Clone)]
+pub struct Diff<T> {
+    /// Before; `None` when it was created.
+    pub old: Option<Arc<T>>,
+    /// After; `None` when it was removed.
+    pub new: Option<Arc<T>>,
+}
+
+impl<T> Diff<T> {
+    /// The object as it is, or as it last was.
+    ///
+    /// # Panics
+    /// Never: a change has a before or an after.
+    pub fn latest(&self) -> &Arc<T> {
+        self.new
+            .as_ref()
+            .or(self.old.as_ref())
+            .expect("a change has a before or an after")
+    }
+}
+
+macro_rules! changes {
+    ($($kind:ident,)+) => {
+        /// One changed object.
+        #[derive(Debug, Clone)]
+        pub enum Change {
+            $(
+                #[doc = concat!("A ", stringify!($kind), " changed.")]
+                $kind(Diff<$kind>),
+            )+
+        }
+
+        impl Change {
+            /// Kind of the object.
+            pub fn kind(&self) -> Kind {
+                match self {
+                    $(Self::$kind(_) => Kind::$kind,)+
+                }
+            }
+
+            /// Takes the change into account in a digest of the tables.
+            pub(crate) fn count(&self, digest: &mut Digest) {
+                match self {
+                    $(Self::$kind(diff) => {
+                        diff.old.iter().for_each(|old| digest.take(&**old));
+                        diff.new.iter().for_each(|new| digest.add(&**new));
+                    })+
+                }
+            }
+
+            /// Whether the object was created.
+            pub fn is_create(&self) -> bool {
+                match self {
+                    $(Self::$kind(diff) => diff.old.is_none(),)+
+                }
+            }
+
+            /// Whether the object was removed.
+            pub fn is_remove(&self) -> bool {
+                match self {
+                    $(Self::$kind(diff) => diff.new.is_none(),)+
+                }
+            }
+        }
+
+        $(
+            impl From<Diff<$kind>> for Change {
+                fn from(diff: Diff<$kind>) -> Self {
+                    Self::$kind(diff)
+                }
+            }
+        )+
+    };
+}
+
+changes! {
+    Cluster,
+    Node,
+    Service,
+    Task,
+    Network,
+    Secret,
+    Config,
+    Volume,
+    Extension,
+    Resource,
+}
+
+impl Change {
+    /// How many small changes it counts for: it keeps the content of its object alive, also when
+    /// the tables have forgotten it.
+    fn weight(&self) -> usize {
+        let bytes = match self {
+            Self::Secret(diff) => diff.latest().spec.data.len(),
+            Self::Config(diff) => diff.latest().spec.data.len(),
+            Self::Resource(diff) => diff.latest().payload.len(),
+            _ => 0,
+        };
+        1 + bytes / PAYLOAD_BYTES_PER_CHANGE
+    }
+}
+
+/// The changes of one transaction, in order.
+#[derive(Debug)]
+pub struct Commit {
+    /// Version of the tables that it made.
+    pub version: u64,
+    /// When the transaction was made.
+    pub at: Timestamp,
+    /// What changed.
+    pub changes: Vec<Change>,
+}
+
+impl Commit {
+    fn weight(&self) -> usize {
+        self.changes.iter().map(Change::weight).sum()
+    }
+
+    fn removals(&self) -> usize {
+        self.changes.iter().filter(|c| c.is_remove()).count()
+    }
+}
+
+/// The latest commits, bounded by the number of changes they hold; one with much content counts as
+/// many.
+///
+/// A reader remembers the last version it has seen. One that fell behind the bound is told so
+/// and starts again from a fresh state; nothing is buffered for it.
+#[derive(Debug)]
+pub struct History {
+    commits: VecDeque<Arc<Commit>>,
+    weight: usize,
+    weight_max: usize,
+    removals: usize,
+    version: u64,
+}
+
+/// What a reader of the history gets.
+#[derive(Debug, Clone)]
+pub enum Resume {
+    /// The commits after the version it named; empty when it is up to date.
+    Commits(Vec<Arc<Commit>>),
+    /// Some of them are no longer kept: read the state afresh.
+    Compacted,
+}
+
+impl History {
+    /// An empty history of tables at `version`, keeping at most about `changes_max` changes, or
+    /// half a kibibyte of content for each.
+    pub fn new(version: u64, changes_max: usize) -> Self {
+        Self {
+            commits: VecDeque::new(),
+            weight: 0,
+            weight_max: changes_max,
+            removals: 0,
+            version,
+        }
+    }
+
+    /// The latest version.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Adds a commit; it must follow the latest one.
+    pub fn push(&mut self, commit: Arc<Commit>) {
+        assert_eq!(
+            commit.version,
+            self.version + 1,
+            "commits are pushed in order"
+        );
+        self.version = commit.version;
+        self.weight += commit.weight();
+        self.removals += commit.removals();
+        self.commits.push_back(commit);
+        while self.weight > self.weight_max && self.commits.len() > 1 {
+            self.pop();
+        }
+    }
+
+    /// How many of its changes are removals: nothing else keeps those objects in memory.
+    pub fn removals(&self) -> usize {
+        self.removals
+    }
+
+    /// Drops the commits up to `version`.
+    pub fn forget(&mut self, version: u64) {
+        while self.commits.front().is_some_and(|c| c.version <= version) {
+            self.pop();
+        }
+    }
+
+    fn pop(&mut self) {
+        if let Some(oldest) = self.commits.pop_front() {
+            self.weight -= oldest.weight();
+            self.removals -= oldest.removals();
+        }
+    }
+
+    /// The commits after `version`, at most `limit`.
+    pub fn after(&self, version: u64, limit: usize) -> Resume {
+        if version >= self.version {
+            return Resume::Commits(Vec::new());
+        }
+        let first = self.commits.front().map_or(self.version + 1, |c| c.version);
+        debug_assert_eq!(
+            first + self.commits.len() as u64,
+            self.version + 1,
+            "the history has no gaps"
+        );
+        if version + 1 < first {
+            return Resume::Compacted;
+        }
+        let skip = usize::try_from(version + 1 - first).unwrap_or(usize::MAX);
+        Resume::Commits(
+            self.commits
+                .iter()
+                .skip(skip)
+                .take(limit)
+                .cloned()
+                .collect(),
+        )
+    }
+}

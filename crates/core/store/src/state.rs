@@ -1,0 +1,165 @@
+//! All tables at one version.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use types::{
+    Cluster, Config, ConfigId, Extension, Network, NetworkId, Node, NodeId, Resource, Secret,
+    SecretId, Service, ServiceId, ServiceSpec, Timestamp, Volume,
+};
+
+use crate::digest::Digest;
+use crate::ports::PortIndex;
+use crate::table::Table;
+use crate::tasks::TaskTable;
+
+/// A spec version of a service that something still uses.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Revision {
+    /// The spec.
+    pub spec: Arc<ServiceSpec>,
+    /// Tasks made from it.
+    pub tasks: usize,
+}
+
+/// All tables at one version. Cloning is O(1); a clone never changes. Equal states have equal
+/// indexes too.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct State {
+    pub(crate) version: u64,
+    pub(crate) time: Timestamp,
+    pub(crate) digest: Digest,
+    pub(crate) clusters: Table<Cluster>,
+    pub(crate) nodes: Table<Node>,
+    pub(crate) services: Table<Service>,
+    pub(crate) tasks: TaskTable,
+    pub(crate) networks: Table<Network>,
+    pub(crate) secrets: Table<Secret>,
+    pub(crate) configs: Table<Config>,
+    pub(crate) volumes: Table<Volume>,
+    pub(crate) extensions: Table<Extension>,
+    pub(crate) resources: Table<Resource>,
+    pub(crate) revisions: OrdMap<(ServiceId, u64), Revision>,
+    pub(crate) ports: PortIndex,
+}
+
+impl State {
+    /// Number of the transaction that made this state; 0 before the first.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// What the tables come to, for comparison with those of another manager.
+    pub fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// When the newest transaction was made. No later one is stamped earlier, whatever the clocks
+    /// of the managers that made them say, so that times of creation follow the order of creation.
+    pub fn time(&self) -> Timestamp {
+        self.time
+    }
+
+    /// The moment to stamp the next transaction with, by a clock that says `now`.
+    pub(crate) fn next_moment(&self, now: Timestamp) -> Timestamp {
+        now.max(Timestamp(self.time.0.saturating_add(1)))
+    }
+
+    /// The cluster object, once the first leader has made it.
+    pub fn cluster(&self) -> Option<&Arc<Cluster>> {
+        self.clusters.iter().next()
+    }
+
+    /// The cluster table.
+    pub fn clusters(&self) -> &Table<Cluster> {
+        &self.clusters
+    }
+
+    /// Nodes.
+    pub fn nodes(&self) -> &Table<Node> {
+        &self.nodes
+    }
+
+    /// What people call a node: its host name, or its id where none is known.
+    pub fn node_name(&self, id: NodeId) -> String {
+        let name = self.nodes.get(id).map(|node| node.hostname());
+        let name = name.filter(|name| !name.is_empty());
+        name.map_or_else(|| id.to_string(), str::to_owned)
+    }
+
+    /// Services.
+    pub fn services(&self) -> &Table<Service> {
+        &self.services
+    }
+
+    /// Tasks.
+    pub fn tasks(&self) -> &TaskTable {
+        &self.tasks
+    }
+
+    /// Networks.
+    pub fn networks(&self) -> &Table<Network> {
+        &self.networks
+    }
+
+    /// Secrets.
+    pub fn secrets(&self) -> &Table<Secret> {
+        &self.secrets
+    }
+
+    /// Configs.
+    pub fn configs(&self) -> &Table<Config> {
+        &self.configs
+    }
+
+    /// Cluster volumes.
+    pub fn volumes(&self) -> &Table<Volume> {
+        &self.volumes
+    }
+
+    /// Extensions.
+    pub fn extensions(&self) -> &Table<Extension> {
+        &self.extensions
+    }
+
+    /// Resources.
+    pub fn resources(&self) -> &Table<Resource> {
+        &self.resources
+    }
+
+    /// The spec of a service at a spec version, as long as a task or a rollback may need it.
+    pub fn revision(&self, service: ServiceId, version: u64) -> Option<&Revision> {
+        self.revisions.get(&(service, version))
+    }
+
+    /// Services that use a secret.
+    pub fn services_using_secret(&self, id: SecretId) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.iter().filter(move |s| {
+            let container = s.spec.task.container();
+            container.is_some_and(|c| c.secrets.iter().any(|r| r.secret_id == id))
+        })
+    }
+
+    /// Services that use a config.
+    pub fn services_using_config(&self, id: ConfigId) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.iter().filter(move |s| {
+            let container = s.spec.task.container();
+            container.is_some_and(|c| c.configs.iter().any(|r| r.config_id == id))
+        })
+    }
+
+    /// The network that an attachment names, by id or by name. Networks that every node has by
+    /// itself are none of the cluster's.
+    pub fn attached_network(&self, target: &str) -> Option<&Arc<Network>> {
+        let by_id = target.parse().ok().and_then(|id| self.networks.get(id));
+        by_id.or_else(|| self.networks.by_name(target).next())
+    }
+
+    /// Services that attach to a network.
+    pub fn services_using_network(&self, id: NetworkId) -> impl Iterator<Item = &Arc<Service>> {
+        let is_it = move |target: &str| self.attached_network(target).is_some_and(|n| n.id == id);
+        self.services
+            .iter()
+            .filter(move |s| s.spec.attachments().iter().any(|n| is_it(&n.target)))
+    }
+}

@@ -1,0 +1,58 @@
+//! Feature levels: which forms a cluster may store. See `design/upgrades.md`.
+
+/// What every release reads.
+pub const OLDEST: u32 = 1;
+
+/// The level rises by an action of its own, and why a task was evicted is a field of the task.
+pub const TYPED_EVICTIONS: u32 = 2;
+
+/// A task may have the address of one before it in its slot that has not ended yet.
+pub const ADDRESS_HANDOVER: u32 = 2;
+
+/// Managers seal their log and their snapshots, and may be locked.
+pub const SEALED_STORAGE: u32 = 2;
+
+/// Every leader gives a new node the labels that wait for it.
+pub const WAITING_LABELS: u32 = 2;
+
+/// A port may be published on localhost alone.
+pub const LOCALHOST_PORTS: u32 = 2;
+
+/// What is said of such a port before.
+pub const LOCALHOST_PORTS_REFUSAL: &str = "a port on 127.0.0.1 needs feature level 2; upgrade all \
+    managers, and see `swarmctl cluster status` for what the level waits for";
+
+/// The root may be replaced, and external authorities may sign: a leader of level 1 does neither.
+pub const ROOT_ROTATION: u32 = 2;
+
+/// The newest level that this program knows. New clusters begin with it.
+pub const NEWEST: u32 = TYPED_EVICTIONS;
+
+/// Label of the cluster that holds its [`Policy`]. It is not below `swarm.`, where programs of
+/// level 1 refuse keys that they do not know: it is set while they still run.
+pub const POLICY_LABEL: &str = "swarmd.feature-level";
+
+/// When the level of a cluster rises.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Policy {
+    /// When all managers have known the next level for a while.
+    #[default]
+    Auto,
+    /// Never: the way back to the older program stays open.
+    Hold,
+    /// As soon as all managers know the next level, up to this one.
+    UpTo(u32),
+}
+
+impl std::str::FromStr for Policy {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match (text, text.parse()) {
+            ("auto", _) => Ok(Self::Auto),
+            ("hold", _) => Ok(Self::Hold),
+            (_, Ok(level @ OLDEST..)) => Ok(Self::UpTo(level)),
+            _ => Err("expected auto, hold, or the number of a level"),
+        }
+    }
+}

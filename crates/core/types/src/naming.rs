@@ -1,0 +1,55 @@
+//! Names and labels of tasks as users and containers see them.
+
+use crate::{Labels, NodeId, SlotKey, Task};
+
+/// Label with the name of the stack that an object belongs to; Docker's.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// Marks every container of a task; empty.
+pub const LABEL_TASK: &str = "com.docker.swarm.task";
+/// Task id.
+pub const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
+/// Task name.
+pub const LABEL_TASK_NAME: &str = "com.docker.swarm.task.name";
+/// Node id.
+pub const LABEL_NODE_ID: &str = "com.docker.swarm.node.id";
+/// Service id.
+pub const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
+/// Service name.
+pub const LABEL_SERVICE_NAME: &str = "com.docker.swarm.service.name";
+
+/// The task's own name, else `service.slot.id`, or `service.node.id` where the node is the slot.
+pub fn task_name(task: &Task) -> String {
+    if let Some(own) = task.annotations.as_ref().filter(|a| !a.name.is_empty()) {
+        return own.name.clone();
+    }
+    let service = &task.service_annotations().name;
+    format!("{service}.{}.{}", SlotKey::of(task), task.id)
+}
+
+/// Labels of a task's container: those of its spec, over them those of the task, over them the
+/// system's.
+pub fn container_labels(task: &Task, node: Option<NodeId>) -> Labels {
+    let mut labels = task
+        .spec()
+        .container()
+        .map(|spec| spec.labels.clone())
+        .unwrap_or_default();
+    if let Some(own) = task.labels() {
+        labels.extend(own.clone());
+    }
+    let id_or_empty = |id: Option<String>| id.unwrap_or_default();
+    let system = [
+        (LABEL_TASK, String::new()),
+        (LABEL_TASK_ID, task.id.to_string()),
+        (LABEL_TASK_NAME, task_name(task)),
+        (LABEL_NODE_ID, id_or_empty(node.map(|id| id.to_string()))),
+        (
+            LABEL_SERVICE_ID,
+            id_or_empty(task.service_id.map(|id| id.to_string())),
+        ),
+        (LABEL_SERVICE_NAME, task.service_annotations().name.clone()),
+    ];
+    labels.extend(system.map(|(key, value)| (key.to_owned(), value)));
+    labels
+}

@@ -1,0 +1,35 @@
+//! Labels that wait for a node to join. They are labels of the cluster,
+//! `swarmd.node/HOSTNAME/KEY`, and go to the first new node that reports this host name.
+
+use crate::meta::Labels;
+
+/// Not below `swarm.`, where programs of level 1 refuse keys that they do not know.
+const PREFIX: &str = "swarmd.node/";
+
+/// The key under which a label of a node waits among those of the cluster.
+pub fn key(hostname: &str, key: &str) -> String {
+    format!("{PREFIX}{hostname}/{key}")
+}
+
+/// The labels that wait for a host name, as its node gets them.
+pub fn of(cluster: &Labels, hostname: &str) -> Labels {
+    let prefix = key(hostname, "");
+    let from_there = cluster.range(prefix.clone()..);
+    from_there
+        .map_while(|(key, value)| Some((key.strip_prefix(&prefix)?.to_owned(), value.clone())))
+        .filter(|(key, _)| !key.is_empty())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_gets_only_its_own() {
+        let keys = [("w1", "a/b"), ("w1", ""), ("w10", "c"), ("w", "d")];
+        let cluster = keys.map(|(host, name)| (key(host, name), host.to_owned()));
+        let expected = Labels::from([("a/b".to_owned(), "w1".to_owned())]);
+        assert_eq!(of(&cluster.into(), "w1"), expected);
+    }
+}

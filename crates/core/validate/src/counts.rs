@@ -1,0 +1,228 @@
+//! How many entries the lists and maps of a spec may have.
+//!
+//! A bound on bytes does not bound work: each entry is copied, compared and encoded while other
+//! writes wait. Counting is cheap, so it comes before all other checks.
+
+use std::collections::BTreeMap;
+
+use types::network::NetworkAttachmentConfig;
+use types::{
+    Annotations, ClusterSpec, ConfigSpec, ContainerSpec, Driver, NetworkSpec, SecretSpec,
+    ServiceSpec, TaskSpec,
+};
+
+use crate::problem::{Check, Invalid};
+
+/// Most entries of one list or map.
+const ENTRIES_MAX: usize = 4_096;
+
+/// Most published ports: media servers ask for ranges of ten thousand.
+const PORTS_MAX: usize = 16_384;
+
+/// Most entries of all lists and maps of a spec together.
+const TOTAL_MAX: usize = 20_000;
+
+/// Most placement preferences: each is a level of the tree that nodes are sorted into.
+const PREFERENCES_MAX: usize = 64;
+
+const PORTS: &str = "endpoint.ports";
+const PREFERENCES: &str = "task.placement.preferences";
+
+/// Refuses a spec with too many entries. What is `stored` with more may keep them, but not grow.
+///
+/// # Errors
+/// If a list or map is too long, or all of them together.
+pub fn counts<T: Counted>(spec: &T, stored: Option<&T>) -> Result<(), Invalid> {
+    let (mut new, mut old) = (Counts::default(), Counts::default());
+    spec.count(&mut new);
+    if let Some(stored) = stored {
+        stored.count(&mut old);
+    }
+    let limit = |path: &str, count: usize, had: usize, most: usize| {
+        let mut check = Check::default();
+        let text = format_args!("{count} entries: the most is {most}");
+        check.require(count <= most.max(had), path, text);
+        check.finish()
+    };
+    for (&path, &count) in &new.0 {
+        let most = match path {
+            PORTS => PORTS_MAX,
+            PREFERENCES => PREFERENCES_MAX,
+            _ => ENTRIES_MAX,
+        };
+        limit(path, count, old.0.get(path).copied().unwrap_or(0), most)?;
+    }
+    let (count, had) = (new.0.values().sum(), old.0.values().sum());
+    limit("all lists and maps together", count, had, TOTAL_MAX)
+}
+
+/// A spec with lists or maps.
+pub trait Counted {
+    /// Adds their lengths.
+    fn count(&self, counts: &mut Counts);
+}
+
+/// Numbers of entries by path. What is nested in the entries of a list counts for that list.
+#[derive(Debug, Default)]
+pub struct Counts(BTreeMap<&'static str, usize>);
+
+impl Counts {
+    fn add(&mut self, path: &'static str, entries: usize) {
+        *self.0.entry(path).or_default() += entries;
+    }
+
+    fn options(&mut self, path: &'static str, driver: &Option<Driver>) {
+        self.add(path, driver.as_ref().map_or(0, |d| d.options.len()));
+    }
+
+    fn networks(&mut self, path: &'static str, networks: &[NetworkAttachmentConfig]) {
+        for network in networks {
+            self.add(path, 1 + network.aliases.len() + network.addresses.len());
+            self.add(path, network.driver_attachment_opts.len());
+        }
+    }
+}
+
+impl Counted for Annotations {
+    fn count(&self, counts: &mut Counts) {
+        counts.add("annotations.labels", self.labels.len());
+        counts.add("annotations.indices", self.indices.len());
+    }
+}
+
+impl Counted for SecretSpec {
+    fn count(&self, counts: &mut Counts) {
+        self.annotations.count(counts);
+        counts.options("driver.options", &self.driver);
+        counts.options("templating.options", &self.templating);
+    }
+}
+
+impl Counted for ConfigSpec {
+    fn count(&self, counts: &mut Counts) {
+        self.annotations.count(counts);
+        counts.options("templating.options", &self.templating);
+    }
+}
+
+impl Counted for NetworkSpec {
+    fn count(&self, counts: &mut Counts) {
+        self.annotations.count(counts);
+        counts.options("driver.options", &self.driver);
+        let Some(ipam) = &self.ipam else { return };
+        counts.options("ipam.driver.options", &ipam.driver);
+        for config in &ipam.configs {
+            counts.add("ipam.configs", 1 + config.reserved.len());
+        }
+    }
+}
+
+impl Counted for ClusterSpec {
+    fn count(&self, counts: &mut Counts) {
+        self.annotations.count(counts);
+        counts.options("default_log_driver.options", &self.default_log_driver);
+        for authority in &self.ca.external_cas {
+            counts.add("ca.external_cas", 1 + authority.options.len());
+        }
+    }
+}
+
+impl Counted for ServiceSpec {
+    fn count(&self, counts: &mut Counts) {
+        self.annotations.count(counts);
+        self.task.count(counts);
+        counts.networks("networks", &self.networks);
+        counts.add(PORTS, self.endpoint.as_ref().map_or(0, |e| e.ports.len()));
+        counts.add("options.affinities", self.options.affinities.len());
+        counts.add("options.depends_on", self.options.depends_on.len());
+    }
+}
+
+impl Counted for TaskSpec {
+    fn count(&self, counts: &mut Counts) {
+        counts.networks("task.networks", &self.networks);
+        counts.options("task.log_driver.options", &self.log_driver);
+        counts.add("task.resource_references", self.resource_references.len());
+        for resources in self.resources.limits.iter().chain(self.reservations()) {
+            counts.add("task.resources", resources.generic.len());
+        }
+        if let Some(placement) = &self.placement {
+            counts.add("task.placement.constraints", placement.constraints.len());
+            counts.add(PREFERENCES, placement.preferences.len());
+            counts.add("task.placement.platforms", placement.platforms.len());
+        }
+        if let Some(container) = self.container() {
+            container.count(counts);
+        }
+    }
+}
+
+impl Counted for ContainerSpec {
+    fn count(&self, counts: &mut Counts) {
+        counts.add("task.container.labels", self.labels.len());
+        counts.add("task.container.command", self.command.len());
+        counts.add("task.container.args", self.args.len());
+        counts.add("task.container.env", self.env.len());
+        counts.add("task.container.groups", self.groups.len());
+        counts.add("task.container.sysctls", self.sysctls.len());
+        counts.add("task.container.capability_add", self.capability_add.len());
+        counts.add("task.container.capability_drop", self.capability_drop.len());
+        counts.add("task.container.ulimits", self.ulimits.len());
+        counts.add("task.container.secrets", self.secrets.len());
+        counts.add("task.container.configs", self.configs.len());
+        counts.add("task.container.hosts", self.hosts.len());
+        counts.add("task.container.mounts", self.mounts.len());
+        for volume in self.mounts.iter().filter_map(|mount| mount.volume.as_ref()) {
+            counts.add("task.container.mounts", volume.labels.len());
+            counts.options("task.container.mounts", &volume.driver);
+        }
+        if let Some(dns) = &self.dns {
+            let entries = dns.nameservers.len() + dns.search.len() + dns.options.len();
+            counts.add("task.container.dns", entries);
+        }
+        if let Some(health) = &self.healthcheck {
+            counts.add("task.container.healthcheck.test", health.test.len());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_env(entries: usize) -> ContainerSpec {
+        ContainerSpec {
+            env: vec![String::new(); entries],
+            ..ContainerSpec::default()
+        }
+    }
+
+    #[test]
+    fn what_is_stored_above_the_limit_may_stay_and_shrink_but_not_grow() {
+        assert_eq!(counts(&with_env(ENTRIES_MAX), None), Ok(()));
+        let refused = counts(&with_env(ENTRIES_MAX + 1), None).unwrap_err();
+        assert_eq!(
+            refused.to_string(),
+            "task.container.env: 4097 entries: the most is 4096"
+        );
+        let stored = with_env(30_000);
+        for (entries, passes) in [(29_000, true), (30_000, true), (30_001, false)] {
+            assert_eq!(counts(&with_env(entries), Some(&stored)).is_ok(), passes);
+        }
+    }
+
+    #[test]
+    fn lists_that_fit_one_by_one_are_bounded_together() {
+        let mut spec = with_env(ENTRIES_MAX);
+        for list in [
+            &mut spec.args,
+            &mut spec.command,
+            &mut spec.groups,
+            &mut spec.hosts,
+        ] {
+            list.clone_from(&spec.env);
+        }
+        let refused = counts(&spec, None).unwrap_err().to_string();
+        assert!(refused.contains("together: 20480 entries"), "{refused}");
+    }
+}

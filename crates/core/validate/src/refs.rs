@@ -1,0 +1,176 @@
+//! Checks that need the tables: what a service refers to, and what an update may change.
+
+use std::collections::BTreeMap;
+
+use store::State;
+use types::network::{NODE_NETWORKS, NetworkAttachmentConfig};
+use types::service::{PortConfig, Protocol, PublishMode};
+use types::{Service, ServiceId, ServiceSpec};
+
+use crate::problem::{Check, Invalid};
+use crate::timing::check_timing_refs;
+
+/// Checks what a service refers to: secrets, configs, networks, and that its ports are free.
+/// `id` is the service itself when it exists already.
+///
+/// # Errors
+/// If something does not exist or is taken.
+pub fn service_refs(
+    view: &State,
+    id: Option<ServiceId>,
+    spec: &ServiceSpec,
+) -> Result<(), Invalid> {
+    let mut check = Check::default();
+    check_files(&mut check, view, spec);
+    check_timing_refs(&mut check, view, spec);
+    check_networks(&mut check, view, "networks", &spec.networks);
+    check_networks(&mut check, view, "task.networks", &spec.task.networks);
+    check_ports(&mut check, view, id, spec);
+    check.finish()
+}
+
+/// Checks what an update of a service may not change.
+///
+/// # Errors
+/// If the update changes the mode or the name.
+pub fn service_update(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Invalid> {
+    let mut check = Check::default();
+    let (was, is) = (&old.annotations.name, &new.annotations.name);
+    check.require(
+        was == is,
+        "annotations.name",
+        format_args!("a service cannot be renamed from {was:?} to {is:?}; create another"),
+    );
+    let (was, is) = (old.mode.name(), new.mode.name());
+    check.require(
+        was == is,
+        "mode",
+        format_args!("the mode cannot change from {was} to {is}; create another service"),
+    );
+    check.require(
+        old.networks == new.networks || new.networks == new.task.networks,
+        "networks",
+        "this field is deprecated and cannot change alone, use task.networks",
+    );
+    check.finish()
+}
+
+fn check_files(check: &mut Check, view: &State, spec: &ServiceSpec) {
+    let Some(container) = spec.task.container() else {
+        return;
+    };
+    for (at, wanted) in container.secrets.iter().enumerate() {
+        let have = view.secrets().get(wanted.secret_id).filter(|s| !s.internal);
+        let name = &wanted.secret_name;
+        check.require(
+            have.is_some_and(|s| s.spec.annotations.name == *name),
+            format_args!("task.container.secrets[{at}]"),
+            format_args!("secret not found: {name} with id {}", wanted.secret_id),
+        );
+    }
+    for (at, wanted) in container.configs.iter().enumerate() {
+        let have = view.configs().get(wanted.config_id);
+        let name = &wanted.config_name;
+        check.require(
+            have.is_some_and(|c| c.spec.annotations.name == *name),
+            format_args!("task.container.configs[{at}]"),
+            format_args!("config not found: {name} with id {}", wanted.config_id),
+        );
+    }
+}
+
+/// A task is on networks of the cluster, or on one that every node has by itself.
+fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[NetworkAttachmentConfig]) {
+    for (at, network) in wanted.iter().enumerate() {
+        let target = network.target.as_str();
+        let path = format!("{path}[{at}]");
+        if NODE_NETWORKS.contains(&target) {
+            check.require(
+                wanted.len() == 1,
+                format_args!("{path}.target"),
+                format_args!("{target} cannot be combined with other networks"),
+            );
+            continue;
+        }
+        let known = view.attached_network(target);
+        check.require(
+            known.is_some_and(|network| !network.spec.ingress),
+            format_args!("{path}.target"),
+            format_args!(
+                "there is no network {target:?}: use one of `swarmctl network ls`, or bridge, \
+                 host or none"
+            ),
+        );
+        check.require(
+            network.addresses.is_empty(),
+            format_args!("{path}.addresses"),
+            "the cluster chooses the addresses of tasks",
+        );
+        check.require(
+            network.driver_attachment_opts.is_empty(),
+            format_args!("{path}.driver_attachment_opts"),
+            "there are no such options",
+        );
+    }
+}
+
+/// Two host-mode ports do not meet, since the scheduler keeps their tasks on different nodes.
+fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
+    let key = |port: &PortConfig| (port.published_port, port.protocol);
+    let ports = spec.endpoint.iter().flat_map(|e| &e.ports).enumerate();
+    let fixed = ports.filter(|(_, port)| port.published_port != 0);
+    let mut wanted: BTreeMap<_, _> = fixed
+        .map(|(at, p)| (key(p), (at, p.publish_mode)))
+        .collect();
+    if wanted.is_empty() {
+        return;
+    }
+    let tunnel = (tunnel_port(view), Protocol::Udp);
+    let stored = id.and_then(|id| view.services().get(id));
+    if let Some((at, _)) = wanted.get(&tunnel) {
+        check.require(
+            stored.is_some_and(|own| published(own).any(|port| key(port) == tunnel)),
+            format_args!("endpoint.ports[{at}].published_port"),
+            format_args!(
+                "port {}/udp carries the networks between nodes, choose another",
+                tunnel.0
+            ),
+        );
+    }
+    let publishing = |&(port, protocol): &_| view.services_publishing(protocol, port..=port);
+    let rivals = wanted.keys().flat_map(publishing);
+    let rivals: BTreeMap<_, _> = rivals.map(|(_, service)| (service.id, service)).collect();
+    for other in rivals.into_values().filter(|s| Some(s.id) != id) {
+        for port in published(other) {
+            let Some(&(at, mode)) = wanted.get(&key(port)) else {
+                continue;
+            };
+            if mode == PublishMode::Host && port.publish_mode == PublishMode::Host {
+                continue;
+            }
+            wanted.remove(&key(port));
+            check.fail(
+                format_args!("endpoint.ports[{at}].published_port"),
+                format_args!(
+                    "port {}/{} is published by service {}, choose another",
+                    port.published_port,
+                    port.protocol.name(),
+                    other.spec.annotations.name
+                ),
+            );
+        }
+    }
+}
+
+fn tunnel_port(view: &State) -> u32 {
+    let chosen = view
+        .cluster()
+        .map(|c| c.vxlan_udp_port)
+        .filter(|port| *port != 0);
+    chosen.unwrap_or(overlay::VXLAN_PORT_DEFAULT.into())
+}
+
+fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {
+    let declared = service.spec.endpoint.iter().flat_map(|e| &e.ports);
+    declared.chain(service.endpoint.iter().flat_map(|e| &e.ports))
+}

@@ -1,0 +1,173 @@
+//! Templates that nodes would reject are refused here, before a task is stopped for one that cannot
+//! start. Our nodes know a part of Go's templates, stock engines all of them.
+
+use std::collections::BTreeSet;
+
+use store::State;
+use types::template::{Lookup, TemplateContext, TemplateError, expand_payload, expand_text};
+use types::{ContainerSpec, Driver, Labels, ServiceSpec};
+
+use crate::container::PATH;
+use crate::problem::Check;
+
+/// What an action of a stock engine may begin with: Go's keywords and functions, and SwarmKit's.
+const GO_WORDS: &str = "and block break call config continue define else end env eq false ge gt \
+    html if index join js le len lt ne nil not or print printf println range secret slice \
+    template true urlquery with";
+
+/// How to keep the template of another program.
+const AS_TEXT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
+
+/// Expands what nodes expand, with the labels that the service has. What only stock engines know
+/// passes here; see [`check_supported`].
+pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, labels: &Labels) {
+    let facts = facts(labels);
+    each_template(spec, |path, text| match expand_text(text, &facts) {
+        Err(TemplateError::Unsupported(expression)) if !expression.is_empty() => {}
+        Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
+        Ok(_) => {}
+    });
+}
+
+/// Refuses what none of the nodes that the service may use can expand, in its spec and in its
+/// secrets and configs. What the `stored` spec has already stands in the way of no other change.
+pub(crate) fn check_supported(
+    check: &mut Check,
+    view: &State,
+    (stored, spec): (Option<&ServiceSpec>, &ServiceSpec),
+    may_run_on_stock_engine: impl Fn() -> bool,
+) {
+    let Some(container) = spec.task.container() else {
+        return;
+    };
+    let mut known = BTreeSet::new();
+    if let Some(stored) = stored.and_then(|spec| spec.task.container()) {
+        each_template(stored, |_, text| _ = known.insert(text));
+        each_file(view, stored, |_, text| _ = known.insert(text));
+    }
+    let facts = facts(&spec.annotations.labels);
+    let on_stock_engine = std::cell::LazyCell::new(may_run_on_stock_engine);
+    let is_rejected = |error: &TemplateError, text: &str| match error {
+        TemplateError::Unsupported(action) if !is_go(action, text) => true,
+        _ => !*on_stock_engine,
+    };
+    each_template(container, |path, text| {
+        if !known.contains(text)
+            && let Err(error) = expand_text(text, &facts)
+            && is_rejected(&error, text)
+        {
+            check.fail(
+                path,
+                format_args!("no node can expand it: {error}; {AS_TEXT}"),
+            );
+        }
+    });
+    each_file(view, container, |(kind, name), text| {
+        if !known.contains(text)
+            && let Err(error) = expand_payload(text, &facts, &Anything)
+            && is_rejected(&error, text)
+        {
+            // The error quotes the template.
+            let why = match kind {
+                "secret" => String::new(),
+                _ => format!(": {error}"),
+            };
+            check.fail(
+                format_args!("{PATH}.{kind}s"),
+                format_args!("no node can expand the template in {kind} {name}{why}"),
+            );
+        }
+    });
+}
+
+/// Whether Go may read an action of a template: it begins with no unknown function or variable.
+fn is_go(action: &str, template: &str) -> bool {
+    let mut words = action.split(|c: char| !c.is_alphanumeric() && !"$_".contains(c));
+    let first = words.next().unwrap_or_default();
+    match first.chars().next() {
+        Some('$') => first == "$" || template.contains(":="),
+        Some(c) if c.is_alphabetic() => GO_WORDS.split(' ').any(|word| word == first),
+        _ => true,
+    }
+}
+
+fn facts(labels: &Labels) -> TemplateContext {
+    TemplateContext {
+        service_labels: labels.clone(),
+        ..TemplateContext::default()
+    }
+}
+
+/// Has every secret, config and variable: only the form of a template is judged.
+struct Anything;
+
+impl Lookup for Anything {
+    fn lookup(&self, _: &str, _: &str) -> Result<String, TemplateError> {
+        Ok(String::new())
+    }
+}
+
+/// The secrets and configs of a container that are templates, each once, with kind and name.
+fn each_file<'a>(
+    view: &'a State,
+    spec: &ContainerSpec,
+    mut visit: impl FnMut((&str, &str), &'a str),
+) {
+    let mut seen = BTreeSet::new();
+    let mut file = |which: (&'static str, &'a str), driver: &Option<Driver>, data: &'a [u8]| {
+        if driver
+            .as_ref()
+            .is_some_and(|driver| !driver.name.is_empty())
+            && seen.insert(which)
+            && let Ok(text) = str::from_utf8(data)
+        {
+            visit(which, text);
+        }
+    };
+    for secret in spec
+        .secrets
+        .iter()
+        .filter_map(|s| view.secrets().get(s.secret_id))
+    {
+        let spec = &secret.spec;
+        file(
+            ("secret", &spec.annotations.name),
+            &spec.templating,
+            spec.data.expose(),
+        );
+    }
+    for config in spec
+        .configs
+        .iter()
+        .filter_map(|c| view.configs().get(c.config_id))
+    {
+        let spec = &config.spec;
+        file(
+            ("config", &spec.annotations.name),
+            &spec.templating,
+            &spec.data,
+        );
+    }
+}
+
+/// The fields that nodes expand, with their paths.
+fn each_template<'a>(spec: &'a ContainerSpec, mut visit: impl FnMut(String, &'a str)) {
+    visit(format!("{PATH}.hostname"), &spec.hostname);
+    for (at, line) in spec.env.iter().enumerate() {
+        visit(format!("{PATH}.env[{at}]"), line);
+    }
+    for (at, mount) in spec.mounts.iter().enumerate() {
+        let path = format!("{PATH}.mounts[{at}]");
+        visit(format!("{path}.source"), &mount.source);
+        visit(format!("{path}.target"), &mount.target);
+        let Some(volume) = &mount.volume else {
+            continue;
+        };
+        for (key, value) in &volume.labels {
+            visit(format!("{path}.volume.labels.{key}"), value);
+        }
+        for (key, value) in volume.driver.iter().flat_map(|d| &d.options) {
+            visit(format!("{path}.volume.driver.options.{key}"), value);
+        }
+    }
+}

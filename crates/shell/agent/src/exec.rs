@@ -1,0 +1,182 @@
+//! Runs commands in this node's tasks, and asks its engine about their containers, for whoever asks
+//! the managers for it.
+//!
+//! A command ends with the stream of whoever asked: nothing is left running that nobody sees.
+
+use std::sync::Arc;
+
+use executor::{
+    Command, CommandInput, CommandOutput, EngineRequest, ExecError, Executor, Output,
+    RunningCommand, TerminalSize,
+};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+use types::TaskId;
+use wire::swarm::v1::exec_client::ExecClient;
+use wire::swarm::v1::exec_input::Input;
+use wire::swarm::v1::exec_output::Output as Said;
+use wire::swarm::v1::{self as pb, ExecInput, ExecOffer, ExecOutput, ListenExecRequest};
+
+use crate::limits::{COMMAND_QUEUE_MAX, COMMANDS_MAX};
+use crate::logs::{OwnConnection, anew};
+
+/// Serves the commands of one session.
+#[derive(Clone)]
+pub(crate) struct Runner {
+    pub(crate) executor: Arc<dyn Executor>,
+    /// Offers come over the connection of the session.
+    pub(crate) session: Channel,
+    /// What commands read and write goes over this one.
+    pub(crate) lane: Arc<OwnConnection>,
+}
+
+impl Runner {
+    /// Listens for commands. Never ends.
+    pub(crate) async fn run(self) {
+        anew("offers of commands", || self.listen()).await;
+    }
+
+    async fn listen(&self) -> Result<(), Status> {
+        let mut client = ExecClient::new(self.session.clone());
+        let mut offers = client.listen(ListenExecRequest {}).await?.into_inner();
+        // Dropping the set ends all commands of this session.
+        let mut running = JoinSet::new();
+        while let Some(offer) = offers.message().await? {
+            while running.try_join_next().is_some() {}
+            // Whoever asked hears from the manager that nobody took it.
+            if running.len() < COMMANDS_MAX {
+                running.spawn(self.clone().serve(offer));
+            }
+        }
+        Ok(())
+    }
+
+    async fn serve(self, offer: ExecOffer) {
+        if let Err(status) = self.take(offer).await {
+            tracing::debug!(reason = status.message(), "a command was cut off");
+        }
+    }
+
+    async fn take(&self, offer: ExecOffer) -> Result<(), Status> {
+        let (said, queue) = mpsc::channel(COMMAND_QUEUE_MAX);
+        let taken = output(Said::OfferId(offer.id));
+        let _room = said.try_send(taken);
+        let mut client = ExecClient::new(self.lane.channel().await?);
+        let inputs = client.serve(ReceiverStream::new(queue)).await?;
+        let mut inputs = inputs.into_inner();
+        let begun = match inputs.message().await?.and_then(|m| m.input) {
+            Some(Input::Command(asked)) => self.start(asked).await,
+            Some(Input::Request(asked)) => self.ask(asked).await,
+            _ => Err(ExecError::rejected("the first message names no command")),
+        };
+        let last = match begun {
+            Ok(running) => carry(running, &mut inputs, &said).await?,
+            Err(error) => Said::Failure(error.to_string()),
+        };
+        let _nobody_reads = said.send(output(last)).await;
+        drop(said);
+        // Whoever lets go first cuts off what is still on its way.
+        while inputs.message().await?.is_some() {}
+        Ok(())
+    }
+
+    async fn start(&self, asked: pb::ExecCommand) -> Result<RunningCommand, ExecError> {
+        let task = task_id(&asked.task_id)?;
+        let command = Command {
+            words: asked.words,
+            env: asked.env,
+            user: asked.user,
+            dir: asked.dir,
+            terminal: asked.terminal.map(size),
+            takes_input: asked.takes_input,
+        };
+        self.executor.command(task, command).await
+    }
+
+    async fn ask(&self, asked: pb::EngineRequest) -> Result<RunningCommand, ExecError> {
+        let task = task_id(&asked.task_id)?;
+        let headers = asked.headers.into_iter();
+        let request = EngineRequest {
+            method: asked.method,
+            operation: asked.operation,
+            query: asked.query,
+            headers: headers.map(|h| (h.name, h.value)).collect(),
+            api_minor: asked.api_minor,
+        };
+        self.executor.request(task, request).await
+    }
+}
+
+fn task_id(text: &str) -> Result<TaskId, ExecError> {
+    let refused = |_| ExecError::Rejected(format!("\"{text}\" is not the id of a task"));
+    text.parse().map_err(refused)
+}
+
+fn answer(status: u16, headers: Vec<(String, String)>) -> Said {
+    let header = |(name, value)| pb::Header { name, value };
+    Said::Answer(pb::EngineAnswer {
+        status: status.into(),
+        headers: headers.into_iter().map(header).collect(),
+    })
+}
+
+/// Carries what a command reads and writes; returns the last thing that is to be said of it.
+async fn carry(
+    running: RunningCommand,
+    inputs: &mut Streaming<ExecInput>,
+    said: &mpsc::Sender<ExecOutput>,
+) -> Result<Said, Status> {
+    let RunningCommand {
+        input,
+        output: mut written,
+    } = running;
+    let feed = async {
+        while let Some(told) = inputs.message().await? {
+            let told = match told.input {
+                Some(Input::Data(data)) => CommandInput::Data(data),
+                Some(Input::End(_)) => CommandInput::End,
+                Some(Input::Size(to)) => CommandInput::Size(size(to)),
+                _ => continue,
+            };
+            if input.send(told).await.is_err() {
+                // It has ended; how, is on its way.
+                return std::future::pending().await;
+            }
+        }
+        Err(Status::cancelled("nobody wants the command any more"))
+    };
+    let read = async {
+        while let Some(piece) = written.recv().await {
+            let piece = match piece {
+                Ok(CommandOutput::Data(Output::Stdout, data)) => Said::Stdout(data),
+                Ok(CommandOutput::Data(Output::Stderr, data)) => Said::Stderr(data),
+                Ok(CommandOutput::Answer(status, headers)) => answer(status, headers),
+                Ok(CommandOutput::Taken) => Said::Taken(true),
+                Ok(CommandOutput::Exit(code)) => return Ok(Said::ExitCode(code)),
+                Err(error) => return Ok(Said::Failure(error.to_string())),
+            };
+            let sent = said.send(output(piece)).await;
+            sent.map_err(|_| Status::cancelled("nobody reads the command any more"))?;
+        }
+        Ok(Said::Failure("the command was lost".to_owned()))
+    };
+    tokio::select! {
+        last = read => last,
+        cut = feed => cut,
+    }
+}
+
+fn output(said: Said) -> ExecOutput {
+    ExecOutput { output: Some(said) }
+}
+
+fn size(size: pb::TerminalSize) -> TerminalSize {
+    let fits = |n: u32| u16::try_from(n).unwrap_or(u16::MAX);
+    TerminalSize {
+        rows: fits(size.rows),
+        columns: fits(size.columns),
+    }
+}

@@ -1,0 +1,534 @@
+//! Sends the output of tasks to managers that ask for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use executor::{ExecError, Executor, LogChunk, LogOptions, Output};
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
+use tonic::transport::Channel;
+use transport::STALLING_CALLS_MAX;
+use types::{NodeId, Task, TaskId, TaskState, Timestamp};
+use wire::api::{self, log_broker_client::LogBrokerClient};
+use wire::convert::timestamp;
+
+use crate::limits::{
+    LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_PAUSE, STREAM_RETRY_PAUSE, SUBSCRIPTIONS_MAX,
+};
+use crate::owner::Message;
+use crate::peers::Peer;
+use crate::sessions::{Connect, ConnectError, reach};
+
+/// Serves the log subscriptions of one session.
+#[derive(Clone)]
+pub(crate) struct Publisher {
+    pub(crate) node: NodeId,
+    pub(crate) executor: Arc<dyn Executor>,
+    pub(crate) owner: mpsc::Sender<Message>,
+    pub(crate) tasks_changed: watch::Receiver<()>,
+    /// Subscriptions come over the connection of the session.
+    pub(crate) session: Channel,
+    /// What they ask for leaves over this one.
+    pub(crate) lane: Arc<OwnConnection>,
+}
+
+/// Connections for output alone, opened when somebody asks for some. Readers who stop reading fill
+/// one, and neither heartbeats nor other readers must wait behind them.
+pub(crate) struct OwnConnection {
+    connect: Arc<dyn Connect>,
+    /// `None` for this node's own manager.
+    peer: Option<Peer>,
+    /// The newest, and how many calls it was used for. Older ones end with their last call.
+    channel: Mutex<Option<(Channel, u32)>>,
+}
+
+impl OwnConnection {
+    /// To the manager that has the session.
+    pub(crate) fn new(connect: Arc<dyn Connect>, peer: Option<Peer>) -> Self {
+        let channel = Mutex::default();
+        Self {
+            connect,
+            peer,
+            channel,
+        }
+    }
+
+    async fn open(&self) -> Result<Channel, ConnectError> {
+        match &self.peer {
+            Some(peer) => reach(self.connect.as_ref(), peer).await,
+            None => (self.connect.local()).ok_or_else(|| "this node has no manager".into()),
+        }
+    }
+
+    /// The connection for one call.
+    pub(crate) async fn channel(&self) -> Result<Channel, tonic::Status> {
+        let mut newest = self.channel.lock().await;
+        let unavailable = |error: ConnectError| tonic::Status::unavailable(error.to_string());
+        let (channel, calls) = match newest.take() {
+            Some((channel, calls)) if calls < STALLING_CALLS_MAX => (channel, calls),
+            _ => (self.open().await.map_err(unavailable)?, 0),
+        };
+        *newest = Some((channel.clone(), calls + 1));
+        Ok(channel)
+    }
+}
+
+/// Opens a stream beside a session anew whenever it breaks. Never ends: it must not cost the
+/// session.
+pub(crate) async fn anew<F: Future<Output = Result<(), tonic::Status>>>(
+    what: &str,
+    listen: impl Fn() -> F,
+) {
+    loop {
+        match listen().await {
+            // A manager that does not offer it.
+            Err(status) if status.code() == Code::Unimplemented => {
+                return std::future::pending().await;
+            }
+            Err(status) => tracing::debug!(reason = status.message(), "{what} were cut off"),
+            Ok(()) => {}
+        }
+        sleep(STREAM_RETRY_PAUSE).await;
+    }
+}
+
+impl Publisher {
+    /// Listens for subscriptions. Never ends.
+    pub(crate) async fn run(self) {
+        anew("log subscriptions", || self.listen()).await;
+    }
+
+    async fn listen(&self) -> Result<(), tonic::Status> {
+        let mut client = LogBrokerClient::new(self.session.clone());
+        let request = api::ListenSubscriptionsRequest {};
+        let mut stream = client.listen_subscriptions(request).await?.into_inner();
+        // Dropping the set ends all publishing of this stream.
+        let mut work = JoinSet::new();
+        let mut open: BTreeMap<String, CancellationToken> = BTreeMap::new();
+        let places = Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX));
+        // Also read while no place is free: what frees one is said here.
+        loop {
+            let message = tokio::select! {
+                message = stream.message() => match message? {
+                    Some(message) => message,
+                    None => return Ok(()),
+                },
+                Some(Ok(served)) = work.join_next() => {
+                    // The manager asks a node that listens anew for what it has not seen.
+                    served?;
+                    continue;
+                }
+            };
+            if message.close {
+                if let Some(end) = open.remove(&message.id) {
+                    end.cancel();
+                }
+                continue;
+            }
+            open.retain(|_, end| !end.is_cancelled());
+            let end = CancellationToken::new();
+            open.insert(message.id.clone(), end.clone());
+            work.spawn(self.clone().serve(message, end, places.clone()));
+        }
+    }
+
+    /// Publishes once there is a place, until the subscription is closed. Fails if the manager
+    /// cannot be reached, not if it refuses.
+    async fn serve(
+        self,
+        subscription: api::SubscriptionMessage,
+        end: CancellationToken,
+        places: Arc<Semaphore>,
+    ) -> Result<(), tonic::Status> {
+        let id = subscription.id.clone();
+        let publish = async {
+            let _place = places.acquire().await;
+            self.publish(subscription).await
+        };
+        let result = tokio::select! {
+            () = end.cancelled() => return Ok(()),
+            result = publish => result,
+        };
+        end.cancel();
+        match result {
+            Err(status) if is_cut_off(&status) => Err(status),
+            Err(status) => {
+                let reason = status.message();
+                tracing::debug!(subscription = id, reason, "published logs were refused");
+                Ok(())
+            }
+            Ok(()) => Ok(()),
+        }
+    }
+
+    /// One stream of records for one subscription, closed when there is no more to come.
+    async fn publish(&self, subscription: api::SubscriptionMessage) -> Result<(), tonic::Status> {
+        let (records, queue) = mpsc::channel(LOG_QUEUE_MAX);
+        let id = subscription.id.clone();
+        let message = move |messages, close| api::PublishLogsMessage {
+            subscription_id: id.clone(),
+            messages,
+            close,
+        };
+        // The first line may take long to find: the manager is told at once that it is looked for.
+        let (begins, closing) = (message(Vec::new(), false), message(Vec::new(), true));
+        let batches = ReceiverStream::new(batched(queue)).map(move |lines| message(lines, false));
+        let stream = tokio_stream::once(begins)
+            .chain(batches)
+            .chain(tokio_stream::once(closing));
+        let mut client = LogBrokerClient::new(self.lane.channel().await?);
+        let (sent, ()) = tokio::join!(
+            client.publish_logs(stream),
+            self.collect(subscription, records)
+        );
+        sent.map(drop)
+    }
+
+    /// Reads from every task that matches; following, also from those that come later.
+    async fn collect(
+        &self,
+        subscription: api::SubscriptionMessage,
+        records: mpsc::Sender<api::LogMessage>,
+    ) {
+        let selector = subscription.selector.unwrap_or_default();
+        let options = log_options(&subscription.options.unwrap_or_default());
+        let mut changes = self.tasks_changed.clone();
+        let mut seen = BTreeSet::new();
+        let mut readers = JoinSet::new();
+        loop {
+            changes.mark_unchanged();
+            for (task, _) in tasks(&self.owner).await {
+                if matches(&selector, &task, self.node) && seen.insert(task.id) {
+                    let reader = Reader {
+                        executor: self.executor.clone(),
+                        node: self.node,
+                        owner: self.owner.clone(),
+                        task,
+                        options: options.clone(),
+                        records: records.clone(),
+                    };
+                    readers.spawn(reader.run());
+                }
+            }
+            if !options.follow {
+                while readers.join_next().await.is_some() {}
+                return;
+            }
+            tokio::select! {
+                () = records.closed() => return,
+                changed = changes.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                }
+            }
+            while readers.try_join_next().is_some() {}
+        }
+    }
+}
+
+/// The tasks of this node, and how far each is.
+async fn tasks(owner: &mpsc::Sender<Message>) -> Vec<(Arc<Task>, TaskState)> {
+    let (answer, tasks) = oneshot::channel();
+    // Without an owner the agent is stopping, and there are no tasks to read from.
+    let _gone = owner.send(Message::Tasks(answer)).await;
+    tasks.await.unwrap_or_default()
+}
+
+/// Whether a call failed on its way. What a manager answers itself has no source.
+fn is_cut_off(status: &tonic::Status) -> bool {
+    status.code() == Code::Unavailable || std::error::Error::source(status).is_some()
+}
+
+/// Reads one task.
+struct Reader {
+    executor: Arc<dyn Executor>,
+    node: NodeId,
+    owner: mpsc::Sender<Message>,
+    task: Arc<Task>,
+    /// What is still wanted.
+    options: LogOptions,
+    records: mpsc::Sender<api::LogMessage>,
+}
+
+impl Reader {
+    /// Reads to the end. A follower goes on where it was when an engine that was away is back.
+    async fn run(mut self) {
+        while let Err(error) = self.read().await {
+            if !self.options.follow || self.is_over(&error).await {
+                return say(self.task.id, &error);
+            }
+            tokio::select! {
+                () = sleep(LOG_RETRY_PAUSE) => {}
+                () = self.records.closed() => return,
+            }
+        }
+    }
+
+    /// Reads until there is no more, or something goes wrong. What was read is not wanted again.
+    async fn read(&mut self) -> Result<(), ExecError> {
+        let options = self.options.clone();
+        let mut stream = self.executor.logs(self.task.id, options).await?;
+        while let Some(chunk) = stream.next().await {
+            let chunk = chunk?;
+            let next = chunk.timestamp.plus(Duration::from_nanos(1));
+            self.options.since = self.options.since.max(next);
+            self.options.tail = None;
+            if self.records.send(self.record(chunk)).await.is_err() {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether there will be nothing to read any more after this error.
+    async fn is_over(&self, error: &ExecError) -> bool {
+        if !matches!(error, ExecError::NotFound(_)) {
+            return !error.is_temporary();
+        }
+        // Followed before it was prepared, or after all of it was removed.
+        let tasks = tasks(&self.owner).await;
+        let own = tasks.iter().find(|(task, _)| task.id == self.task.id);
+        own.is_none_or(|(_, state)| state.is_terminal())
+    }
+
+    fn record(&self, chunk: LogChunk) -> api::LogMessage {
+        let stream = match chunk.output {
+            Output::Stdout => api::LogStream::Stdout,
+            Output::Stderr => api::LogStream::Stderr,
+        };
+        let service = self.task.service_id;
+        api::LogMessage {
+            context: Some(api::LogContext {
+                service_id: service.map_or_else(String::new, |id| id.to_string()),
+                node_id: self.node.to_string(),
+                task_id: self.task.id.to_string(),
+            }),
+            timestamp: timestamp(chunk.timestamp),
+            stream: stream.into(),
+            data: chunk.data,
+            attrs: Vec::new(),
+        }
+    }
+}
+
+fn say(task: TaskId, error: &ExecError) {
+    let error = error as &dyn std::error::Error;
+    tracing::info!(%task, error, "the output of a task cannot be read");
+}
+
+/// Gathers what is there, so that a message carries many records when there are many.
+fn batched<T: Send + 'static>(mut queue: mpsc::Receiver<T>) -> mpsc::Receiver<Vec<T>> {
+    let (batches, ready) = mpsc::channel(1);
+    tokio::spawn(async move {
+        loop {
+            let mut batch = Vec::new();
+            if queue.recv_many(&mut batch, LOG_BATCH_MAX).await == 0 {
+                return;
+            }
+            if batches.send(batch).await.is_err() {
+                return;
+            }
+        }
+    });
+    ready
+}
+
+/// Whether a subscription asks for a task: by itself, by its service or by its node.
+fn matches(selector: &api::LogSelector, task: &Task, node: NodeId) -> bool {
+    let service = task.service_id.map(|id| id.to_string());
+    let (id, node) = (task.id.to_string(), node.to_string());
+    selector.task_ids.contains(&id)
+        || service.is_some_and(|s| selector.service_ids.contains(&s))
+        || selector.node_ids.contains(&node)
+}
+
+fn log_options(asked: &api::LogSubscriptionOptions) -> LogOptions {
+    let wants = |stream: api::LogStream| {
+        asked.streams.is_empty() || asked.streams.contains(&i32::from(stream))
+    };
+    // Below zero: -1 - n asks for the last n records. Above zero is read as plain n.
+    let tail = match asked.tail {
+        0 => None,
+        n if n < 0 => Some(n.unsigned_abs() - 1),
+        n => Some(n.unsigned_abs()),
+    };
+    let since = asked.since.map_or(Timestamp::ZERO, |t| {
+        Timestamp::from_parts(t.seconds, t.nanos)
+    });
+    LogOptions {
+        follow: asked.follow,
+        tail,
+        since,
+        stdout: wants(api::LogStream::Stdout),
+        stderr: wants(api::LogStream::Stderr),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use executor::{BoxFuture, Exit, Found, LogStream, Started, TaskRun};
+    use types::node::NodeDescription;
+
+    use super::*;
+
+    /// An executor that has so many lines of a task and nothing else. What is read first breaks off
+    /// after a line. Without lines there is nothing of the task.
+    struct Tape {
+        lines: u64,
+        broke_off: AtomicBool,
+    }
+
+    impl Tape {
+        fn play(&self, task: TaskId, since: Timestamp) -> Result<LogStream, ExecError> {
+            if self.lines == 0 {
+                return Err(ExecError::NotFound(task));
+            }
+            let (sender, stream) = LogStream::channel();
+            for number in since.0.max(1)..=self.lines {
+                let chunk = LogChunk {
+                    timestamp: Timestamp(number),
+                    output: Output::Stdout,
+                    data: number.to_string().into(),
+                };
+                sender.try_send(Ok(chunk)).unwrap();
+                if !self.broke_off.swap(true, Ordering::Relaxed) {
+                    let error = ExecError::retry("the engine restarts");
+                    sender.try_send(Err(error)).unwrap();
+                    break;
+                }
+            }
+            Ok(stream)
+        }
+    }
+
+    impl Executor for Tape {
+        fn name(&self) -> &'static str {
+            "tape"
+        }
+
+        fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn adopt(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn prepare<'a>(&'a self, _: &'a TaskRun) -> BoxFuture<'a, Result<(), ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn start<'a>(&'a self, _: &'a TaskRun) -> BoxFuture<'a, Result<Started, ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn wait(&self, _: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn stop(&self, _: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn kill(&self, _: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn remove(&self, _: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn logs(
+            &self,
+            task: TaskId,
+            options: LogOptions,
+        ) -> BoxFuture<'_, Result<LogStream, ExecError>> {
+            Box::pin(ready(self.play(task, options.since)))
+        }
+    }
+
+    /// Follows a task that wrote so many lines and is in this state.
+    fn follower(lines: u64, state: TaskState) -> (Reader, mpsc::Receiver<api::LogMessage>) {
+        let task = Arc::new(executor::testing::task("web", |_| {}));
+        let (records, written) = mpsc::channel(LOG_QUEUE_MAX);
+        let (owner, mut asked) = mpsc::channel(1);
+        let reader = Reader {
+            executor: Arc::new(Tape {
+                lines,
+                broke_off: AtomicBool::new(false),
+            }),
+            node: executor::testing::node_id(),
+            owner,
+            task: task.clone(),
+            options: LogOptions {
+                follow: true,
+                ..LogOptions::default()
+            },
+            records,
+        };
+        tokio::spawn(async move {
+            while let Some(Message::Tasks(answer)) = asked.recv().await {
+                let _gone = answer.send(vec![(task.clone(), state)]);
+            }
+        });
+        (reader, written)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_goes_on_where_the_output_broke_off() {
+        let (reader, mut written) = follower(3, TaskState::Running);
+        reader.run().await;
+        let mut lines = Vec::new();
+        while let Some(record) = written.recv().await {
+            lines.push(record.data);
+        }
+        assert_eq!(lines, ["1", "2", "3"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn output_is_awaited_only_of_a_task_that_may_still_write_some() {
+        for (state, may_write) in [(TaskState::Preparing, true), (TaskState::Rejected, false)] {
+            let (reader, _written) = follower(0, state);
+            let read = tokio::time::timeout(Duration::from_secs(60), reader.run()).await;
+            assert_eq!(read.is_err(), may_write, "{state}");
+        }
+    }
+
+    #[test]
+    fn a_tail_below_zero_counts_from_minus_one() {
+        let tail = |tail| {
+            log_options(&api::LogSubscriptionOptions {
+                tail,
+                ..Default::default()
+            })
+            .tail
+        };
+        assert_eq!(tail(0), None);
+        assert_eq!(tail(-1), Some(0));
+        assert_eq!(tail(-11), Some(10));
+        assert_eq!(tail(10), Some(10));
+    }
+
+    #[test]
+    fn a_subscription_matches_by_task_service_or_node() {
+        let task = executor::testing::task("web", |_| {});
+        let node = executor::testing::node_id();
+        let mut selector = api::LogSelector::default();
+        assert!(!matches(&selector, &task, node));
+        selector.service_ids = vec![task.service_id.unwrap().to_string()];
+        assert!(matches(&selector, &task, node));
+        selector.service_ids.clear();
+        selector.node_ids = vec![node.to_string()];
+        assert!(matches(&selector, &task, node));
+    }
+}

@@ -1,0 +1,93 @@
+//! A change of the root or of its external authorities, tried before anything is written.
+
+use control::ControlError;
+use control::rotation::{Wish, authorities, is_concerned, wish};
+use pki::files::NodeCredentials;
+use pki::rotation::{Signer, begin};
+use pki::{RootCa, Serial};
+use store::State;
+use types::cluster::RootCa as Roots;
+use types::{Cluster, ClusterSpec, Entropy, NodeId, SecretBytes, Timestamp};
+
+use crate::signing::{Signing, failed, load};
+
+/// The roots that go with new settings for the cluster at `version`, if those concern them.
+/// Whoever signs from then on has signed a trial certificate, whose key is thrown away.
+///
+/// # Errors
+/// In one sentence, why the cluster could not work with these settings.
+pub async fn prepare(
+    state: &State,
+    (version, spec): (u64, &mut ClusterSpec),
+    shown: Option<&NodeCredentials>,
+    now: Timestamp,
+    entropy: &mut (dyn Entropy + Send),
+) -> Result<Option<Roots>, ControlError> {
+    let Some(old) = state
+        .cluster()
+        .filter(|c| is_concerned(&c.spec.ca, &spec.ca))
+    else {
+        return Ok(None);
+    };
+    if old.meta.version != version {
+        return Err(failed(
+            "update out of sequence: the cluster has changed; read it again and repeat",
+        ));
+    }
+    validate::counts(&*spec, Some(&old.spec))?;
+    validate::cluster(spec)?;
+    let wish = wish(state, old, &mut spec.ca, now)?;
+    let mut new = Cluster::clone(old);
+    new.spec.ca = spec.ca.clone();
+    let signing = Signing {
+        cluster: &new,
+        shown,
+        now,
+        serial: Serial::draw(entropy),
+    };
+    new.root_ca = match wish {
+        Wish::Roots(roots) => roots,
+        Wish::Successor(certificate, key) => rotate(signing, old, certificate, key).await?,
+        Wish::Fresh => {
+            let root = RootCa::generate(now, Serial::draw(entropy)).map_err(failed)?;
+            let key = SecretBytes::new(root.key_pem().expose().as_bytes());
+            rotate(signing, old, root.certificate_pem().to_vec(), key).await?
+        }
+    };
+    let trial = Signing {
+        cluster: &new,
+        shown,
+        now,
+        serial: Serial::draw(entropy),
+    };
+    // Nothing has changed, so there is nothing to wait for and try again.
+    trial
+        .manager(NodeId::random(entropy))
+        .await
+        .map_err(failed)?;
+    Ok(Some(new.root_ca))
+}
+
+async fn rotate(
+    signing: Signing<'_>,
+    old: &Cluster,
+    certificate: Vec<u8>,
+    key: SecretBytes,
+) -> Result<Roots, ControlError> {
+    let successor = Signer {
+        certificate: &certificate,
+        key: &key,
+        bridges: &[],
+    };
+    let config = &signing.cluster.spec.ca;
+    if authorities(config, &certificate).is_empty() {
+        load(successor)?;
+    }
+    // The new settings need not name the authority of the root that goes.
+    let cluster = match authorities(config, &old.root_ca.ca_cert).is_empty() {
+        true => old,
+        false => signing.cluster,
+    };
+    let bridge = Signing { cluster, ..signing }.bridge(successor).await?;
+    Ok(begin(&old.root_ca, certificate, key, &bridge))
+}

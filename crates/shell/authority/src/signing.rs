@@ -1,0 +1,118 @@
+//! Signatures of a root, wherever its key is.
+
+use control::ControlError;
+use control::rotation::authorities;
+use pki::csr::CheckedCsr;
+use pki::files::NodeCredentials;
+use pki::rotation::Signer;
+use pki::successor::{check_bridge, check_leaf};
+use pki::{CertificateOrder, Csr, RootCa, Serial};
+use serde_json::json;
+use types::{Cluster, NodeId, NodeRole, Timestamp, defaults};
+
+use crate::cfssl;
+
+/// Profile under which an external authority signs other authorities: SwarmKit's name.
+const CA_PROFILE: &str = "CA";
+
+/// What one signature takes.
+#[derive(Clone, Copy)]
+pub struct Signing<'a> {
+    /// Whose root signs.
+    pub cluster: &'a Cluster,
+    /// What an external authority is shown if it asks for a certificate.
+    pub shown: Option<&'a NodeCredentials>,
+    /// The present.
+    pub now: Timestamp,
+    /// Freshly drawn.
+    pub serial: Serial,
+}
+
+pub(crate) fn failed(why: impl ToString) -> ControlError {
+    ControlError::Precondition(why.to_string())
+}
+
+impl Signing<'_> {
+    /// The chain for a node. External authorities go before the key in the tables.
+    ///
+    /// # Errors
+    /// If the request is none, or nobody signs it.
+    pub async fn node(
+        &self,
+        id: NodeId,
+        role: NodeRole,
+        csr: &[u8],
+    ) -> Result<String, ControlError> {
+        let checked = CheckedCsr::parse(csr).map_err(|e| ControlError::Argument(e.to_string()))?;
+        let (config, signer) = (&self.cluster.spec.ca, Signer::of(&self.cluster.root_ca));
+        let order = CertificateOrder {
+            csr: &checked,
+            node_id: id,
+            role,
+            cluster_id: self.cluster.id,
+            now: self.now,
+            validity: config
+                .node_cert_expiry
+                .unwrap_or(defaults::NODE_CERT_EXPIRY),
+            serial: self.serial,
+        };
+        let external = authorities(config, signer.certificate);
+        if external.is_empty() {
+            return pki::issue(&load(signer)?, &order).map_err(failed);
+        }
+        let names = json!([{"O": order.cluster_id.to_string(), "OU": pki::ou_of(role)}]);
+        let request = json!({
+            "certificate_request": String::from_utf8_lossy(csr),
+            "hosts": order.names(),
+            "subject": {"CN": id.to_string(), "names": names},
+        });
+        let check = |answer: &str| check_leaf(answer, &order, signer.certificate);
+        let leaf = cfssl::sign(&external, self.shown, &request, check).await;
+        Ok(leaf.map_err(ControlError::Unavailable)? + &String::from_utf8_lossy(signer.bridges))
+    }
+
+    /// Whole credentials of a manager, with a new key, checked as the nodes would check them.
+    ///
+    /// # Errors
+    /// If nobody signs, or what was signed does not lead to the root that nodes trust.
+    pub async fn manager(&self, id: NodeId) -> Result<NodeCredentials, ControlError> {
+        let (csr, key) = Csr::generate().map_err(failed)?;
+        let chain = self
+            .node(id, NodeRole::Manager, csr.pem().as_bytes())
+            .await?;
+        let checked = NodeCredentials::check(&self.cluster.root_ca.ca_cert, &chain, key, self.now);
+        checked.map_err(|why| failed(format!("nodes would refuse what this root signs ({why})")))
+    }
+
+    /// A successor of the trusted root, signed by that.
+    pub(crate) async fn bridge(&self, successor: Signer<'_>) -> Result<String, ControlError> {
+        let trusted = Signer::trusted(&self.cluster.root_ca);
+        let external = authorities(&self.cluster.spec.ca, trusted.certificate);
+        if !trusted.key.is_empty() || external.is_empty() {
+            let signed = load(trusted)?.cross_sign(successor.certificate, self.serial);
+            return signed.map_err(failed);
+        }
+        if successor.key.is_empty() {
+            return Err(failed(
+                "one external root cannot follow another, since a request to cross-sign needs the \
+                 key; rotate to a root of the cluster's own first",
+            ));
+        }
+        let csr = load(successor)?.request().map_err(failed)?;
+        let request = json!({"certificate_request": csr.pem(), "profile": CA_PROFILE});
+        let (new, old) = (successor.certificate, trusted.certificate);
+        let check = |answer: &str| check_bridge(answer, new, old, self.now);
+        let signed = cfssl::sign(&external, self.shown, &request, check).await;
+        signed.map_err(failed)
+    }
+}
+
+pub(crate) fn load(signer: Signer<'_>) -> Result<RootCa, ControlError> {
+    if signer.key.is_empty() {
+        return Err(failed(
+            "nobody could sign for the root: it needs its key (--ca-key) or an external authority \
+             (--external-ca)",
+        ));
+    }
+    signer.load().map_err(failed)
+}

@@ -1,0 +1,201 @@
+//! Deletes UDP flows from the kernel's connection tracking, over netlink.
+//!
+//! Rules choose a task for the first packet of a flow only, and the flow of a sender that is never
+//! silent never expires. Numbers are those of `linux/netfilter/nfnetlink_conntrack.h`.
+
+use std::io::{self, Read};
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use nix::libc::{AF_NETLINK, ENOENT, NETLINK_NETFILTER};
+use socket2::{Socket, Type};
+
+const NLMSG_ERROR: u16 = 2;
+const NLMSG_DONE: u16 = 3;
+const CT_GET: u16 = 0x101;
+const CT_DELETE: u16 = 0x102;
+
+const NLM_F_REQUEST: u16 = 1;
+const NLM_F_ACK: u16 = 4;
+const NLM_F_DUMP: u16 = 0x300;
+const NLA_F_NESTED: u16 = 0x8000;
+const NLA_TYPE_MASK: u16 = 0x3fff;
+
+const CTA_TUPLE_ORIG: u16 = 1;
+const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_MARK: u16 = 8;
+const CTA_FILTER: u16 = 25;
+const CTA_FILTER_ORIG_FLAGS: u16 = 1;
+const CTA_FILTER_F_PROTO_NUM: u32 = 1 << 3;
+const CTA_TUPLE_IP: u16 = 1;
+const CTA_TUPLE_PROTO: u16 = 2;
+const CTA_PROTO_NUM: u16 = 1;
+
+/// The attributes with address and port of one end of a tuple.
+const SOURCE: (u16, u16) = (1, 2);
+const DESTINATION: (u16, u16) = (2, 3);
+
+const UDP: u8 = 17;
+const HEADER_BYTES: usize = 16;
+
+/// Netfilter's own header: IPv4, version 0.
+const NFGENMSG: [u8; 4] = [2, 0, 0, 0];
+
+/// The kernel sends at most 32 KiB at a time.
+const BUFFER_BYTES: usize = 64 << 10;
+
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A UDP flow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Flow {
+    /// Where the client sends.
+    pub(crate) asked: SocketAddrV4,
+    /// Where that is led; the same if no rule applied.
+    pub(crate) target: SocketAddrV4,
+    pub(crate) mark: u32,
+}
+
+/// Deletes stale flows of the thread's namespace. Everything else works on a kernel that refuses.
+pub(crate) fn forget(is_stale: impl Fn(&Flow) -> bool) {
+    static TOLD: std::sync::Once = std::sync::Once::new();
+    if let Err(error) = delete(is_stale) {
+        TOLD.call_once(|| {
+            tracing::warn!(
+                %error,
+                "UDP senders stay with tasks that have gone; try `modprobe nf_conntrack_netlink`"
+            );
+        });
+    }
+}
+
+fn delete(is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
+    let socket = Socket::new(AF_NETLINK.into(), Type::RAW, Some(NETLINK_NETFILTER.into()))?;
+    socket.set_read_timeout(Some(ANSWER_TIME_MAX))?;
+    let mut stale = Vec::new();
+    call(&socket, (CT_GET, NLM_F_DUMP), &only_udp(), |entry| {
+        if flow(entry).is_some_and(|flow| is_stale(&flow)) {
+            stale.extend(find(entry, CTA_TUPLE_ORIG).map(|tuple| nested(CTA_TUPLE_ORIG, tuple)));
+        }
+    })?;
+    for tuple in stale {
+        match call(&socket, (CT_DELETE, NLM_F_ACK), &tuple, |_| {}) {
+            Err(error) if error.raw_os_error() == Some(ENOENT) => {}
+            deleted => deleted?,
+        }
+    }
+    Ok(())
+}
+
+/// Kernels before 5.8 know no filter and list everything.
+fn only_udp() -> Vec<u8> {
+    let protocol = nested(CTA_TUPLE_PROTO, &attribute(CTA_PROTO_NUM, &[UDP]));
+    let flags = attribute(CTA_FILTER_ORIG_FLAGS, &CTA_FILTER_F_PROTO_NUM.to_ne_bytes());
+    [
+        nested(CTA_TUPLE_ORIG, &protocol),
+        nested(CTA_FILTER, &flags),
+    ]
+    .concat()
+}
+
+/// Sends a request, and shows `each` the attributes of every entry of the answer.
+fn call(
+    mut socket: &Socket,
+    (kind, flags): (u16, u16),
+    attributes: &[u8],
+    mut each: impl FnMut(&[u8]),
+) -> io::Result<()> {
+    let length = (HEADER_BYTES + NFGENMSG.len() + attributes.len()) as u32;
+    let (kind, flags) = (kind.to_ne_bytes(), (flags | NLM_F_REQUEST).to_ne_bytes());
+    let header = [&length.to_ne_bytes()[..], &kind, &flags, &[0; 8]].concat();
+    socket.send(&[&header[..], &NFGENMSG, attributes].concat())?;
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        let length = socket.read(&mut buffer)?;
+        for (kind, body) in messages(&buffer[..length]) {
+            if matches!(kind, NLMSG_ERROR | NLMSG_DONE) {
+                return match body.first_chunk().map(|code| i32::from_ne_bytes(*code)) {
+                    Some(code @ ..0) => Err(io::Error::from_raw_os_error(-code)),
+                    _ => Ok(()),
+                };
+            }
+            each(body.get(NFGENMSG.len()..).unwrap_or_default());
+        }
+    }
+}
+
+fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let [a, b, c, d, e, f] = *bytes.first_chunk()?;
+        let length = u32::from_ne_bytes([a, b, c, d]) as usize;
+        let body = bytes.get(HEADER_BYTES..length)?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((u16::from_ne_bytes([e, f]), body))
+    })
+}
+
+fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = (4 + value.len()) as u16;
+    let mut bytes = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), value].concat();
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
+}
+
+fn nested(kind: u16, attributes: &[u8]) -> Vec<u8> {
+    attribute(kind | NLA_F_NESTED, attributes)
+}
+
+fn find(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    loop {
+        let [a, b, c, d] = *attributes.first_chunk()?;
+        let length = usize::from(u16::from_ne_bytes([a, b]));
+        let value = attributes.get(4..length)?;
+        if u16::from_ne_bytes([c, d]) & NLA_TYPE_MASK == kind {
+            return Some(value);
+        }
+        attributes = attributes.get(length.next_multiple_of(4)..)?;
+    }
+}
+
+/// `None` for what is not UDP.
+fn flow(entry: &[u8]) -> Option<Flow> {
+    let end = |tuple, (address, port)| {
+        let tuple = find(entry, tuple)?;
+        let protocol = find(tuple, CTA_TUPLE_PROTO)?;
+        let address: [u8; 4] = *find(find(tuple, CTA_TUPLE_IP)?, address)?.first_chunk()?;
+        let port = u16::from_be_bytes(*find(protocol, port)?.first_chunk()?);
+        let is_udp = find(protocol, CTA_PROTO_NUM)? == [UDP];
+        is_udp.then(|| SocketAddrV4::new(Ipv4Addr::from(address), port))
+    };
+    let mark = find(entry, CTA_MARK).and_then(<[u8]>::first_chunk);
+    Some(Flow {
+        asked: end(CTA_TUPLE_ORIG, DESTINATION)?,
+        target: end(CTA_TUPLE_REPLY, SOURCE)?,
+        mark: mark.map_or(0, |mark| u32::from_be_bytes(*mark)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn attributes_of_any_length_are_found_again(values in vec(vec(any::<u8>(), 0..9), 0..6)) {
+            let all: Vec<_> = (1..).zip(&values).flat_map(|(n, v)| nested(n, v)).collect();
+            for (kind, value) in (1..).zip(&values) {
+                prop_assert_eq!(find(&all, kind), Some(&value[..]));
+            }
+            prop_assert_eq!(find(&all, 0), None);
+        }
+
+        #[test]
+        fn any_bytes_are_read_to_an_end(bytes in vec(prop_oneof![Just(0), 0..40u8], 0..48)) {
+            prop_assert!(messages(&bytes).count() <= bytes.len() / HEADER_BYTES);
+            prop_assert_eq!(flow(&bytes), None);
+        }
+    }
+}

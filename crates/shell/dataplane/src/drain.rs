@@ -1,0 +1,70 @@
+//! Holds the stop of a task back until no node sends to it and its last requests are answered.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use overlay::{Attached, Backend, Directory, Mesh};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use types::TaskId;
+use types::service::Protocol;
+
+/// How long the news that a task does not serve may come after the order to stop it.
+const NEWS_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// A second for the other nodes, which are told together with this one, and one for requests.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
+
+/// How a task stands on one network, or in the mesh.
+struct Balancing {
+    serves: bool,
+    /// Whether another task takes its clients.
+    is_covered: bool,
+}
+
+/// Waits until a task that is to stop may get its signal. Where no other task takes its clients,
+/// waiting would only keep them from its successor.
+pub(crate) async fn wait(mut told: watch::Receiver<Option<Attached>>, task: TaskId) {
+    let is_out = |told: &Option<Attached>| standings(told, task).all(|s| !s.serves);
+    drop(timeout(NEWS_TIME_MAX, told.wait_for(is_out)).await);
+    let is_covered = standings(&told.borrow(), task).any(|s| s.is_covered);
+    if is_covered {
+        sleep(DRAIN_TIME).await;
+    }
+}
+
+fn standings(told: &Option<Attached>, task: TaskId) -> impl Iterator<Item = Balancing> {
+    told.iter().flat_map(move |attached| {
+        let mesh = attached.mesh.as_ref().and_then(|mesh| in_mesh(mesh, task));
+        let networks = attached.networks.values();
+        networks
+            .filter_map(move |directory| on_network(directory, task))
+            .chain(mesh)
+    })
+}
+
+fn on_network(directory: &Directory, task: TaskId) -> Option<Balancing> {
+    let entries = || directory.entries().values();
+    let own = entries().find(|entry| entry.task == task)?;
+    Some(Balancing {
+        serves: own.serves,
+        is_covered: entries().any(|e| e.serves && e.task != task && e.service == own.service),
+    })
+}
+
+fn in_mesh(mesh: &Mesh, task: TaskId) -> Option<Balancing> {
+    let own = mesh.backends.get(&task)?;
+    let ports: BTreeSet<_> = ports_of(own).collect();
+    let mut others = mesh
+        .backends
+        .iter()
+        .filter(|(id, b)| b.serves && **id != task);
+    Some(Balancing {
+        serves: own.serves,
+        is_covered: others.any(|(_, other)| ports_of(other).any(|port| ports.contains(&port))),
+    })
+}
+
+fn ports_of(backend: &Backend) -> impl Iterator<Item = (Protocol, u32)> {
+    backend.ports().map(|p| (p.protocol, p.published_port))
+}

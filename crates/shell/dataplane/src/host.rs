@@ -1,0 +1,96 @@
+//! What the machine has of its own: addresses, routes, listening ports.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::net::Ipv4Addr;
+
+use types::Subnet;
+use types::network::plain_address;
+
+use crate::namespace::{CommandError, Tool};
+
+/// State of a listening socket in `/proc/net/tcp`.
+const LISTEN: &str = "0A";
+
+/// The word that follows another in what `ip` prints.
+pub(crate) fn word_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    let mut words = text.split_whitespace().skip_while(|word| *word != key);
+    words.nth(1)
+}
+
+/// Its addresses.
+pub(crate) fn addresses() -> Result<Vec<Ipv4Addr>, CommandError> {
+    let shown = Tool::Ip.run(&["-4", "-o", "addr", "show"])?;
+    let address = |line| plain_address(word_after(line, "inet")?);
+    Ok(shown.lines().filter_map(address).collect())
+}
+
+/// The MTU of the link that has an address.
+pub(crate) fn mtu_at(address: Ipv4Addr) -> Option<u16> {
+    let address = address.to_string();
+    let shown = Tool::Ip.run(&["-o", "addr", "show", "to", &address]).ok()?;
+    let device = shown.split_whitespace().nth(1)?;
+    let link = Tool::Ip.run(&["-o", "link", "show", "dev", device]).ok()?;
+    word_after(&link, "mtu")?.parse().ok()
+}
+
+/// The subnets that this machine has routes to, the largest first. Default routes are left out,
+/// also the halves that VPNs make of them, and so are link-local ones.
+pub fn routes() -> Vec<Subnet> {
+    routes_in(&fs::read_to_string("/proc/net/route").unwrap_or_default())
+}
+
+fn routes_in(table: &str) -> Vec<Subnet> {
+    let route = |line: &str| {
+        let number = |n| u32::from_str_radix(line.split_whitespace().nth(n)?, 16).ok();
+        let base = Ipv4Addr::from(number(1)?.to_ne_bytes());
+        let prefix_len = u8::try_from(number(7)?.count_ones()).ok()?;
+        (prefix_len >= 8 && !base.is_link_local()).then_some((prefix_len, base))
+    };
+    let sorted: BTreeSet<_> = table.lines().filter_map(route).collect();
+    let subnet = |(prefix_len, base): (u8, Ipv4Addr)| Subnet::of(base.into(), prefix_len);
+    sorted.into_iter().filter_map(subnet).collect()
+}
+
+/// The TCP ports at which programs listen.
+pub(crate) fn listening() -> BTreeSet<u32> {
+    let port = |line: String| {
+        let words: Vec<_> = line.split_whitespace().collect();
+        let [_, local, _, LISTEN, ..] = words[..] else {
+            return None;
+        };
+        u32::from_str_radix(local.split_once(':')?.1, 16).ok()
+    };
+    // Listeners come first; the connections behind them may be many.
+    let read = |file| {
+        let lines = BufReader::new(file).lines().skip(1);
+        lines.map_while(Result::ok).map_while(port)
+    };
+    let files = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::File::open);
+    files.into_iter().flatten().flat_map(read).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn routes_to_everywhere_and_those_of_the_mesh_are_left_out() {
+        let table = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU\n\
+                     eth0 00000000 0100000A 0003 0 0 0 00000000 0\n\
+                     tun0 00000080 0100000A 0003 0 0 0 00000080 0\n\
+                     eth0 0001000A 00000000 0001 0 0 0 00FFFFFF 0\n\
+                     vxmesh 0240FEA9 00000000 0005 0 0 0 FFFFFFFF 0\n\
+                     docker0 000011AC 00000000 0001 0 0 0 0000FFFF 0\n";
+        let found: Vec<_> = routes_in(table).iter().map(Subnet::to_string).collect();
+        assert_eq!(found, ["172.17.0.0/16", "10.0.1.0/24"]);
+    }
+
+    #[test]
+    fn a_listener_is_seen() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        assert!(listening().contains(&listener.local_addr().unwrap().port().into()));
+    }
+}

@@ -1,0 +1,43 @@
+//! Carries packets between tasks on the networks of the cluster, and tells them each other's names.
+//!
+//! Each network has a network namespace on each node with tasks on it, with a bridge, a VXLAN
+//! device and one port for each task. Managers say who is where, so nothing is learnt from packets,
+//! nothing floods and nobody gossips. The engine hands over the containers through its plugin
+//! protocol.
+//!
+//! | file | |
+//! |---|---|
+//! | `plane` | makes the kernel hold what managers say |
+//! | `segment` | one network in the kernel |
+//! | `mesh` | the ports that every node opens |
+//! | `drain` | holds the stop of a task back until nothing is sent to it |
+//! | `conntrack` | deletes UDP flows that lead to tasks which have gone |
+//! | `probe`, `trouble` | whether packets pass between nodes, and what else is wrong |
+//! | `script` | what is told to `ip`, `bridge` and `nft`: texts, made by pure functions |
+//! | `plugin` | the protocol by which the engine asks for the ports of containers |
+//! | `resolver`, `message` | answers what names mean |
+//! | `host` | the machine's own addresses, routes and ports |
+//! | `namespace` | running commands, and work in other namespaces |
+//!
+//! Nothing here chooses addresses or knows what a task runs. What it made stays when the process
+//! ends: tasks go on talking to each other, and the next process takes it over.
+
+mod conntrack;
+mod drain;
+mod host;
+mod mesh;
+mod message;
+mod namespace;
+mod plane;
+mod plugin;
+mod probe;
+mod resolver;
+mod script;
+mod segment;
+mod trouble;
+
+pub use host::routes;
+pub use namespace::CommandError;
+pub use plane::{Plane, PlaneError, take_down};
+pub use plugin::{ADDRESS_OPTION, DRIVER, NETWORK_OPTION, PLUGIN_DIR, TASK_OPTION};
+pub use resolver::Names;

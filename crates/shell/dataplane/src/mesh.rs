@@ -1,0 +1,370 @@
+//! The routing mesh on this node: tunnels to the others, and rules that lead to tasks.
+
+mod rules;
+#[cfg(test)]
+mod tests;
+mod tunnel;
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use overlay::{Gate, Mesh};
+use types::{NodeId, TaskId};
+
+use self::rules::Ways;
+use self::tunnel::{BRIDGES, MARK, MARK_MASK, RULE_PRIORITY, TUNNEL, Tunnels};
+use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+use crate::plane::Running;
+use crate::script::{Changes, Reach, mac};
+use crate::segment::set;
+use crate::{conntrack, host};
+
+/// The engine's chain for rules of others; it drops what nothing lets through.
+const USER_CHAIN: &str = "DOCKER-USER";
+
+/// Somewhere that nobody is (RFC 5737): the way there shows by which address a container is left.
+const SOMEWHERE_ELSE: &str = "192.0.2.1";
+
+/// What a tunnel adds to a packet.
+const VXLAN_BYTES: u16 = 50;
+
+/// What the kernel holds of the mesh.
+#[derive(Debug, Default)]
+pub(crate) struct Gateway {
+    /// Nothing is left of the mesh.
+    is_clean: bool,
+    own: Option<Device>,
+    tunnels: Tunnels,
+    rules: String,
+    /// Where UDP flows may lead; `None` if they were not looked at yet.
+    udp: Option<Ways>,
+    /// Tasks of this node that ports lead to, with the process that each was found by.
+    local: BTreeMap<TaskId, (i32, Ipv4Addr)>,
+}
+
+/// What managers say that a node's mesh is.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Told<'a> {
+    pub(crate) node: NodeId,
+    pub(crate) mesh: &'a Mesh,
+    /// Those of the networks that the node is on.
+    pub(crate) subnets: &'a [String],
+}
+
+impl Gateway {
+    /// Makes the kernel hold what managers say. After a failure everything is made anew.
+    pub(crate) async fn follow(
+        &mut self,
+        told: Option<Told<'_>>,
+        running: &Running,
+    ) -> Result<(), CommandError> {
+        let gate = told.and_then(|told| Some((told, told.mesh.nodes.get(&told.node)?)));
+        let Some((told, gate)) = gate else {
+            if !self.is_clean {
+                *self = Self::default();
+                remove().await?;
+                self.is_clean = true;
+            }
+            return Ok(());
+        };
+        let had = std::mem::take(self);
+        *self = had.followed(told, *gate, running).await?;
+        Ok(())
+    }
+
+    async fn followed(
+        mut self,
+        told: Told<'_>,
+        gate: Gate,
+        running: &Running,
+    ) -> Result<Self, CommandError> {
+        let wanted = tunnel::tunnels(told.mesh, told.node);
+        let own = Device::of(told.mesh, gate.address);
+        if self.own != Some(own) {
+            open(own, gate.host, wanted.clone()).await?;
+            self.own = Some(own);
+            self.tunnels.clear();
+            self.rules.clear();
+            self.udp = None;
+            self.is_clean = false;
+        }
+        dig(&self.tunnels, &wanted).await?;
+        self.tunnels = wanted;
+        self.find(told, running).await;
+        let local = self
+            .local
+            .iter()
+            .map(|(task, (_, address))| (*task, *address));
+        let local = local.collect();
+        let rules = rules::rules(told.mesh, told.node, told.subnets, &local);
+        if rules != self.rules {
+            let text = rules.clone();
+            on_own_thread(move || {
+                let_out()?;
+                Tool::Nft.script(&text)
+            })
+            .await?;
+            self.rules = rules;
+        }
+        let udp = Ways::find(told.mesh, told.node, &local).of_udp();
+        if self.udp.as_ref() != Some(&udp) {
+            self.udp = Some(udp.clone());
+            on_own_thread(move || forget_flows(&udp)).await?;
+        }
+        Ok(self)
+    }
+
+    /// Finds out the addresses of the tasks here that ports lead to.
+    async fn find(&mut self, told: Told<'_>, running: &Running) {
+        let process = |task: &TaskId| {
+            let backend = told.mesh.backends.get(task)?;
+            let here = running.get(task).filter(|_| backend.node == told.node);
+            here.copied()
+        };
+        self.local
+            .retain(|task, (pid, _)| process(task) == Some(*pid));
+        for task in told.mesh.backends.keys() {
+            if let (Some(pid), false) = (process(task), self.local.contains_key(task))
+                && let Some(address) = address_of(pid).await
+            {
+                self.local.insert(*task, (pid, address));
+            }
+        }
+    }
+
+    /// Finds out whether others have removed what the kernel was told; if so, the next
+    /// [`follow`](Self::follow) tells it again.
+    pub(crate) async fn look(&mut self) {
+        let Some(own) = self.own else { return };
+        let tunnels = self.tunnels.len();
+        let look = move || {
+            let ways_back = Tool::Ip.run(&["-4", "rule", "show"])?;
+            let ours = format!("{RULE_PRIORITY}:");
+            let ways_back = ways_back.lines().filter(|line| line.starts_with(&ours));
+            Ok(own.is_there()
+                && ways_back.count() >= tunnels * BRIDGES.len()
+                && Tool::Nft
+                    .run(&["list", "table", "ip", "swarmd_mesh"])
+                    .is_ok()
+                && is_let_through()?)
+        };
+        match on_own_thread(look).await {
+            Ok(true) => {}
+            Ok(false) => {
+                tracing::warn!("something removed rules of the routing mesh; they are made again");
+                self.own = None;
+            }
+            Err(error) => tracing::warn!(%error, "cannot see whether the routing mesh is whole"),
+        }
+    }
+}
+
+fn forget_flows(ways: &Ways) -> Result<(), CommandError> {
+    let own = host::addresses()?;
+    conntrack::forget(|flow| ways.is_stale(flow, &own));
+    Ok(())
+}
+
+/// The address by which a container is reached from its node; `None` if it has ended or has no way
+/// out.
+async fn address_of(pid: i32) -> Option<Ipv4Addr> {
+    let ask = || Tool::Ip.run(&["-4", "route", "get", SOMEWHERE_ELSE]);
+    let route = Namespace::of_process(pid).within(ask).await.ok()?;
+    host::word_after(&route, "src")?.parse().ok()
+}
+
+/// The device of the tunnels, as one of this node's is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Device {
+    /// The node's address in the tunnels.
+    address: Ipv4Addr,
+    vni: u32,
+    mtu: u16,
+    /// UDP port of the traffic between nodes.
+    port: u16,
+}
+
+impl Device {
+    fn of(mesh: &Mesh, address: Ipv4Addr) -> Self {
+        Self {
+            address,
+            vni: mesh.network.vni().unwrap_or_default(),
+            mtu: mesh.network.mtu(),
+            port: mesh.vxlan_port,
+        }
+    }
+
+    fn is_there(&self) -> bool {
+        let addresses = Tool::Ip.run(&["-4", "-o", "addr", "show", "dev", TUNNEL]);
+        let link = Tool::Ip.run(&["-d", "-o", "link", "show", "dev", TUNNEL]);
+        let (own, vni) = (
+            format!(" {}/32 ", self.address),
+            format!(" id {} ", self.vni),
+        );
+        let port = format!(" dstport {} ", self.port);
+        addresses.is_ok_and(|text| text.contains(&own))
+            && link.is_ok_and(|text| text.contains(&vni) && text.contains(&port))
+    }
+
+    fn make(&self) -> Result<(), CommandError> {
+        Tool::Ip.try_script(&format!("link del {TUNNEL}\n"));
+        let Self {
+            address,
+            vni,
+            mtu,
+            port,
+        } = self;
+        let mac = mac(*address);
+        Tool::Ip.script(&format!(
+            "link add {TUNNEL} address {mac} mtu {mtu} \
+             type vxlan id {vni} dstport {port} nolearning proxy\n\
+             link set {TUNNEL} up\n\
+             addr add {address}/32 dev {TUNNEL}\n"
+        ))
+    }
+}
+
+/// Makes the device of the tunnels, unless an earlier process did, and closes those that it has and
+/// should not have.
+async fn open(own: Device, host: Option<Ipv4Addr>, wanted: Tunnels) -> Result<(), CommandError> {
+    on_own_thread(move || {
+        if !own.is_there() {
+            own.make()?;
+        }
+        // Not every link passes fragments.
+        if let Some(link) = host.and_then(host::mtu_at) {
+            let mtu = own.mtu.min(link.saturating_sub(VXLAN_BYTES));
+            Tool::Ip.script(&format!("link set {TUNNEL} mtu {mtu}\n"))?;
+        }
+        // Clients are somewhere else than the way to them seems to say.
+        set(&format!("ipv4/conf/{TUNNEL}/rp_filter"), "2")?;
+        if !is_let_through()? {
+            let_through("-I")?;
+        }
+        Tool::Ip.try_script(&tunnel::short_cut("del"));
+        Tool::Ip.script(&tunnel::short_cut("add"))?;
+        let forwarding = Tool::Bridge.run(&["fdb", "show", "dev", TUNNEL])?;
+        let peers = Reach::read(&forwarding, "").peers.into_keys();
+        close(peers.filter(|peer| !wanted.contains_key(peer)));
+        Ok(())
+    })
+    .await
+}
+
+fn close(peers: impl Iterator<Item = Ipv4Addr>) {
+    for peer in peers {
+        let close = tunnel::close(peer);
+        Tool::Bridge.try_script(&close.bridge);
+        Tool::Ip.try_script(&close.ip);
+    }
+}
+
+/// Whether the engine's rules let connections of the mesh through. An engine that has no such rules
+/// lets everything through.
+fn is_let_through() -> Result<bool, CommandError> {
+    let chains = match Tool::Iptables.run(&["-w", "-S"]) {
+        Err(CommandError::NotRun { .. }) => return Ok(true),
+        chains => chains?,
+    };
+    let chain = format!("-N {USER_CHAIN}");
+    if !chains.lines().any(|line| line == chain) {
+        return Ok(true);
+    }
+    match let_through("-C") {
+        Err(error @ CommandError::NotRun { .. }) => Err(error),
+        checked => Ok(checked.is_ok()),
+    }
+}
+
+fn let_through(verb: &str) -> Result<(), CommandError> {
+    let mark = format!("{MARK}/{MARK_MASK}");
+    let rule = ["-m", "connmark", "--mark", &mark, "-j", "ACCEPT"];
+    let args = [&["-w", verb, USER_CHAIN][..], &rule].concat();
+    Tool::Iptables.run(&args).map(drop)
+}
+
+/// Makes the tunnels that are wanted and takes the others away.
+async fn dig(had: &Tunnels, wanted: &Tunnels) -> Result<(), CommandError> {
+    let gone = had.keys().filter(|peer| !wanted.contains_key(peer));
+    let gone: Vec<_> = gone.copied().collect();
+    let new = wanted
+        .iter()
+        .filter(|(peer, host)| had.get(peer) != Some(host));
+    let new: Vec<_> = new.map(|(peer, host)| (*peer, *host)).collect();
+    if gone.is_empty() && new.is_empty() {
+        return Ok(());
+    }
+    on_own_thread(move || {
+        close(gone.into_iter());
+        let (mut cleared, mut opened) = (String::new(), Changes::default());
+        for (peer, host) in new {
+            let open = tunnel::open(peer, host);
+            cleared += &tunnel::clear(peer);
+            opened.ip += &open.ip;
+            opened.bridge += &open.bridge;
+        }
+        Tool::Ip.try_script(&cleared);
+        Tool::Ip.script(&opened.ip)?;
+        Tool::Bridge.script(&opened.bridge)
+    })
+    .await
+}
+
+/// Lets this machine's own connections to `localhost` out to where tasks are, behind a guard.
+fn let_out() -> Result<(), CommandError> {
+    Tool::Nft.script(rules::localhost_guard())?;
+    for device in BRIDGES.iter().chain([&TUNNEL]) {
+        route_localnet(device, "1")?;
+    }
+    Ok(())
+}
+
+/// Undoes [`let_out`]. An engine without its userland proxy wants the same of its bridges, and
+/// shows that by a rule.
+fn keep_in() -> Result<(), CommandError> {
+    let guard = ["table", "ip", "swarmd_localhost"];
+    if Tool::Nft.run(&[&["list"], &guard[..]].concat()).is_err() {
+        return Ok(());
+    }
+    let rules = Tool::Iptables.run(&["-w", "-t", "nat", "-S", "POSTROUTING"]);
+    let rules = rules.unwrap_or_default();
+    for bridge in BRIDGES {
+        if !rules.contains(&format!("-o {bridge} -m addrtype --src-type LOCAL")) {
+            route_localnet(bridge, "0")?;
+        }
+    }
+    Tool::Nft.run(&[&["delete"], &guard[..]].concat()).map(drop)
+}
+
+/// The device need not be there.
+fn route_localnet(device: &str, value: &str) -> Result<(), CommandError> {
+    match Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
+        true => set(&format!("ipv4/conf/{device}/route_localnet"), value),
+        false => Ok(()),
+    }
+}
+
+/// Removes all of the mesh, whoever made it and however far they got. The ports close first.
+pub(crate) async fn remove() -> Result<(), CommandError> {
+    on_own_thread(|| {
+        Tool::Ip.try_script(&format!("link del {TUNNEL}\n"));
+        Tool::Nft.script(&rules::no_rules())?;
+        forget_flows(&Ways::default())?;
+        let rules = Tool::Ip.run(&["-4", "rule", "show"])?;
+        Tool::Ip.try_script(&(tunnel::clear_all(&rules) + &tunnel::short_cut("del")));
+        let _not_there = let_through("-D");
+        keep_in()
+    })
+    .await
+}
+
+/// Says so if the engine's rules were flushed: what is left drops all that is forwarded.
+pub(crate) fn firewall_trouble() -> Option<String> {
+    let forward = Tool::Iptables.run(&["-w", "-S", "FORWARD"]).ok()?;
+    (forward.trim() == "-P FORWARD DROP").then(|| {
+        "the rules of the Docker Engine were flushed from iptables, so published ports lead \
+         nowhere; restart the engine"
+            .to_owned()
+    })
+}

@@ -1,0 +1,153 @@
+//! What is said of the mesh, for two nodes and a port.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use overlay::{Attached, Backend, Gate, Mesh, MeshNews, News};
+use types::service::{Endpoint, PortConfig, Protocol};
+use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
+
+use super::rules::{Ways, rules};
+use super::tunnel::{MARK, open};
+use crate::conntrack::Flow;
+
+fn node(n: u128) -> NodeId {
+    NodeId::from_u128(n).unwrap()
+}
+
+fn task(n: u128) -> TaskId {
+    TaskId::from_u128(n).unwrap()
+}
+
+fn gate(n: u8) -> Gate {
+    Gate {
+        address: Ipv4Addr::new(169, 254, 64, n),
+        host: Some(Ipv4Addr::new(192, 0, 2, n)),
+        answers_probes: true,
+    }
+}
+
+/// Nodes 1 and 2; task 10 serves port 8080 on node 1, task 20 on node 2, task 30 is about to.
+fn mesh() -> Mesh {
+    let port = PortConfig {
+        target_port: 80,
+        published_port: 8080,
+        ..PortConfig::default()
+    };
+    let endpoint = Arc::new(Endpoint {
+        ports: vec![port],
+        ..Endpoint::default()
+    });
+    let backend = |on, serves| {
+        Some(Backend {
+            node: node(on),
+            endpoint: endpoint.clone(),
+            serves,
+        })
+    };
+    let network = Arc::new(Network {
+        id: NetworkId::from_u128(1).unwrap(),
+        meta: Meta::default(),
+        spec: NetworkSpec {
+            ingress: true,
+            ..NetworkSpec::default()
+        },
+        driver_state: None,
+        ipam: None,
+        pending_delete: false,
+    });
+    let mut attached = Attached::new(node(1));
+    attached.learn(News::Joined {
+        network,
+        vxlan_port: 4789,
+    });
+    attached.learn(News::Mesh(MeshNews {
+        nodes: vec![(node(1), Some(gate(1))), (node(2), Some(gate(2)))],
+        backends: vec![
+            (task(10), backend(1, true)),
+            (task(20), backend(2, true)),
+            (task(30), backend(2, false)),
+        ],
+    }));
+    Mesh::clone(attached.mesh.as_ref().unwrap())
+}
+
+#[test]
+fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
+    let local = [
+        (task(10), Ipv4Addr::new(172, 17, 0, 2)),
+        (task(20), Ipv4Addr::new(172, 17, 0, 3)),
+        (task(30), Ipv4Addr::new(172, 17, 0, 4)),
+    ];
+    let local = local.into();
+    let port = (Protocol::Tcp, 8080);
+    let (here, there) = ((Ipv4Addr::new(172, 17, 0, 2), 80), (gate(2).address, 8080));
+    let ways = Ways::find(&mesh(), node(1), &local);
+    assert_eq!(ways.clients, [(port, vec![here, there])].into());
+    assert_eq!(ways.peers, [(port, vec![here])].into());
+    let ways = Ways::find(&mesh(), node(2), &local);
+    assert_eq!(
+        ways.peers,
+        [(port, vec![(Ipv4Addr::new(172, 17, 0, 3), 80)])].into()
+    );
+    // What serves here is not known here yet, but to others.
+    let mut news = mesh();
+    news.backends.remove(&task(20));
+    let ways = Ways::find(&news, node(2), &local);
+    assert_eq!(
+        ways.peers,
+        [(port, vec![(Ipv4Addr::new(172, 17, 0, 4), 80)])].into()
+    );
+    assert_eq!(ways.clients, [(port, vec![(gate(1).address, 8080)])].into());
+}
+
+#[test]
+fn a_mesh_without_ports_lets_nothing_through_its_tunnels() {
+    let mut idle = mesh();
+    idle.backends.clear();
+    let text = rules(&idle, node(1), &[], &BTreeMap::new());
+    assert!(text.contains("hook input") && text.contains("hook forward"));
+    assert!(!text.contains("dnat to"), "{text}");
+}
+
+#[test]
+fn answers_go_back_through_the_tunnel_that_the_question_came_through() {
+    let text = rules(&mesh(), node(1), &[], &BTreeMap::new());
+    let mark = 0x5377_0000 + 64 * 256 + 2;
+    assert!(
+        text.contains(&format!("map {{ 02:0a:a9:fe:40:02 : {mark} }}")),
+        "{text}"
+    );
+    let tunnel = open(gate(2).address, gate(2).host.unwrap());
+    let back = format!("default via 169.254.64.2 dev vxmesh onlink table {mark}\n");
+    assert!(tunnel.ip.contains(&back), "{}", tunnel.ip);
+    assert!(tunnel.ip.contains(&format!(
+        "fwmark {mark} iif docker0 lookup {mark} protocol kernel\n"
+    )));
+}
+
+#[test]
+fn only_flows_of_published_ports_that_lead_to_nobody_are_stale() {
+    let ways = Ways {
+        clients: [((Protocol::Udp, 53), vec![(Ipv4Addr::new(172, 17, 0, 2), 5)])].into(),
+        ..Ways::default()
+    };
+    for (asked, target, mark, is_stale) in [
+        ("192.0.2.1:53", "172.17.0.2:5", MARK, false),
+        ("192.0.2.1:53", "172.17.0.3:5", MARK, true),
+        ("192.0.2.1:54", "172.17.0.2:5", MARK, true),
+        ("192.0.2.1:53", "192.0.2.1:53", 0, true),
+        ("192.0.2.9:53", "192.0.2.9:53", 0, false),
+        ("192.0.2.1:54", "172.17.0.3:5", 0, false),
+    ] {
+        let (asked, target) = (asked.parse().unwrap(), target.parse().unwrap());
+        let flow = Flow {
+            asked,
+            target,
+            mark,
+        };
+        let own = [Ipv4Addr::new(192, 0, 2, 1)];
+        assert_eq!(ways.is_stale(&flow, &own), is_stale, "{flow:?}");
+    }
+}

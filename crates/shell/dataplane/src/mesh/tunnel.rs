@@ -1,0 +1,115 @@
+//! What the kernel is told of the tunnels between nodes, as texts. Asks nothing, runs nothing.
+//!
+//! A client's packet to a published port of any node is sent to one of the tasks that serve:
+//! directly where that runs here, else through a tunnel to its node, whose own rule leads on. The
+//! client's address stays. So the answer has to go back the way that the question came: the node of
+//! the task marks the connection with the tunnel that it came through.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use overlay::Mesh;
+use types::NodeId;
+
+use crate::host::word_after;
+use crate::script::{Changes, line, mac};
+
+/// The device of the tunnels between nodes.
+pub(crate) const TUNNEL: &str = "vxmesh";
+
+/// The bridges through which engines let containers out.
+pub(crate) const BRIDGES: [&str; 2] = ["docker0", "docker_gwbridge"];
+
+/// Marks connections of the mesh, in the upper half; the lower one says through which tunnel one
+/// came. The number has no meaning but to be nobody else's.
+pub(crate) const MARK: u32 = 0x5377_0000;
+
+/// The upper half.
+pub(crate) const MARK_MASK: u32 = 0xffff_0000;
+
+/// Place of our routing rules among others.
+pub(crate) const RULE_PRIORITY: u32 = 5_377;
+
+/// Places of the rules that lead all other packets past those: there are two for each node.
+const SHORT_CUT_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
+
+/// Where each tunnel of a node leads.
+pub(crate) type Tunnels = BTreeMap<Ipv4Addr, Ipv4Addr>;
+
+/// The mark of what comes through the tunnel to a node, and the table that leads back there.
+pub(crate) fn mark(peer: Ipv4Addr) -> u32 {
+    MARK | (peer.to_bits() & !MARK_MASK)
+}
+
+/// The tunnels of a node.
+pub(crate) fn tunnels(mesh: &Mesh, node: NodeId) -> Tunnels {
+    let others = mesh.nodes.iter().filter(|(other, _)| **other != node);
+    others
+        .filter_map(|(_, gate)| Some((gate.address, gate.host?)))
+        .collect()
+}
+
+/// What leads answers back through a tunnel. Network managers remove rules that nobody seems to
+/// own; those of the kernel they leave alone.
+fn way_back(verb: &str, peer: Ipv4Addr) -> String {
+    let (mut text, mark) = (String::new(), mark(peer));
+    for bridge in BRIDGES {
+        let rule = format_args!("fwmark {mark} iif {bridge} lookup {mark} protocol kernel");
+        line(
+            &mut text,
+            format_args!("rule {verb} pref {RULE_PRIORITY} {rule}"),
+        );
+    }
+    text
+}
+
+/// What spares packets that are not of the mesh its rules.
+pub(crate) fn short_cut(verb: &str) -> String {
+    let (from, to) = SHORT_CUT_PRIORITIES;
+    format!(
+        "rule {verb} pref {to} nop protocol kernel\n\
+         rule {verb} pref {from} not fwmark {MARK}/{MARK_MASK} goto {to} protocol kernel\n"
+    )
+}
+
+/// Takes a tunnel away. Each line may fail: not all need be there.
+pub(crate) fn close(peer: Ipv4Addr) -> Changes {
+    let (mark, mac) = (mark(peer), mac(peer));
+    Changes {
+        bridge: format!("fdb del {mac} dev {TUNNEL}\n"),
+        ip: way_back("del", peer)
+            + &format!(
+                "route del default table {mark}\n\
+                 route del {peer}/32 dev {TUNNEL}\n\
+                 neigh del {peer} dev {TUNNEL}\n"
+            ),
+    }
+}
+
+/// Takes away what [`open`] cannot replace, from where an earlier process may have made it.
+pub(crate) fn clear(peer: Ipv4Addr) -> String {
+    way_back("del", peer)
+}
+
+/// Takes away the ways back through all tunnels, given what `ip rule show` prints.
+pub(crate) fn clear_all(rules: &str) -> String {
+    let tables = rules
+        .lines()
+        .filter_map(|line| word_after(line, "lookup")?.parse::<u32>().ok());
+    let ours = tables.filter(|table| table & MARK_MASK == MARK);
+    ours.map(|table| format!("rule del pref {RULE_PRIORITY} lookup {table}\n"))
+        .collect()
+}
+
+/// Makes a tunnel, or has it lead elsewhere.
+pub(crate) fn open(peer: Ipv4Addr, host: Ipv4Addr) -> Changes {
+    let (mark, mac) = (mark(peer), mac(peer));
+    Changes {
+        bridge: format!("fdb replace {mac} dev {TUNNEL} dst {host}\n"),
+        ip: format!(
+            "neigh replace {peer} lladdr {mac} dev {TUNNEL} nud permanent\n\
+             route replace {peer}/32 dev {TUNNEL}\n\
+             route replace default via {peer} dev {TUNNEL} onlink table {mark}\n"
+        ) + &way_back("add", peer),
+    }
+}

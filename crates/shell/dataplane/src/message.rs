@@ -1,0 +1,318 @@
+//! From a question about a name to the answer, as bytes. Asks nobody and sends nothing.
+
+use std::net::Ipv4Addr;
+
+use overlay::{Attached, Next};
+use simple_dns::rdata::{A, OPT, PTR, RData};
+use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
+use types::NetworkId;
+
+/// How long an answer may be remembered. Tasks come and go.
+const LIFE_SECS: u32 = 5;
+
+/// What a datagram holds where the question does not say more (RFC 1035).
+const DATAGRAM_BYTES: usize = 512;
+
+/// Largest question that askers are told to send; it fits the packets of all usual networks.
+const EDNS_BYTES: u16 = 1_232;
+
+/// What is done with a question.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// This is the answer.
+    Reply(Vec<u8>),
+    /// It is no matter of the cluster: others are asked.
+    PassOn,
+}
+
+/// What a question from `asker` on a network gets. `is_datagram` bounds the answer. Whoever has no
+/// way out has none through questions either, whatever they are about.
+pub(crate) fn verdict(
+    question: &[u8],
+    attached: &Attached,
+    (network, asker): (NetworkId, Ipv4Addr),
+    is_datagram: bool,
+) -> Verdict {
+    let answered = answer(question, attached, (network, asker), is_datagram);
+    match (answered, attached.next(network, asker)) {
+        (Some(reply), _) => Verdict::Reply(reply),
+        (None, Next::OfNode) => Verdict::PassOn,
+        // The engine asks the next server when this one fails, if the task has one.
+        (None, Next::Own | Next::Nobody) => Verdict::Reply(unanswered(question)),
+    }
+}
+
+/// `None` for what the cluster knows nothing of.
+fn answer(
+    question: &[u8],
+    attached: &Attached,
+    (network, asker): (NetworkId, Ipv4Addr),
+    is_datagram: bool,
+) -> Option<Vec<u8>> {
+    let packet = Packet::parse(question).ok()?;
+    let asked = packet.questions.first()?;
+    let (name, kind) = (asked.qname.to_string(), asked.qtype);
+    let size = packet
+        .opt()
+        .map_or(DATAGRAM_BYTES, |opt| opt.udp_packet_size.into());
+    // Less than a plain datagram holds counts as that (RFC 6891, 6.2.3).
+    let size_max = if is_datagram {
+        size.max(DATAGRAM_BYTES)
+    } else {
+        u16::MAX.into()
+    };
+    if kind == QTYPE::TYPE(TYPE::PTR) {
+        let found = attached.name_of(network, asker, reversed(&name)?)?;
+        let record = RData::PTR(PTR(Name::new(&found).ok()?));
+        return reply(packet.clone(), &name, vec![record], size_max);
+    }
+    let addresses = attached.resolve(network, asker, &name)?;
+    let wants_them = matches!(kind, QTYPE::TYPE(TYPE::A) | QTYPE::ANY);
+    let mut records: Vec<_> = addresses
+        .iter()
+        .filter(|_| wants_them)
+        .map(|address| RData::A(A::from(*address)))
+        .collect();
+    if !records.is_empty() {
+        // Most programs take the first.
+        let turn = usize::from(packet.id()) % records.len();
+        records.rotate_left(turn);
+    }
+    reply(packet, &name, records, size_max)
+}
+
+/// Says that this server cannot tell; nothing to what is no question.
+pub(crate) fn unanswered(question: &[u8]) -> Vec<u8> {
+    let failure = |question: Packet<'_>| {
+        let mut packet = empty_reply(question);
+        *packet.rcode_mut() = RCODE::ServerFailure;
+        packet.build_bytes_vec().ok()
+    };
+    let question = Packet::parse(question).ok();
+    question.and_then(failure).unwrap_or_default()
+}
+
+/// Whoever asks with EDNS is answered with it (RFC 6891, 6.1.1).
+fn empty_reply(question: Packet<'_>) -> Packet<'_> {
+    let opt = question.opt().map(|_| OPT {
+        opt_codes: Vec::new(),
+        udp_packet_size: EDNS_BYTES,
+        version: 0,
+    });
+    let wants_recursion = question.has_flags(PacketFlag::RECURSION_DESIRED);
+    let mut packet = question.into_reply();
+    *packet.opt_mut() = opt;
+    if wants_recursion {
+        packet.set_flags(PacketFlag::RECURSION_DESIRED);
+    }
+    packet
+}
+
+fn reply(
+    question: Packet<'_>,
+    name: &str,
+    records: Vec<RData<'_>>,
+    size_max: usize,
+) -> Option<Vec<u8>> {
+    let name = Name::new(name).ok()?;
+    let mut packet = empty_reply(question);
+    packet.set_flags(PacketFlag::AUTHORITATIVE_ANSWER | PacketFlag::RECURSION_AVAILABLE);
+    let record = |data| ResourceRecord::new(name.clone(), CLASS::IN, LIFE_SECS, data);
+    packet.answers = records.into_iter().map(record).collect();
+    let whole = packet.build_bytes_vec_compressed().ok()?;
+    if whole.len() <= size_max {
+        return Some(whole);
+    }
+    // As many as fit: not every resolver asks again over a stream. All have the same size.
+    let mut answers = std::mem::take(&mut packet.answers);
+    let empty = packet.build_bytes_vec_compressed().ok()?.len();
+    let each = (whole.len() - empty).checked_div(answers.len())?;
+    answers.truncate(size_max.saturating_sub(empty) / each);
+    packet.answers = answers;
+    packet.set_flags(PacketFlag::TRUNCATION);
+    packet.build_bytes_vec_compressed().ok()
+}
+
+/// The address in `5.1.0.10.in-addr.arpa`.
+fn reversed(name: &str) -> Option<Ipv4Addr> {
+    let name = name.to_ascii_lowercase();
+    let address: Ipv4Addr = name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
+    let [a, b, c, d] = address.octets();
+    Some(Ipv4Addr::new(d, c, b, a))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use overlay::{Entry, News};
+    use simple_dns::Question;
+    use types::{Annotations, Meta, Network, NetworkSpec, NodeId, TaskId};
+
+    use super::*;
+
+    const NETWORK: u128 = 7;
+
+    fn network() -> NetworkId {
+        NetworkId::from_u128(NETWORK).unwrap()
+    }
+
+    fn ip(n: u8) -> Ipv4Addr {
+        Ipv4Addr::new(10, 0, 0, n)
+    }
+
+    /// A network with `count` tasks of `web` and, at 10.0.0.200, one that has name servers.
+    fn attached(count: u8) -> Attached {
+        let entry = |n: u8, service: &str| Entry {
+            node: NodeId::from_u128(1).unwrap(),
+            host: Some(ip(1)),
+            task: TaskId::from_u128(n.into()).unwrap(),
+            name: format!("{service}.{n}.x"),
+            service: service.into(),
+            aliases: Vec::new(),
+            virtual_ip: None,
+            serves: true,
+            has_nameservers: service == "own",
+            hostname: String::new(),
+            container: String::new(),
+            stack: String::new(),
+            answers_probes: false,
+        };
+        let network = Arc::new(Network {
+            id: network(),
+            meta: Meta::default(),
+            spec: NetworkSpec {
+                annotations: Annotations::named("front"),
+                ..NetworkSpec::default()
+            },
+            driver_state: None,
+            ipam: None,
+            pending_delete: false,
+        });
+        let web = (1..=count).map(|n| (ip(n + 1), entry(n, "web")));
+        let mut attached = Attached::new(NodeId::from_u128(1).unwrap());
+        let changed = News::Changed {
+            network: network.id,
+            entries: web.chain([(ip(200), entry(200, "own"))]).collect(),
+            gone: Vec::new(),
+        };
+        attached.learn(News::Joined {
+            network,
+            vxlan_port: 4789,
+        });
+        attached.learn(changed);
+        attached
+    }
+
+    fn ask(id: u16, name: &str, kind: TYPE) -> Vec<u8> {
+        let mut packet = Packet::new_query(id);
+        let name = Name::new(name).unwrap();
+        packet
+            .questions
+            .push(Question::new(name, kind.into(), CLASS::IN.into(), false));
+        packet.build_bytes_vec().unwrap()
+    }
+
+    fn got(count: u8, question: &[u8], is_datagram: bool) -> (RCODE, Vec<Ipv4Addr>, bool) {
+        let asker = (network(), ip(2));
+        let Verdict::Reply(bytes) = verdict(question, &attached(count), asker, is_datagram) else {
+            panic!("it is passed on");
+        };
+        let packet = Packet::parse(&bytes).unwrap();
+        let addresses = packet
+            .answers
+            .iter()
+            .filter_map(|record| match &record.rdata {
+                RData::A(a) => Some(Ipv4Addr::from_bits(a.address)),
+                _ => None,
+            });
+        let is_cut = packet.has_flags(PacketFlag::TRUNCATION);
+        (packet.rcode(), addresses.collect(), is_cut)
+    }
+
+    #[test]
+    fn every_task_of_a_service_is_the_first_in_its_turn() {
+        let first = |id| got(3, &ask(id, "web", TYPE::A), true).1[0];
+        assert_eq!([first(0), first(1), first(2)], [ip(2), ip(3), ip(4)]);
+        let (code, none, _) = got(3, &ask(0, "web", TYPE::AAAA), true);
+        assert_eq!((code, none), (RCODE::NoError, Vec::new()));
+    }
+
+    #[test]
+    fn an_answer_that_a_datagram_cannot_hold_is_asked_for_again_over_a_stream() {
+        let question = ask(0, "tasks.web", TYPE::A);
+        let (_, addresses, is_cut) = got(100, &question, true);
+        assert_eq!((is_cut, addresses.len()), (true, 30));
+        let (_, addresses, is_cut) = got(100, &question, false);
+        assert!(!is_cut && addresses.len() == 100);
+    }
+
+    #[test]
+    fn what_is_unknown_is_passed_on_unless_the_task_has_servers_of_its_own() {
+        let question = ask(0, "example.com", TYPE::A);
+        let from = |asker| verdict(&question, &attached(1), (network(), asker), true);
+        assert_eq!(from(ip(2)), Verdict::PassOn);
+        let Verdict::Reply(bytes) = from(ip(200)) else {
+            panic!("the engine would not ask the next server");
+        };
+        assert_eq!(Packet::parse(&bytes).unwrap().rcode(), RCODE::ServerFailure);
+        assert_eq!(
+            verdict(b"?", &attached(1), (network(), ip(2)), true),
+            Verdict::PassOn
+        );
+    }
+
+    #[test]
+    fn nothing_leaves_a_network_without_a_way_out_by_questions() {
+        let mut inside = attached(1);
+        let directory = Arc::make_mut(inside.networks.get_mut(&network()).unwrap());
+        Arc::make_mut(&mut directory.network).spec.internal = true;
+        let questions = [
+            ask(0, "secret.example.com", TYPE::A),
+            ask(0, "secret.example.com", TYPE::PTR),
+            ask(0, "9.9.9.9.in-addr.arpa", TYPE::PTR),
+            b"secret".to_vec(),
+        ];
+        for question in questions {
+            // One of the tasks, and somebody who claims another address.
+            for asker in [ip(2), ip(99)] {
+                let said = verdict(&question, &inside, (network(), asker), true);
+                assert_ne!(said, Verdict::PassOn);
+            }
+        }
+    }
+
+    #[test]
+    fn addresses_have_the_names_of_their_tasks() {
+        let question = ask(0, "3.0.0.10.in-addr.arpa", TYPE::PTR);
+        let Verdict::Reply(bytes) = verdict(&question, &attached(2), (network(), ip(2)), true)
+        else {
+            panic!("it is passed on");
+        };
+        let packet = Packet::parse(&bytes).unwrap();
+        let RData::PTR(name) = &packet.answers[0].rdata else {
+            panic!("no name");
+        };
+        let id = network().to_string();
+        assert_eq!(name.0.to_string(), format!("web.2.x.front.{id:.12}"));
+    }
+
+    #[test]
+    fn a_question_with_edns_gets_it_back_and_as_much_as_it_has_room_for() {
+        for (announced, room) in [(0, 512), (100, 512), (1_232, 1_232)] {
+            let plain = ask(0, "tasks.web", TYPE::A);
+            let mut question = Packet::parse(&plain).unwrap();
+            *question.opt_mut() = Some(OPT {
+                opt_codes: Vec::new(),
+                udp_packet_size: announced,
+                version: 0,
+            });
+            let question = question.build_bytes_vec().unwrap();
+            let bytes = answer(&question, &attached(100), (network(), ip(2)), true).unwrap();
+            assert!((room - 15..=room).contains(&bytes.len()), "{}", bytes.len());
+            for reply in [bytes, unanswered(&question)] {
+                assert!(Packet::parse(&reply).unwrap().opt().is_some());
+            }
+        }
+    }
+}

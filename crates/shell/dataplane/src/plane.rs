@@ -1,0 +1,433 @@
+//! Makes the kernel of this node hold what managers say of its networks.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use overlay::{Attached, Directory, Entry, News, VXLAN_PORT_DEFAULT};
+use tokio::sync::watch;
+use tokio::time::{interval, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use types::entropy::SeededEntropy;
+use types::network::{IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
+use types::{Driver, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
+
+use crate::mesh::{self, Gateway, Told};
+use crate::namespace::{CommandError, on_own_thread};
+use crate::plugin::{self, BindError};
+use crate::probe::{self, Peers, Prober};
+use crate::segment::{self, Segment};
+use crate::trouble::{self, Topic, Troubles};
+use crate::{drain, resolver};
+
+/// Pause before the kernel is told again what it refused.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often it is looked whether others left the rules of the mesh as they were: firewalls and
+/// network managers remove what is not theirs.
+const LOOK_PERIOD: Duration = Duration::from_secs(30);
+
+/// Pause between two rounds of probes.
+const PROBE_PAUSE: Duration = Duration::from_secs(3);
+
+/// Why tasks of this node cannot be on networks.
+#[derive(Debug, thiserror::Error)]
+pub enum PlaneError {
+    /// The machine lacks something.
+    #[error(transparent)]
+    Machine(#[from] CommandError),
+    /// The engine cannot be offered the ports.
+    #[error(transparent)]
+    Plugin(#[from] BindError),
+}
+
+/// The processes of tasks that run here.
+pub(crate) type Running = BTreeMap<TaskId, i32>;
+
+/// The networks that the kernel knows as they are.
+pub(crate) type AppliedNetworks = BTreeMap<NetworkId, Arc<Directory>>;
+
+/// The networks of this node.
+#[derive(Debug)]
+pub struct Plane {
+    told: watch::Sender<Option<Attached>>,
+    known: watch::Receiver<AppliedNetworks>,
+    running: watch::Sender<Running>,
+    troubles: Troubles,
+    plugin_dir: PathBuf,
+    /// Ends the tasks that change the kernel, each after its present step.
+    stop: CancellationToken,
+    changers: TaskTracker,
+    _tasks: [AbortOnDropHandle<()>; 3],
+}
+
+/// A network on this node, and who answers for names on it.
+struct Open {
+    segment: Segment,
+    resolver: AbortOnDropHandle<()>,
+}
+
+impl Plane {
+    /// Finds out whether this machine can do it, and offers it to the engine through a socket in
+    /// `plugin_dir`. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// What is missing.
+    pub async fn start(plugin_dir: &Path) -> Result<Self, PlaneError> {
+        let listener = plugin::bind(plugin_dir)?;
+        try_machine()
+            .await
+            .inspect_err(|_| plugin::unbind(plugin_dir))?;
+        let (told, to_follow) = watch::channel(None);
+        let (knows, known) = watch::channel(AppliedNetworks::new());
+        let (running, runs) = watch::channel(Running::new());
+        let (troubles, stop) = (Troubles::default(), CancellationToken::new());
+        let changers = TaskTracker::new();
+        let prober = changers.spawn(probe_peers(
+            to_follow.clone(),
+            troubles.clone(),
+            stop.clone(),
+        ));
+        let keeper = changers.spawn(keep(to_follow, runs, knows, troubles.clone(), stop.clone()));
+        changers.close();
+        let plugin = tokio::spawn(plugin::serve(listener, known.clone()));
+        Ok(Self {
+            told,
+            known,
+            running,
+            troubles,
+            plugin_dir: plugin_dir.to_owned(),
+            stop,
+            changers,
+            _tasks: [keeper, prober, plugin].map(AbortOnDropHandle::new),
+        })
+    }
+
+    /// What is wrong with the networks of this node, with the way out.
+    pub fn trouble(&self) -> Option<String> {
+        self.troubles.text()
+    }
+
+    /// Stops following the managers, and does what [`take_down`] does.
+    ///
+    /// # Errors
+    /// What is left.
+    pub async fn take_down(&self) -> Result<(), CommandError> {
+        self.stop.cancel();
+        self.changers.wait().await;
+        remove_all(&self.plugin_dir).await
+    }
+
+    /// Where to put what managers say.
+    pub fn told(&self) -> &watch::Sender<Option<Attached>> {
+        &self.told
+    }
+
+    /// Notes that a task runs as this process, or none.
+    pub fn runs(&self, task: TaskId, pid: Option<i32>) {
+        self.running.send_if_modified(|running| {
+            let had = match pid {
+                Some(pid) => running.insert(task, pid),
+                None => running.remove(&task),
+            };
+            had != pid
+        });
+    }
+
+    /// Waits until a task that is to stop has no clients any more, for some seconds at most.
+    pub async fn drain(&self, task: TaskId) {
+        let runs = self.running.borrow().contains_key(&task);
+        if runs {
+            drain::wait(self.told.subscribe(), task).await;
+        }
+    }
+
+    /// Waits until `address` leads to a task and that can talk to others, but not longer than
+    /// `limit`; returns whether it can.
+    pub async fn ready(
+        &self,
+        task: TaskId,
+        network: NetworkId,
+        address: Ipv4Addr,
+        limit: Duration,
+    ) -> bool {
+        let mut known = self.known.clone();
+        let is_there = |known: &AppliedNetworks| {
+            let directory = known.get(&network);
+            let entry = directory.and_then(|directory| directory.entries().get(&address));
+            entry.is_some_and(|entry| entry.task == task)
+        };
+        timeout(limit, known.wait_for(is_there))
+            .await
+            .is_ok_and(|known| known.is_ok())
+    }
+}
+
+/// Removes all that any process of ours made of networks on this machine, unless another one serves
+/// the engine now. May be repeated.
+///
+/// # Errors
+/// What is left.
+pub async fn take_down(plugin_dir: &Path) -> Result<(), CommandError> {
+    // Whoever cannot have the socket, or lacks a program, has made nothing.
+    let Ok(_socket) = plugin::bind(plugin_dir) else {
+        return Ok(());
+    };
+    match remove_all(plugin_dir).await {
+        Err(CommandError::NotRun { .. }) => Ok(()),
+        removed => removed,
+    }
+}
+
+async fn remove_all(plugin_dir: &Path) -> Result<(), CommandError> {
+    let mesh = mesh::remove().await;
+    let ports = segment::remove_stray_ports().await;
+    let is_clean = segment::remove_others(&[]).await;
+    plugin::unbind(plugin_dir);
+    mesh.and(ports)?;
+    match is_clean {
+        true => Ok(()),
+        false => Err(std::io::Error::other("containers are still attached").into()),
+    }
+}
+
+/// Tries all that networks need of this machine.
+async fn try_machine() -> Result<(), CommandError> {
+    load_modules().await;
+    segment::remove_stray_ports().await?;
+    let example = example();
+    for directory in example.networks.values() {
+        segment::probe(directory, example.node).await?;
+    }
+    Ok(())
+}
+
+/// Loads what the kernel may have as modules. One that has no modules has it built in, or has not.
+async fn load_modules() {
+    let load = || {
+        let mut modprobe = std::process::Command::new("modprobe");
+        modprobe.args(["-a", "-q", "vxlan", "br_netfilter"]);
+        Ok(modprobe.output()?)
+    };
+    let _what_is_missing_shows = on_own_thread(load).await;
+}
+
+/// A network that nobody is on, with a service: to try things on.
+fn example() -> Attached {
+    let pid = std::process::id();
+    let mut entropy = SeededEntropy::new(pid.into());
+    let network = Arc::new(Network {
+        id: NetworkId::random(&mut entropy),
+        meta: Meta::default(),
+        spec: NetworkSpec::default(),
+        driver_state: Some(Driver {
+            name: OVERLAY.to_owned(),
+            // Below those that managers give out.
+            options: [(VNI_OPTION.to_owned(), (1 + pid % 4_095).to_string())].into(),
+        }),
+        ipam: Some(IpamOptions {
+            driver: None,
+            configs: vec![IpamConfig {
+                subnet: "192.0.2.0/24".to_owned(),
+                gateway: "192.0.2.1".to_owned(),
+                ..IpamConfig::default()
+            }],
+        }),
+        pending_delete: false,
+    });
+    let entry = Entry {
+        node: NodeId::random(&mut entropy),
+        host: Some(Ipv4Addr::LOCALHOST),
+        task: TaskId::random(&mut entropy),
+        name: String::new(),
+        service: String::new(),
+        aliases: Vec::new(),
+        virtual_ip: Some(Ipv4Addr::new(192, 0, 2, 2)),
+        serves: true,
+        has_nameservers: false,
+        hostname: String::new(),
+        container: String::new(),
+        stack: String::new(),
+        answers_probes: false,
+    };
+    let mut attached = Attached::new(NodeId::random(&mut entropy));
+    let id = network.id;
+    attached.learn(News::Joined {
+        network,
+        vxlan_port: VXLAN_PORT_DEFAULT,
+    });
+    attached.learn(News::Changed {
+        network: id,
+        entries: vec![(Ipv4Addr::new(192, 0, 2, 3), entry)],
+        gone: Vec::new(),
+    });
+    attached
+}
+
+/// Follows what managers say for as long as it is wanted.
+async fn keep(
+    mut told: watch::Receiver<Option<Attached>>,
+    mut runs: watch::Receiver<Running>,
+    knows: watch::Sender<AppliedNetworks>,
+    troubles: Troubles,
+    stop: CancellationToken,
+) {
+    let mut open: BTreeMap<NetworkId, Open> = BTreeMap::new();
+    let mut gateway = Gateway::default();
+    let mut is_clean = false;
+    let mut looks = interval(LOOK_PERIOD);
+    loop {
+        let attached = told.borrow_and_update().clone();
+        let mut is_done = true;
+        if let Some(attached) = attached {
+            if !is_clean {
+                let vnis = attached.networks.values().filter_map(|d| d.network.vni());
+                is_clean =
+                    segment::remove_others(&vnis.chain([probe::VNI]).collect::<Vec<_>>()).await;
+            }
+            is_done = follow(&attached, &mut open, &told, &knows, &troubles).await;
+            let running = runs.borrow_and_update().clone();
+            let subnets = subnets(&attached);
+            let mesh = attached.mesh.as_deref().map(|mesh| Told {
+                node: attached.node,
+                mesh,
+                subnets: &subnets,
+            });
+            let error = gateway.follow(mesh, &running).await.err();
+            is_done &= error.is_none();
+            let text = error.map(|error| format!("published ports are not up to date: {error}"));
+            troubles.set(Topic::Mesh, text);
+        }
+        let changed = tokio::select! {
+            () = stop.cancelled() => false,
+            changed = told.changed() => changed.is_ok(),
+            changed = runs.changed() => changed.is_ok(),
+            () = sleep(RETRY_PAUSE), if !is_done || !is_clean => true,
+            _ = looks.tick() => {
+                gateway.look().await;
+                look_at_machine(&told, troubles.clone()).await;
+                true
+            }
+        };
+        if !changed {
+            return;
+        }
+    }
+}
+
+/// Notes where the cluster and the machine are in each other's way.
+async fn look_at_machine(told: &watch::Receiver<Option<Attached>>, troubles: Troubles) {
+    let Some(attached) = told.borrow().clone() else {
+        return;
+    };
+    let look = move || {
+        troubles.set(Topic::Routes, trouble::hidden_route(&attached));
+        troubles.set(Topic::Ports, trouble::hidden_port(&attached));
+        troubles.set(
+            Topic::Firewall,
+            attached.mesh.and_then(|_| mesh::firewall_trouble()),
+        );
+        Ok(())
+    };
+    let _next_time = on_own_thread(look).await;
+}
+
+/// Probes the other nodes until told to stop.
+async fn probe_peers(
+    told: watch::Receiver<Option<Attached>>,
+    troubles: Troubles,
+    stop: CancellationToken,
+) {
+    let mut prober = Prober::default();
+    while stop.run_until_cancelled(sleep(PROBE_PAUSE)).await.is_some() {
+        let peers = told.borrow().as_ref().and_then(Peers::of);
+        let found = match peers {
+            Some(peers) => prober.round(peers).await,
+            None => Ok(None),
+        };
+        let text = found.unwrap_or_else(|error| {
+            prober = Prober::default();
+            Some(format!("cannot probe the other nodes: {error}"))
+        });
+        troubles.set(Topic::Peers, text);
+    }
+}
+
+/// Makes the kernel hold what is new; returns whether it took all of it.
+async fn follow(
+    attached: &Attached,
+    open: &mut BTreeMap<NetworkId, Open>,
+    told: &watch::Receiver<Option<Attached>>,
+    knows: &watch::Sender<AppliedNetworks>,
+    troubles: &Troubles,
+) -> bool {
+    let mut trouble = None;
+    let mut is_done = true;
+    let left: Vec<_> = open
+        .keys()
+        .filter(|id| !attached.networks.contains_key(id))
+        .copied()
+        .collect();
+    for id in left {
+        // A container that ends takes its port along.
+        let Some(Open { segment, resolver }) = open.remove(&id) else {
+            continue;
+        };
+        if segment.is_in_use().await {
+            open.insert(id, Open { segment, resolver });
+            is_done = false;
+            continue;
+        }
+        knows.send_modify(|known| drop(known.remove(&id)));
+        drop(resolver);
+        segment.close().await;
+    }
+    for (id, directory) in &attached.networks {
+        if knows
+            .borrow()
+            .get(id)
+            .is_some_and(|known| Arc::ptr_eq(known, directory))
+        {
+            continue;
+        }
+        match follow_one(attached.node, directory, open, told).await {
+            Ok(()) => knows.send_modify(|known| drop(known.insert(*id, directory.clone()))),
+            Err(error) => {
+                let name = &directory.network.spec.annotations.name;
+                trouble = Some(format!("network {name} is not up to date: {error}"));
+                is_done = false;
+            }
+        }
+    }
+    troubles.set(Topic::Networks, trouble);
+    is_done
+}
+
+/// The addresses of the networks that this node is on.
+fn subnets(attached: &Attached) -> Vec<String> {
+    let networks = attached.networks.values();
+    let subnets = networks.filter_map(|directory| directory.network.subnet());
+    subnets.map(|subnet| subnet.subnet.clone()).collect()
+}
+
+async fn follow_one(
+    node: NodeId,
+    directory: &Arc<Directory>,
+    open: &mut BTreeMap<NetworkId, Open>,
+    told: &watch::Receiver<Option<Attached>>,
+) -> Result<(), CommandError> {
+    let id = directory.network.id;
+    if let Some(open) = open.get_mut(&id) {
+        return open.segment.follow(directory, node).await;
+    }
+    let mut segment = Segment::open(directory).await?;
+    segment.follow(directory, node).await?;
+    let sockets = segment::name_sockets(&directory.network).await?;
+    let resolver = tokio::spawn(resolver::serve(sockets, id, told.clone()));
+    let resolver = AbortOnDropHandle::new(resolver);
+    open.insert(id, Open { segment, resolver });
+    Ok(())
+}

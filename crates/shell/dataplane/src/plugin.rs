@@ -1,0 +1,230 @@
+//! The protocol by which a Docker Engine asks for the ports of containers: libnetwork's remote
+//! drivers, JSON over a unix socket.
+//!
+//! All that a call needs is in the call or follows from it, but for the moment between
+//! `CreateEndpoint` and `Join`: the engine makes them one after the other when a container starts,
+//! and begins again if that is cut off.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
+use types::network::plain_address;
+use types::{NetworkId, TaskId};
+
+use crate::plane::AppliedNetworks;
+use crate::script::mac;
+use crate::segment;
+
+/// Name of the driver, as engines list it.
+pub const DRIVER: &str = types::node::NETWORK_PLUGIN;
+
+/// Where engines look for plugins.
+pub const PLUGIN_DIR: &str = "/run/docker/plugins";
+
+/// Endpoint option with the id of the cluster's network.
+pub const NETWORK_OPTION: &str = "swarmd.network";
+
+/// Endpoint option with the address of the task, in CIDR notation.
+pub const ADDRESS_OPTION: &str = "swarmd.address";
+
+/// Endpoint option with the id of the task. Containers of older versions lack it.
+pub const TASK_OPTION: &str = "swarmd.task";
+
+/// Largest request; they have a few hundred bytes.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// Why the engine cannot be offered the driver.
+#[derive(Debug, thiserror::Error)]
+pub enum BindError {
+    /// Somebody else does.
+    #[error("another swarmd of this machine serves {}", path.display())]
+    Taken {
+        /// The socket.
+        path: PathBuf,
+    },
+    /// The socket cannot be made.
+    #[error("cannot make the socket {}: {source}", path.display())]
+    Socket {
+        /// The socket.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+}
+
+fn socket(dir: &Path) -> PathBuf {
+    dir.join(format!("{DRIVER}.sock"))
+}
+
+/// Removes the socket that [`bind`] made.
+pub(crate) fn unbind(dir: &Path) {
+    let _not_there = std::fs::remove_file(socket(dir));
+}
+
+/// Takes the socket at which the engine looks for the driver.
+///
+/// # Errors
+/// If another process serves there, or the file system refuses.
+pub(crate) fn bind(dir: &Path) -> Result<UnixListener, BindError> {
+    let path = socket(dir);
+    if std::os::unix::net::UnixStream::connect(&path).is_ok() {
+        return Err(BindError::Taken { path });
+    }
+    let make = || {
+        std::fs::create_dir_all(dir)?;
+        if std::fs::symlink_metadata(&path).is_ok_and(|found| found.file_type().is_socket()) {
+            std::fs::remove_file(&path)?;
+        }
+        UnixListener::bind(&path)
+    };
+    make().map_err(|source| BindError::Socket {
+        path: path.clone(),
+        source,
+    })
+}
+
+/// A container's place on a network that it has not joined yet.
+#[derive(Debug, Clone, Copy)]
+struct Place {
+    network: NetworkId,
+    address: Ipv4Addr,
+    task: Option<TaskId>,
+}
+
+/// What the engine asks for.
+struct Driver {
+    known: watch::Receiver<AppliedNetworks>,
+    places: Mutex<HashMap<String, Place>>,
+}
+
+/// Answers the engine for as long as it is wanted.
+pub(crate) async fn serve(listener: UnixListener, known: watch::Receiver<AppliedNetworks>) {
+    let driver = Arc::new(Driver {
+        known,
+        places: Mutex::default(),
+    });
+    // They end with this task: the engine keeps connections open, and would ask a driver that knows
+    // nothing of the next cluster of this process.
+    let mut conversations = tokio::task::JoinSet::new();
+    loop {
+        while conversations.try_join_next().is_some() {}
+        match listener.accept().await {
+            Ok((stream, _)) => drop(conversations.spawn(converse(stream, driver.clone()))),
+            Err(error) => {
+                tracing::warn!(%error, "the engine cannot ask for networks");
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            }
+        }
+    }
+}
+
+async fn converse(stream: UnixStream, driver: Arc<Driver>) {
+    let answer = service_fn(move |request| {
+        let driver = driver.clone();
+        async move { Ok::<_, std::convert::Infallible>(driver.respond(request).await) }
+    });
+    let conversation = hyper::server::conn::http1::Builder::new();
+    let served = conversation.serve_connection(TokioIo::new(stream), answer);
+    if let Err(error) = served.await {
+        tracing::debug!(%error, "the engine broke off");
+    }
+}
+
+fn text<'a>(request: &'a Value, field: &str) -> &'a str {
+    request[field].as_str().unwrap_or_default()
+}
+
+impl Driver {
+    async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
+        let method = request.uri().path().to_owned();
+        let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX)
+            .collect()
+            .await;
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        // Some calls have no body.
+        let request = serde_json::from_slice(&body).unwrap_or(Value::Null);
+        let answer = self.answer(&method, &request).await.unwrap_or_else(|why| {
+            tracing::warn!(method, why, "the engine was refused a part of a network");
+            json!({ "Err": why })
+        });
+        let mut response = Response::new(Full::from(answer.to_string()));
+        let kind = http::HeaderValue::from_static("application/vnd.docker.plugins.v1+json");
+        response
+            .headers_mut()
+            .insert(http::header::CONTENT_TYPE, kind);
+        response
+    }
+
+    async fn answer(&self, method: &str, request: &Value) -> Result<Value, String> {
+        let endpoint = text(request, "EndpointID");
+        match method {
+            "/Plugin.Activate" => Ok(json!({ "Implements": ["NetworkDriver"] })),
+            "/NetworkDriver.GetCapabilities" => {
+                Ok(json!({ "Scope": "local", "ConnectivityScope": "global" }))
+            }
+            "/NetworkDriver.CreateEndpoint" => self.create(endpoint, request),
+            "/NetworkDriver.Join" => self.join(endpoint).await,
+            "/NetworkDriver.EndpointOperInfo" => Ok(json!({ "Value": {} })),
+            "/NetworkDriver.Leave" => {
+                segment::remove_port(endpoint).await;
+                Ok(json!({}))
+            }
+            "/NetworkDriver.DeleteEndpoint" => {
+                self.places().remove(endpoint);
+                Ok(json!({}))
+            }
+            // Networks are made when managers say so, and engines publish ports by themselves.
+            _ => Ok(json!({})),
+        }
+    }
+
+    fn create(&self, endpoint: &str, request: &Value) -> Result<Value, String> {
+        let options = &request["Options"];
+        let network = text(options, NETWORK_OPTION).parse().ok();
+        let cidr = text(options, ADDRESS_OPTION);
+        let (Some(network), Some(address)) = (network, plain_address(cidr)) else {
+            return Err("only tasks of services can be on a network of the cluster".into());
+        };
+        let task = text(options, TASK_OPTION).parse().ok();
+        self.places().insert(
+            endpoint.to_owned(),
+            Place {
+                network,
+                address,
+                task,
+            },
+        );
+        Ok(json!({ "Interface": { "Address": cidr, "MacAddress": mac(address) } }))
+    }
+
+    async fn join(&self, endpoint: &str) -> Result<Value, String> {
+        let place = self.places().get(endpoint).copied();
+        let place = place.ok_or("swarmd was started again meanwhile")?;
+        let directory = self.known.borrow().get(&place.network).cloned();
+        let directory = directory.ok_or("the managers did not say yet who is on the network")?;
+        let holder = directory.entries().get(&place.address).map(|e| e.task);
+        if place.task.is_some() && place.task != holder {
+            return Err("its task has ended, and the address belongs to the next one".into());
+        }
+        let port = segment::add_port(&directory, endpoint, place.address).await;
+        let port = port.map_err(|error| error.to_string())?;
+        Ok(json!({ "InterfaceName": { "SrcName": port.inner, "DstPrefix": "eth" } }))
+    }
+
+    fn places(&self) -> std::sync::MutexGuard<'_, HashMap<String, Place>> {
+        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

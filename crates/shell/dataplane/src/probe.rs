@@ -1,0 +1,220 @@
+//! Finds out whether packets pass between this node and those that it shares networks with.
+//!
+//! Probes take the way of all other traffic, in a VXLAN segment of their own: a namespace in which
+//! each node has its host's address and nothing listens. A connection that is refused went there
+//! and back. The kernel refuses, so a node answers while its daemon is stopped too.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use overlay::Attached;
+use tokio::net::TcpSocket;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::namespace::{CommandError, Tool, on_own_thread};
+use crate::script::{Reach, list, mac};
+use crate::segment::{self, device_of, namespace_of};
+
+/// No network has this number.
+pub(crate) const VNI: u32 = 0;
+
+/// Any port would do; this is that of the discard service.
+const PORT: u16 = 9;
+
+/// Long enough for the kernel to try twice.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Probes in a row that a peer must miss. By then it has heard of this node, or is known as down.
+const MISSES_MIN: u8 = 4;
+
+/// Peers whose turn it is in one round, beside as many that missed their last probe.
+const TURNS_MAX: usize = 16;
+
+/// Peers that a sentence names.
+const NAMED_MAX: usize = 3;
+
+/// Who is probed, from where.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Peers {
+    own: Ipv4Addr,
+    vxlan_port: u16,
+    /// With whether each is expected to answer.
+    hosts: BTreeMap<Ipv4Addr, bool>,
+}
+
+impl Peers {
+    /// `None` where there is nobody.
+    pub(crate) fn of(attached: &Attached) -> Option<Self> {
+        let tasks = attached.networks.values().flat_map(|directory| {
+            let entries = directory.entries().values();
+            entries.map(|e| (e.node, e.host, e.answers_probes, directory.vxlan_port))
+        });
+        let gates = attached.mesh.iter().flat_map(|mesh| {
+            let gates = mesh.nodes.iter();
+            gates.map(|(node, gate)| (*node, gate.host, gate.answers_probes, mesh.vxlan_port))
+        });
+        let (mut own, mut hosts) = (None, BTreeMap::new());
+        for (node, host, answers, vxlan_port) in tasks.chain(gates) {
+            let Some(host) = host else { continue };
+            *hosts.entry(host).or_default() |= answers;
+            if node == attached.node {
+                own = Some((host, vxlan_port));
+            }
+        }
+        let (own, vxlan_port) = own?;
+        hosts.remove(&own);
+        (!hosts.is_empty()).then_some(Self {
+            own,
+            vxlan_port,
+            hosts,
+        })
+    }
+
+    fn reach(&self) -> Reach {
+        Reach {
+            peers: self.hosts.keys().map(|host| (*host, *host)).collect(),
+            ..Reach::default()
+        }
+    }
+}
+
+/// Probes in rounds.
+#[derive(Debug, Default)]
+pub(crate) struct Prober {
+    /// What the kernel holds.
+    made: Option<Peers>,
+    misses: BTreeMap<Ipv4Addr, u8>,
+    turn: usize,
+}
+
+impl Prober {
+    /// Probes some peers; returns what is wrong.
+    pub(crate) async fn round(&mut self, peers: Peers) -> Result<Option<String>, CommandError> {
+        if self.made.as_ref() != Some(&peers) {
+            prepare(self.made.take(), &peers).await?;
+            self.made = Some(peers.clone());
+        }
+        for (host, has_answered) in probe(self.due(&peers)).await? {
+            self.note(host, has_answered);
+        }
+        Ok(self.trouble(peers.vxlan_port))
+    }
+
+    fn due(&mut self, peers: &Peers) -> Vec<Ipv4Addr> {
+        let answers = |host: &Ipv4Addr| peers.hosts.get(host) == Some(&true);
+        self.misses.retain(|host, _| answers(host));
+        let all: Vec<_> = peers.hosts.keys().copied().filter(answers).collect();
+        self.turn = (self.turn + TURNS_MAX) % all.len().max(1);
+        let in_turn = all.iter().cycle().skip(self.turn).take(TURNS_MAX);
+        let suspects = self.misses.keys().take(TURNS_MAX);
+        let mut due: Vec<_> = suspects.chain(in_turn).copied().collect();
+        due.sort();
+        due.dedup();
+        due
+    }
+
+    fn note(&mut self, host: Ipv4Addr, has_answered: bool) {
+        let misses = self.misses.remove(&host).unwrap_or_default();
+        if !has_answered {
+            self.misses.insert(host, misses.saturating_add(1));
+        }
+    }
+
+    fn trouble(&self, port: u16) -> Option<String> {
+        let silent = self.misses.iter().filter(|(_, n)| **n >= MISSES_MIN);
+        let mut silent = silent.map(|(host, _)| host.to_string());
+        let named = list(silent.by_ref().take(NAMED_MAX));
+        let more = silent.next().map_or("", |_| " and more");
+        (!named.is_empty()).then(|| {
+            format!(
+                "no answer from {named}{more} at UDP port {port}, so tasks cannot reach those \
+                 there; open {port}/udp between the nodes, in both directions"
+            )
+        })
+    }
+}
+
+/// Makes the kernel know the way to the peers.
+async fn prepare(made: Option<Peers>, peers: &Peers) -> Result<(), CommandError> {
+    let (own, port) = (peers.own, peers.vxlan_port);
+    let had = match made.filter(|made| (made.own, made.vxlan_port) == (own, port)) {
+        Some(made) => made.reach(),
+        None => make(own, port).await.map(|()| Reach::default())?,
+    };
+    let (wanted, device) = (peers.reach(), device_of(VNI));
+    let tell = move || segment::change(&had.without(&wanted, &device), &had.with(&wanted, &device));
+    namespace_of(VNI).within(tell).await
+}
+
+async fn make(own: Ipv4Addr, port: u16) -> Result<(), CommandError> {
+    let (namespace, device, mac) = (namespace_of(VNI), device_of(VNI), mac(own));
+    namespace.remove(device.clone()).await;
+    let name = namespace.name().to_owned();
+    let vxlan = format!(
+        "link add {device} netns {name} address {mac} \
+         type vxlan id {VNI} dstport {port} nolearning\n"
+    );
+    let add = move || {
+        Tool::Ip.run(&["netns", "add", &name])?;
+        Tool::Ip.script(&vxlan)
+    };
+    on_own_thread(add).await?;
+    let up = format!(
+        "addr add {own}/32 dev {device}\nlink set {device} up\nroute add default dev {device}\n"
+    );
+    namespace.within(move || Tool::Ip.script(&up)).await
+}
+
+/// Whether each of them answers.
+async fn probe(hosts: Vec<Ipv4Addr>) -> Result<Vec<(Ipv4Addr, bool)>, CommandError> {
+    let count = hosts.len();
+    let open = move || {
+        let sockets = (0..count).map(|_| TcpSocket::new_v4());
+        Ok(sockets.collect::<io::Result<Vec<_>>>()?)
+    };
+    let sockets = namespace_of(VNI).within(open).await?;
+    let probes = hosts
+        .into_iter()
+        .zip(sockets)
+        .map(|(host, socket)| async move {
+            let answer = timeout(ANSWER_TIME_MAX, socket.connect((host, PORT).into())).await;
+            let error = answer.ok().and_then(Result::err);
+            (
+                host,
+                error.is_some_and(|e| e.kind() == ErrorKind::ConnectionRefused),
+            )
+        });
+    Ok(probes.collect::<JoinSet<_>>().join_all().await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_peer_among_many_is_found_in_bounded_rounds_unless_it_need_not_answer() {
+        let host = |n| Ipv4Addr::new(192, 0, 2, n);
+        let mut peers = Peers {
+            own: host(0),
+            vxlan_port: 4789,
+            hosts: (1..=100).map(|n| (host(n), n != 8)).collect(),
+        };
+        let mut prober = Prober::default();
+        for round in 1..=12 {
+            let due = prober.due(&peers);
+            assert!(due.len() <= 2 * TURNS_MAX);
+            for peer in due {
+                prober.note(peer, peer != host(7) && peer != host(8));
+            }
+            assert!(round >= MISSES_MIN || prober.trouble(4789).is_none());
+        }
+        let text = prober.trouble(4789).unwrap();
+        assert!(text.starts_with("no answer from 192.0.2.7 at"), "{text}");
+        peers.hosts.insert(host(7), false);
+        prober.due(&peers);
+        assert_eq!(prober.trouble(4789), None);
+    }
+}

@@ -1,0 +1,238 @@
+//! Answers the tasks of a network what names mean. What the cluster does not know it asks the name
+//! servers of this node.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use overlay::Attached;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use types::NetworkId;
+
+use crate::message::{Verdict, unanswered, verdict};
+use crate::segment::{NameSockets, name_sockets};
+
+/// Where this node's own name servers are written.
+const SERVERS_FILE: &str = "/etc/resolv.conf";
+
+/// Largest message (RFC 1035).
+const MESSAGE_BYTES_MAX: usize = 65_535;
+
+/// How long another server may take. Programs ask again after five seconds.
+const SERVER_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How long a stream may say nothing.
+const STREAM_IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// Pause after a stream could not be accepted.
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Questions that others are asked at the same time; further ones are dropped, and asked again.
+const PASSED_ON_MAX: usize = 1_024;
+
+/// What all questions on a network share.
+struct Resolver {
+    network: NetworkId,
+    told: watch::Receiver<Option<Attached>>,
+    places: Semaphore,
+}
+
+/// Answers for names on the networks that another process made, as they were at one moment, until
+/// it is dropped.
+#[derive(Debug)]
+pub struct Names {
+    _resolvers: JoinSet<()>,
+}
+
+impl Names {
+    /// Begins to answer on each of these networks that is there.
+    pub async fn answer(attached: Attached) -> Self {
+        let (_nothing_new, told) = watch::channel(Some(attached.clone()));
+        let mut resolvers = JoinSet::new();
+        for (id, directory) in &attached.networks {
+            if let Ok(sockets) = name_sockets(&directory.network).await {
+                resolvers.spawn(serve(sockets, *id, told.clone()));
+            }
+        }
+        Self {
+            _resolvers: resolvers,
+        }
+    }
+}
+
+/// Answers for as long as it is wanted.
+pub(crate) async fn serve(
+    sockets: NameSockets,
+    network: NetworkId,
+    told: watch::Receiver<Option<Attached>>,
+) {
+    let resolver = Arc::new(Resolver {
+        network,
+        told,
+        places: Semaphore::new(PASSED_ON_MAX),
+    });
+    let served = async {
+        let datagrams = Arc::new(UdpSocket::from_std(sockets.datagrams)?);
+        let streams = TcpListener::from_std(sockets.streams)?;
+        tokio::try_join!(
+            resolver.clone().serve_datagrams(datagrams),
+            resolver.clone().serve_streams(streams),
+        )
+    };
+    let served: io::Result<((), ())> = served.await;
+    if let Err(error) = served {
+        tracing::error!(%error, "names are not resolved on a network");
+    }
+}
+
+impl Resolver {
+    async fn serve_datagrams(self: Arc<Self>, socket: Arc<UdpSocket>) -> io::Result<()> {
+        let mut buffer = vec![0; MESSAGE_BYTES_MAX];
+        loop {
+            let Ok((length, from)) = socket.recv_from(&mut buffer).await else {
+                // Somebody who asked has gone.
+                continue;
+            };
+            let question = buffer[..length].to_vec();
+            match self.verdict(&question, from, true) {
+                Verdict::Reply(reply) => send(&socket, &reply, from).await,
+                Verdict::PassOn => {
+                    let (resolver, socket) = (self.clone(), socket.clone());
+                    tokio::spawn(async move {
+                        let Ok(_place) = resolver.places.try_acquire() else {
+                            return;
+                        };
+                        let reply = ask_others(&question, ask_by_datagram).await;
+                        send(&socket, &reply, from).await;
+                    });
+                }
+            }
+        }
+    }
+
+    async fn serve_streams(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
+        loop {
+            let (stream, from) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    // Whoever asked has gone, or no file can be opened for a moment.
+                    tracing::debug!(%error, "a stream with questions about names was not taken");
+                    sleep(ACCEPT_RETRY_PAUSE).await;
+                    continue;
+                }
+            };
+            let resolver = self.clone();
+            tokio::spawn(async move {
+                let Ok(_place) = resolver.places.try_acquire() else {
+                    return;
+                };
+                // Whoever asked has gone, or said nothing for too long.
+                let _ended = resolver.converse(stream, from).await;
+            });
+        }
+    }
+
+    async fn converse(&self, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+        loop {
+            let question = timeout(STREAM_IDLE_MAX, read(&mut stream)).await??;
+            let reply = match self.verdict(&question, from, false) {
+                Verdict::Reply(reply) => reply,
+                Verdict::PassOn => ask_others(&question, ask_by_stream).await,
+            };
+            write(&mut stream, &reply).await?;
+        }
+    }
+
+    fn verdict(&self, question: &[u8], from: SocketAddr, is_datagram: bool) -> Verdict {
+        let asker = match from.ip() {
+            IpAddr::V4(asker) => asker,
+            IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
+        };
+        let told = self.told.borrow();
+        match told.as_ref() {
+            Some(attached) => verdict(question, attached, (self.network, asker), is_datagram),
+            None => Verdict::PassOn,
+        }
+    }
+}
+
+async fn send(socket: &UdpSocket, reply: &[u8], to: SocketAddr) {
+    if let Err(error) = socket.send_to(reply, to).await {
+        tracing::debug!(%error, %to, "an answer about a name was not sent");
+    }
+}
+
+/// Asks this node's name servers, one after the other. If none answers, that is the answer.
+async fn ask_others<F: Future<Output = io::Result<Vec<u8>>>>(
+    question: &[u8],
+    ask: impl Fn(Vec<u8>, IpAddr) -> F,
+) -> Vec<u8> {
+    for server in servers(&std::fs::read_to_string(SERVERS_FILE).unwrap_or_default()) {
+        let asked = timeout(SERVER_TIME_MAX, ask(question.to_vec(), server)).await;
+        if let Ok(Ok(reply)) = asked {
+            return reply;
+        }
+    }
+    unanswered(question)
+}
+
+fn servers(text: &str) -> Vec<IpAddr> {
+    let server = |line: &str| line.trim().strip_prefix("nameserver")?.trim().parse().ok();
+    text.lines().filter_map(server).collect()
+}
+
+async fn ask_by_datagram(question: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
+    let any = match server {
+        IpAddr::V4(_) => "0.0.0.0:0",
+        IpAddr::V6(_) => "[::]:0",
+    };
+    let socket = UdpSocket::bind(any).await?;
+    socket.connect((server, 53)).await?;
+    socket.send(&question).await?;
+    let mut buffer = vec![0; MESSAGE_BYTES_MAX];
+    loop {
+        let length = socket.recv(&mut buffer).await?;
+        // The first two bytes tell answers apart.
+        if buffer[..length].get(..2) == question.get(..2) {
+            buffer.truncate(length);
+            return Ok(buffer);
+        }
+    }
+}
+
+async fn ask_by_stream(question: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect((server, 53)).await?;
+    write(&mut stream, &question).await?;
+    read(&mut stream).await
+}
+
+async fn read(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut message = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+async fn write(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(message.len()).map_err(io::Error::other)?;
+    let mut bytes = length.to_be_bytes().to_vec();
+    bytes.extend_from_slice(message);
+    stream.write_all(&bytes).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_servers_of_the_node_are_read_from_its_file() {
+        let text =
+            "# made by hand\nsearch example.com\nnameserver 192.0.2.1\n nameserver fd00::1\n";
+        let found: Vec<_> = servers(text).iter().map(ToString::to_string).collect();
+        assert_eq!(found, ["192.0.2.1", "fd00::1"]);
+    }
+}

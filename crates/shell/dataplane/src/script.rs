@@ -1,0 +1,276 @@
+//! What is told to `ip`, `bridge` and `nft`, as texts. Asks nothing, runs nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::net::Ipv4Addr;
+
+use overlay::Directory;
+use types::NodeId;
+
+/// The bridge of a network, in the network's own namespace.
+pub(crate) const BRIDGE: &str = "br0";
+
+/// What the kernel holds of a network beside its rules.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Reach {
+    /// Tasks on other nodes, and where packets to them are sent.
+    pub(crate) peers: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// Addresses that stand for services. The bridge has them, so that it is asked for them.
+    pub(crate) virtual_ips: BTreeSet<Ipv4Addr>,
+}
+
+/// What two programs are told.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Changes {
+    /// For `bridge`.
+    pub(crate) bridge: String,
+    /// For `ip`.
+    pub(crate) ip: String,
+}
+
+/// The hardware address of whoever has an address: it follows from that, so nobody has to ask.
+pub(crate) fn mac(address: Ipv4Addr) -> String {
+    let [a, b, c, d] = address.octets();
+    format!("02:0a:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+}
+
+fn address_of(mac: &str) -> Option<Ipv4Addr> {
+    let bytes = mac.strip_prefix("02:0a:")?.split(':');
+    let bytes = bytes.map(|byte| u8::from_str_radix(byte, 16).ok());
+    let bytes: Vec<u8> = bytes.collect::<Option<_>>()?;
+    Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?))
+}
+
+impl Reach {
+    /// What the kernel of a node is to hold.
+    pub(crate) fn wanted(directory: &Directory, node: NodeId) -> Self {
+        let others = directory.entries().iter();
+        let others = others.filter(|(_, entry)| entry.node != node);
+        Self {
+            peers: others
+                .filter_map(|(address, entry)| Some((*address, entry.host?)))
+                .collect(),
+            virtual_ips: directory.virtual_ips().into_keys().collect(),
+        }
+    }
+
+    /// What the kernel holds, as `bridge fdb show` and `ip -o addr show` print it.
+    pub(crate) fn read(forwarding: &str, addresses: &str) -> Self {
+        let peer = |line: &str| {
+            let words: Vec<_> = line.split_whitespace().collect();
+            let to = words.iter().position(|word| *word == "dst")? + 1;
+            Some((address_of(words.first()?)?, words.get(to)?.parse().ok()?))
+        };
+        let single = |word: &str| word.strip_suffix("/32")?.parse().ok();
+        Self {
+            peers: forwarding.lines().filter_map(peer).collect(),
+            virtual_ips: addresses.split_whitespace().filter_map(single).collect(),
+        }
+    }
+
+    /// What takes the ports off the bridge whose addresses have passed to tasks on other nodes,
+    /// given what `bridge fdb show` prints.
+    pub(crate) fn fence(&self, forwarding: &str) -> String {
+        let detach = |line: &str| {
+            let words: Vec<_> = line.split_whitespace().collect();
+            let [mac, "dev", port, .., "static"] = words[..] else {
+                return None;
+            };
+            let has_moved = self.peers.contains_key(&address_of(mac)?);
+            has_moved.then(|| format!("link set {port} nomaster\n"))
+        };
+        forwarding.lines().filter_map(detach).collect()
+    }
+
+    /// What takes away all that is not wanted. Not all of it need be there.
+    pub(crate) fn without(&self, wanted: &Self, device: &str) -> Changes {
+        let mut changes = Changes::default();
+        let (bridge, ip) = (&mut changes.bridge, &mut changes.ip);
+        for address in self.peers.keys().filter(|a| !wanted.peers.contains_key(a)) {
+            let mac = mac(*address);
+            line(bridge, format_args!("fdb del {mac} dev {device}"));
+            line(ip, format_args!("neigh del {address} dev {device}"));
+        }
+        for gone in self.virtual_ips.difference(&wanted.virtual_ips) {
+            line(ip, format_args!("addr del {gone}/32 dev {BRIDGE}"));
+        }
+        changes
+    }
+
+    /// What adds all that is wanted and not there. `device` is the one of VXLAN.
+    pub(crate) fn with(&self, wanted: &Self, device: &str) -> Changes {
+        let mut changes = Changes::default();
+        let (bridge, ip) = (&mut changes.bridge, &mut changes.ip);
+        for (address, host) in &wanted.peers {
+            if self.peers.get(address) == Some(host) {
+                continue;
+            }
+            let mac = mac(*address);
+            let neighbour = format_args!("{address} lladdr {mac} dev {device} nud permanent");
+            line(ip, format_args!("neigh replace {neighbour}"));
+            line(
+                bridge,
+                format_args!("fdb replace {mac} dev {device} dst {host}"),
+            );
+        }
+        for new in wanted.virtual_ips.difference(&self.virtual_ips) {
+            line(ip, format_args!("addr add {new}/32 dev {BRIDGE}"));
+        }
+        changes
+    }
+}
+
+/// Adds a line.
+pub(crate) fn line(script: &mut String, text: std::fmt::Arguments<'_>) {
+    // Writing to a text cannot fail.
+    let _written = writeln!(script, "{text}");
+}
+
+/// The rules that send what is for a service to one of its tasks. They replace all earlier ones in
+/// one step.
+///
+/// A task that reaches itself that way would answer itself directly, and not know the answer: it is
+/// made to think that the bridge asks.
+pub(crate) fn rules(services: &BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>) -> String {
+    let serving: Vec<_> = services
+        .iter()
+        .filter(|(_, tasks)| !tasks.is_empty())
+        .collect();
+    let mut text = "table ip swarmd\ndelete table ip swarmd\n".to_owned();
+    if serving.is_empty() {
+        return text;
+    }
+    let chain = |ip: &Ipv4Addr| format!("service_{}", ip.to_string().replace('.', "_"));
+    line(&mut text, format_args!("table ip swarmd {{"));
+    for (ip, tasks) in &serving {
+        let count = tasks.len();
+        let tasks = list(
+            tasks
+                .iter()
+                .enumerate()
+                .map(|(n, task)| format!("{n} : {task}")),
+        );
+        let choice = format_args!("numgen random mod {count} map {{ {tasks} }}");
+        line(
+            &mut text,
+            format_args!("chain {} {{ dnat to {choice}; }}", chain(ip)),
+        );
+    }
+    let services = list(
+        serving
+            .iter()
+            .map(|(ip, _)| format!("{ip} : goto {}", chain(ip))),
+    );
+    let tasks: BTreeSet<_> = serving.iter().flat_map(|(_, tasks)| tasks.iter()).collect();
+    let selves = list(tasks.iter().map(|task| format!("{task} . {task}")));
+    line(
+        &mut text,
+        format_args!(
+            "chain to_services {{ type nat hook prerouting priority dstnat; \
+             meta l4proto {{ tcp, udp, sctp }} ip daddr vmap {{ {services} }}; }}"
+        ),
+    );
+    line(
+        &mut text,
+        format_args!(
+            "chain to_self {{ type nat hook postrouting priority srcnat; \
+             ip saddr . ip daddr {{ {selves} }} masquerade; }}"
+        ),
+    );
+    // A packet that passes while the rules are replaced may miss both. Dropped, it is sent again.
+    let ips = list(serving.iter().map(|(ip, _)| ip.to_string()));
+    line(
+        &mut text,
+        format_args!(
+            "chain missed {{ type filter hook input priority 0; \
+             meta l4proto {{ tcp, udp, sctp }} ip daddr {{ {ips} }} drop; }}"
+        ),
+    );
+    line(&mut text, format_args!("}}"));
+    text
+}
+
+/// The items with commas between them.
+pub(crate) fn list(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ip(n: u8) -> Ipv4Addr {
+        Ipv4Addr::new(10, 0, 1, n)
+    }
+
+    fn host(n: u8) -> Ipv4Addr {
+        Ipv4Addr::new(192, 0, 2, n)
+    }
+
+    #[test]
+    fn only_what_differs_is_told_to_the_kernel() {
+        let had = Reach {
+            peers: [(ip(5), host(1)), (ip(6), host(1)), (ip(7), host(1))].into(),
+            virtual_ips: [ip(2), ip(3)].into(),
+        };
+        let wanted = Reach {
+            peers: [(ip(5), host(1)), (ip(6), host(2)), (ip(8), host(2))].into(),
+            virtual_ips: [ip(3), ip(4)].into(),
+        };
+        let (gone, new) = (had.without(&wanted, "vx7"), had.with(&wanted, "vx7"));
+        assert_eq!(gone.bridge, "fdb del 02:0a:0a:00:01:07 dev vx7\n");
+        assert_eq!(
+            gone.ip,
+            "neigh del 10.0.1.7 dev vx7\naddr del 10.0.1.2/32 dev br0\n"
+        );
+        assert_eq!(
+            new.bridge,
+            "fdb replace 02:0a:0a:00:01:06 dev vx7 dst 192.0.2.2\n\
+             fdb replace 02:0a:0a:00:01:08 dev vx7 dst 192.0.2.2\n"
+        );
+        assert_eq!(
+            new.ip,
+            "neigh replace 10.0.1.6 lladdr 02:0a:0a:00:01:06 dev vx7 nud permanent\n\
+             neigh replace 10.0.1.8 lladdr 02:0a:0a:00:01:08 dev vx7 nud permanent\n\
+             addr add 10.0.1.4/32 dev br0\n"
+        );
+        assert_eq!(wanted.with(&wanted, "vx7"), Changes::default());
+        assert_eq!(wanted.without(&wanted, "vx7"), Changes::default());
+    }
+
+    #[test]
+    fn what_the_kernel_holds_is_read_back() {
+        let forwarding = "02:0a:0a:00:01:05 dst 192.0.2.1 self permanent\n\
+                          33:33:00:00:00:01 dev vx7 self permanent\n\
+                          6e:aa:00:01:02:03 vlan 1 master br0 permanent\n";
+        let addresses = "4: br0    inet 10.0.1.1/24 scope global br0\n\
+                         4: br0    inet 10.0.1.2/32 scope global br0\n";
+        let held = Reach::read(forwarding, addresses);
+        assert_eq!(held.peers, [(ip(5), host(1))].into());
+        assert_eq!(held.virtual_ips, [ip(2)].into());
+    }
+
+    #[test]
+    fn services_without_tasks_that_serve_are_in_no_rule() {
+        let empty = rules(&[(ip(2), Vec::new())].into());
+        assert_eq!(empty, "table ip swarmd\ndelete table ip swarmd\n");
+        let text = rules(&[(ip(2), vec![ip(5), ip(6)]), (ip(3), Vec::new())].into());
+        let choice = "dnat to numgen random mod 2 map { 0 : 10.0.1.5, 1 : 10.0.1.6 };";
+        assert!(text.contains(&format!("chain service_10_0_1_2 {{ {choice} }}")));
+        assert!(text.contains("ip daddr vmap { 10.0.1.2 : goto service_10_0_1_2 }"));
+        assert!(text.contains("{ 10.0.1.5 . 10.0.1.5, 10.0.1.6 . 10.0.1.6 } masquerade"));
+        assert!(!text.contains("10.0.1.3"));
+    }
+
+    #[test]
+    fn only_ports_whose_address_has_moved_are_fenced() {
+        let wanted = Reach {
+            peers: [(ip(5), host(1))].into(),
+            ..Reach::default()
+        };
+        let forwarding = "02:0a:0a:00:01:05 dev vx7 dst 192.0.2.1 self permanent\n\
+                          02:0a:0a:00:01:05 dev so1 master br0 static\n\
+                          02:0a:0a:00:01:06 dev so2 master br0 static\n";
+        assert_eq!(wanted.fence(forwarding), "link set so1 nomaster\n");
+    }
+}

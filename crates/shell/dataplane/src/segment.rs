@@ -1,0 +1,446 @@
+//! One network in the kernel of this node: a namespace with a bridge, the device that reaches other
+//! nodes, and a port for each task.
+
+use std::fs;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
+use std::path::Path;
+use std::sync::Arc;
+
+use overlay::Directory;
+use socket2::{Domain, Socket, Type};
+use types::network::IpamConfig;
+use types::{Network, NodeId, Subnet};
+
+use crate::conntrack;
+use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+use crate::script::{BRIDGE, Changes, Reach, mac, rules};
+
+/// Begins the names of all namespaces of ours.
+const PREFIX: &str = "swarmd-";
+
+/// Begins the names of ports on bridges.
+const OUTER: &str = "so";
+
+/// Begins the names of their other ends.
+const INNER: &str = "si";
+
+/// Characters of an endpoint's id in those names.
+const ENDPOINT_CHARS: usize = 12;
+
+/// Where names are asked for.
+const NAME_PORT: u16 = 53;
+
+/// Streams with questions that may wait to be accepted; the standard library's number.
+const NAME_BACKLOG: i32 = 128;
+
+/// Answers pass the bridge, and the rules have to see them.
+const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+
+/// What a namespace is to do with packets.
+const SETTINGS: [(&str, &str); 5] = [
+    ("ipv4/ip_forward", "1"),
+    ("ipv4/conf/all/rp_filter", "0"),
+    ("ipv4/conf/default/rp_filter", "0"),
+    // A task that asks a service must go on asking the service.
+    ("ipv4/conf/all/send_redirects", "0"),
+    ("ipv4/conf/default/send_redirects", "0"),
+];
+
+/// The port of a task, as the engine is told of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Port {
+    /// Its end on the bridge.
+    pub(crate) outer: String,
+    /// Its end in the container, until the engine renames it.
+    pub(crate) inner: String,
+}
+
+/// A network on this node.
+#[derive(Debug, Clone)]
+pub(crate) struct Segment {
+    namespace: Namespace,
+    device: String,
+    gateway: Ipv4Addr,
+    /// What the kernel holds; `None` if that is to be found out.
+    reach: Option<Reach>,
+    rules: String,
+}
+
+/// The sockets at which names are asked for.
+#[derive(Debug)]
+pub(crate) struct NameSockets {
+    pub(crate) datagrams: UdpSocket,
+    pub(crate) streams: TcpListener,
+}
+
+fn gateway(subnet: Option<&IpamConfig>) -> Option<(Ipv4Addr, u8)> {
+    let config = subnet?;
+    let subnet: Subnet = config.subnet.parse().ok()?;
+    Some((config.gateway.parse().ok()?, subnet.prefix_len()))
+}
+
+pub(crate) fn device_of(vni: u32) -> String {
+    format!("vx{vni}")
+}
+
+pub(crate) fn namespace_of(vni: u32) -> Namespace {
+    Namespace::named(&format!("{PREFIX}{vni}"))
+}
+
+impl Segment {
+    /// Takes over what an earlier process made of a network, or makes it.
+    pub(crate) async fn open(directory: &Directory) -> Result<Self, CommandError> {
+        let network = &directory.network;
+        let name = &network.spec.annotations.name;
+        let unusable = || CommandError::Io(io::Error::other(format!("{name} has no subnet")));
+        let vni = network.vni().ok_or_else(unusable)?;
+        let (gateway, prefix_len) = gateway(network.subnet()).ok_or_else(unusable)?;
+        let segment = Self {
+            namespace: namespace_of(vni),
+            device: device_of(vni),
+            gateway,
+            reach: None,
+            rules: String::new(),
+        };
+        let own = format!("{gateway}/{prefix_len}");
+        if segment.namespace.exists() {
+            if segment.is_complete(own.clone()).await? {
+                return Ok(segment);
+            }
+            segment.namespace.remove(segment.device.clone()).await;
+        }
+        let (mtu, port) = (network.mtu(), directory.vxlan_port);
+        if let Err(error) = segment.make(vni, &own, mtu, port).await {
+            segment.close().await;
+            return Err(error);
+        }
+        Ok(segment)
+    }
+
+    /// Whether the last thing is there that is made of a network.
+    async fn is_complete(&self, own: String) -> Result<bool, CommandError> {
+        let look = || Tool::Ip.run(&["-4", "-o", "addr", "show"]);
+        match self.namespace.within(look).await {
+            Ok(addresses) => Ok(addresses.split_whitespace().any(|word| word == own)),
+            Err(error) if is_no_namespace(&error) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn make(&self, vni: u32, own: &str, mtu: u16, port: u16) -> Result<(), CommandError> {
+        let (name, device) = (self.namespace.name().to_owned(), self.device.clone());
+        let add = name.clone();
+        on_own_thread(move || Tool::Ip.run(&["netns", "add", &add])).await?;
+        let bridge = format!(
+            "link set lo up\n\
+             link add {BRIDGE} address {} type bridge mcast_snooping 0\n\
+             link set {BRIDGE} mtu {mtu} up\n",
+            mac(self.gateway)
+        );
+        let of_machine = fs::read_to_string(BRIDGE_FILTER).ok();
+        let prepare = move || {
+            filter_bridges(Path::new(BRIDGE_FILTER), of_machine.as_deref())?;
+            for (setting, value) in SETTINGS {
+                set(setting, value)?;
+            }
+            Tool::Ip.script(&bridge)
+        };
+        self.namespace.within(prepare).await?;
+        // Made here, so that what it sends to other nodes leaves from here.
+        let vxlan = format!(
+            "link add {device} netns {name} mtu {mtu} \
+             type vxlan id {vni} dstport {port} nolearning proxy\n"
+        );
+        on_own_thread(move || Tool::Ip.script(&vxlan)).await?;
+        let own = own.to_owned();
+        let connect = move || {
+            Tool::Ip.script(&format!("link set {device} master {BRIDGE} up\n"))?;
+            Tool::Bridge.script(&format!("link set dev {device} learning off\n"))?;
+            Tool::Ip.script(&format!("addr add {own} dev {BRIDGE}\n"))
+        };
+        self.namespace.within(connect).await
+    }
+
+    /// Makes the kernel hold what managers say. What failed is found out the next time.
+    pub(crate) async fn follow(
+        &mut self,
+        directory: &Arc<Directory>,
+        node: NodeId,
+    ) -> Result<(), CommandError> {
+        let wanted = Reach::wanted(directory, node);
+        let (gone, new) = match self.reach.take() {
+            Some(had) => (
+                had.without(&wanted, &self.device),
+                had.with(&wanted, &self.device),
+            ),
+            None => {
+                let had = self.read().await?;
+                // A peer may be there by half.
+                let known = Reach {
+                    virtual_ips: had.virtual_ips.clone(),
+                    ..Reach::default()
+                };
+                (
+                    had.without(&wanted, &self.device),
+                    known.with(&wanted, &self.device),
+                )
+            }
+        };
+        let services = directory.virtual_ips();
+        let rules = rules(&services);
+        let new_rules = (rules != self.rules).then(|| rules.clone());
+        self.rules.clear();
+        let moved = (!new.bridge.is_empty()).then(|| wanted.clone());
+        let tell = move || {
+            if let Some(moved) = moved {
+                let forwarding = Tool::Bridge.run(&["fdb", "show"])?;
+                Tool::Ip.try_script(&moved.fence(&forwarding));
+            }
+            change(&gone, &new)?;
+            if let Some(rules) = new_rules {
+                Tool::Nft.script(&rules)?;
+                conntrack::forget(|flow| {
+                    let serving = services.get(flow.asked.ip());
+                    serving.is_some_and(|serving| !serving.contains(flow.target.ip()))
+                });
+            }
+            Ok(())
+        };
+        self.namespace.within(tell).await?;
+        (self.reach, self.rules) = (Some(wanted), rules);
+        Ok(())
+    }
+
+    async fn read(&self) -> Result<Reach, CommandError> {
+        let device = self.device.clone();
+        let read = move || {
+            let forwarding = Tool::Bridge.run(&["fdb", "show", "dev", &device])?;
+            Ok(Reach::read(&forwarding, &addresses()?))
+        };
+        self.namespace.within(read).await
+    }
+
+    /// Whether a container still has a port here.
+    pub(crate) async fn is_in_use(&self) -> bool {
+        self.namespace.is_in_use().await
+    }
+
+    /// Removes the network from this node. Its sockets must be closed.
+    pub(crate) async fn close(self) {
+        self.namespace.remove(self.device).await;
+    }
+}
+
+/// Opens the sockets at which the tasks of a network that was made here ask for names.
+pub(crate) async fn name_sockets(network: &Network) -> Result<NameSockets, CommandError> {
+    let unusable = || CommandError::Io(io::Error::other("the network has no subnet"));
+    let (gateway, _) = gateway(network.subnet()).ok_or_else(unusable)?;
+    let namespace = namespace_of(network.vni().ok_or_else(unusable)?);
+    let at = SocketAddrV4::new(gateway, NAME_PORT);
+    let open = move || {
+        let (datagrams, streams) = (shared(at, Type::DGRAM)?, shared(at, Type::STREAM)?);
+        streams.listen(NAME_BACKLOG)?;
+        Ok(NameSockets {
+            datagrams: datagrams.into(),
+            streams: streams.into(),
+        })
+    };
+    namespace.within(open).await
+}
+
+/// A socket that the daemon and its stand-in can both have, so that no question finds neither.
+fn shared(at: SocketAddrV4, kind: Type) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, kind, None)?;
+    socket.set_reuse_address(kind == Type::STREAM)?;
+    socket.set_reuse_port(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&at.into())?;
+    Ok(socket)
+}
+
+/// Takes peers and addresses away, then adds others, in the thread's namespace.
+pub(crate) fn change(gone: &Changes, new: &Changes) -> Result<(), CommandError> {
+    Tool::Bridge.try_script(&gone.bridge);
+    Tool::Ip.try_script(&gone.ip);
+    Tool::Ip.script(&new.ip)?;
+    Tool::Bridge.script(&new.bridge)
+}
+
+/// Has rules see what passes bridges, given the setting's file in the namespace and the machine's
+/// own value. Kernels before 5.3 have only that, for all namespaces.
+fn filter_bridges(file: &Path, of_machine: Option<&str>) -> io::Result<()> {
+    if file.exists() {
+        return fs::write(file, "1");
+    }
+    let remedy = match of_machine.map(str::trim) {
+        Some("1") => return Ok(()),
+        Some(_) => "sysctl -w net.bridge.bridge-nf-call-iptables=1",
+        None => "modprobe br_netfilter",
+    };
+    let why = format!("the kernel does not filter what passes bridges; run `{remedy}`");
+    Err(io::Error::other(why))
+}
+
+/// Whether a file that should be a namespace is a plain one: whoever made it was cut off.
+fn is_no_namespace(error: &CommandError) -> bool {
+    let code = match error {
+        CommandError::Io(error) => error.raw_os_error(),
+        _ => None,
+    };
+    code == Some(nix::libc::EINVAL)
+}
+
+/// Sets one of the settings of the namespace that the thread is in.
+pub(crate) fn set(setting: &str, value: &str) -> Result<(), CommandError> {
+    let written = fs::write(format!("/proc/sys/net/{setting}"), value);
+    let refused = |error| io::Error::other(format!("cannot set net/{setting}: {error}"));
+    Ok(written.map_err(refused)?)
+}
+
+fn addresses() -> Result<String, CommandError> {
+    Tool::Ip.run(&["-4", "-o", "addr", "show", "dev", BRIDGE])
+}
+
+/// Makes a port on a network.
+pub(crate) async fn add_port(
+    directory: &Directory,
+    endpoint: &str,
+    address: Ipv4Addr,
+) -> Result<Port, CommandError> {
+    let port = Port::of(endpoint);
+    let namespace = namespace_of(directory.network.vni().unwrap_or_default());
+    let (mtu, name, made) = (directory.network.mtu(), namespace.name(), port.clone());
+    let (Port { outer, inner }, mac) = (port, mac(address));
+    let script = format!(
+        "link add {inner} address {mac} mtu {mtu} \
+         type veth peer name {outer} netns {name} mtu {mtu}\n"
+    );
+    on_own_thread(move || Tool::Ip.script(&script)).await?;
+    let connect = move || {
+        Tool::Ip.script(&format!("link set {outer} master {BRIDGE} up\n"))?;
+        // A task may reach itself as one of those behind its service. It gets no packets of others.
+        Tool::Bridge.script(&format!(
+            "link set dev {outer} hairpin on flood off\n\
+             fdb replace {mac} dev {outer} master static\n"
+        ))
+    };
+    namespace.within(connect).await?;
+    Ok(made)
+}
+
+/// Removes a port, if it is still there: a container that ends takes its own along.
+pub(crate) async fn remove_port(endpoint: &str) {
+    let Port { outer, inner } = Port::of(endpoint);
+    let remove = move || Tool::Ip.run(&["link", "del", &inner]);
+    if on_own_thread(remove).await.is_ok() {
+        return;
+    }
+    for namespace in ours() {
+        let outer = outer.clone();
+        let remove = move || Tool::Ip.run(&["link", "del", &outer]);
+        if namespace.within(remove).await.is_ok() {
+            return;
+        }
+    }
+}
+
+/// Removes the ports of containers that ended while nobody answered the engine, which then hands
+/// their ends back to the machine. No container may be starting.
+pub(crate) async fn remove_stray_ports() -> Result<(), CommandError> {
+    let removal = |line: &str| {
+        let (name, _) = line.split_whitespace().nth(1)?.split_once('@')?;
+        let id = name.strip_prefix(INNER)?;
+        let is_ours = id.len() == ENDPOINT_CHARS && id.bytes().all(|b| b.is_ascii_hexdigit());
+        is_ours.then(|| format!("link del {name}\n"))
+    };
+    on_own_thread(move || {
+        let links = Tool::Ip.run(&["-o", "link", "show", "type", "veth"])?;
+        Tool::Ip.try_script(&links.lines().filter_map(removal).collect::<String>());
+        Ok(())
+    })
+    .await
+}
+
+impl Port {
+    /// The port of an engine's endpoint. Names of devices have 15 characters.
+    fn of(endpoint: &str) -> Self {
+        let short: String = endpoint.chars().take(ENDPOINT_CHARS).collect();
+        Self {
+            outer: format!("{OUTER}{short}"),
+            inner: format!("{INNER}{short}"),
+        }
+    }
+}
+
+impl Namespace {
+    /// Whether a container still has a port in it.
+    async fn is_in_use(&self) -> bool {
+        let look = || Tool::Ip.run(&["-o", "link", "show", "master", BRIDGE]);
+        match self.within(look).await {
+            Ok(ports) => ports.contains(&format!(": {OUTER}")),
+            // Without a bridge, or without being one at all, it has no ports.
+            Err(CommandError::Failed { .. }) => false,
+            Err(error) => !is_no_namespace(&error),
+        }
+    }
+
+    /// Removes it, with the device first: a socket or a process that is still there would keep
+    /// both, and the same network could not be made again.
+    pub(crate) async fn remove(&self, device: String) {
+        let remove = move || Tool::Ip.run(&["link", "del", &device]);
+        let _not_there = self.within(remove).await;
+        let name = self.name().to_owned();
+        let _not_there = on_own_thread(move || Tool::Ip.run(&["netns", "del", &name])).await;
+    }
+}
+
+/// The namespaces of networks.
+fn ours() -> impl Iterator<Item = Namespace> {
+    let all = Namespace::all().into_iter();
+    all.filter(|namespace| namespace.name().starts_with(PREFIX))
+}
+
+/// Removes what earlier processes left of networks that this node is not on; returns whether
+/// nothing is left. What a container still uses stays.
+pub(crate) async fn remove_others(vnis: &[u32]) -> bool {
+    let mut is_clean = true;
+    for namespace in ours() {
+        let vni = namespace.name().strip_prefix(PREFIX);
+        let vni = vni.and_then(|vni| vni.parse::<u32>().ok());
+        let Some(vni) = vni.filter(|vni| !vnis.contains(vni)) else {
+            continue;
+        };
+        match namespace.is_in_use().await {
+            true => is_clean = false,
+            false => namespace.remove(device_of(vni)).await,
+        }
+    }
+    is_clean
+}
+
+/// Tries all that a network needs of this machine, on one that nobody is on.
+pub(crate) async fn probe(directory: &Arc<Directory>, node: NodeId) -> Result<(), CommandError> {
+    let mut segment = Segment::open(directory).await?;
+    let followed = segment.follow(directory, node).await;
+    segment.close().await;
+    followed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kernel_with_one_bridge_setting_for_all_namespaces_will_do() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("setting");
+        filter_bridges(&file, Some("1\n")).unwrap();
+        let advice = |value| filter_bridges(&file, value).unwrap_err().to_string();
+        assert!(advice(Some("0\n")).contains("sysctl -w"));
+        assert!(advice(None).contains("modprobe"));
+        fs::write(&file, "0").unwrap();
+        filter_bridges(&file, Some("0\n")).unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), "1");
+    }
+}

@@ -1,0 +1,90 @@
+//! The read barrier: this manager's tables, once they hold every write acknowledged before.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use docker_api::objects::View;
+use docker_api::{ApiError, Result};
+use manager::control_api::VERSION_KEY;
+use manager::ledger::Ledger;
+use node::LocalManager;
+use tokio::sync::{mpsc, oneshot};
+use transport::PeerInfo;
+use wire::api::{self, control_client::ControlClient};
+
+/// Reads that share one question to the leader, at most.
+const BATCH_MAX: usize = 1_024;
+
+/// How long a round may take: longer than the gate waits for a leader.
+const ROUND_MAX: Duration = Duration::from_secs(20);
+
+type Read = (LocalManager, oneshot::Sender<Result<View>>);
+
+/// Asks the leader one question at a time. Reads that come while one is out share the next.
+pub(crate) struct Barrier(mpsc::Sender<Read>);
+
+impl Barrier {
+    pub(crate) fn start() -> Self {
+        let (reads, queue) = mpsc::channel(BATCH_MAX);
+        tokio::spawn(run(queue));
+        Self(reads)
+    }
+
+    pub(crate) async fn view(&self, manager: LocalManager) -> Result<View> {
+        let stopping = || ApiError::unavailable("this node is stopping");
+        let (reply, answer) = oneshot::channel();
+        self.0
+            .send((manager, reply))
+            .await
+            .map_err(|_| stopping())?;
+        answer.await.map_err(|_| stopping())?
+    }
+}
+
+async fn run(mut queue: mpsc::Receiver<Read>) {
+    loop {
+        let mut reads = Vec::new();
+        queue.recv_many(&mut reads, BATCH_MAX).await;
+        let Some((manager, _)) = reads.last() else {
+            return;
+        };
+        let view = tokio::time::timeout(ROUND_MAX, round(manager)).await;
+        let behind = "this manager does not keep up with the leader; ask another one";
+        let view = view.unwrap_or_else(|_| Err(ApiError::unavailable(behind)));
+        for (_, reply) in reads {
+            let _gone = reply.send(view.clone());
+        }
+    }
+}
+
+/// Any read tells the leader's version. This one also tells which managers it reaches, which a
+/// follower does not know.
+async fn round(manager: &LocalManager) -> Result<View> {
+    let filters = Some(api::list_nodes_request::Filters {
+        roles: vec![api::NodeRole::Manager.into()],
+        ..Default::default()
+    });
+    let mut control = ControlClient::new(manager.channel(PeerInfo::Local { uid: None }));
+    let answer = control
+        .list_nodes(api::ListNodesRequest { filters })
+        .await?;
+    let version = answer.metadata().get(VERSION_KEY);
+    let version = version.and_then(|text| text.to_str().ok()?.parse().ok());
+    let old = "the leader runs a version of swarmd without the Engine API; upgrade it";
+    reached(
+        &manager.ledger,
+        version.ok_or_else(|| ApiError::unavailable(old))?,
+    )
+    .await;
+    let nodes = answer.into_inner().nodes.into_iter();
+    let managers = nodes.filter_map(|node| Some((node.id.parse().ok()?, node.manager_status?)));
+    Ok(View {
+        state: manager.ledger.state(),
+        managers: Arc::new(managers.collect()),
+    })
+}
+
+async fn reached(ledger: &Arc<Ledger>, version: u64) {
+    let (_, mut cursor) = ledger.subscribe();
+    while cursor.seen() < version && cursor.next().await.is_some() {}
+}

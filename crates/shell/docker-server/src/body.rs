@@ -1,0 +1,180 @@
+//! Bodies of requests and answers.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use docker_api::objects::Items;
+use docker_api::{ApiError, Result};
+use docker_json::object::Printed;
+use futures_util::{Stream, StreamExt, stream};
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+/// The docker command shows the message of an error only under exactly this type.
+pub(crate) const JSON: &str = "application/json";
+
+/// Largest body that is read here, as on the control API. What is passed on has no limit.
+const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// How long such a body may take.
+const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// A list is written in pieces of about this size.
+const PIECE_BYTES: usize = 64 << 10;
+
+pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
+pub(crate) type Request = http::Request<Body>;
+pub(crate) type Response = http::Response<Body>;
+
+pub(crate) fn incoming(body: Incoming) -> Body {
+    body.map_err(io::Error::other).boxed_unsync()
+}
+
+pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
+    Full::new(bytes.into())
+        .map_err(|never| match never {})
+        .boxed_unsync()
+}
+
+/// Reads the body as JSON, and leaves it in the request for the engine.
+pub(crate) async fn read_json(request: &mut Request) -> Result<Value> {
+    let late = |_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "the body did not come in time");
+    let read = tokio::time::timeout(BODY_TIME_MAX, read(request.body_mut()));
+    let bytes = read.await.map_err(late)??;
+    let value = serde_json::from_slice(&bytes);
+    *request.body_mut() = full(bytes);
+    value.map_err(|error| ApiError::invalid(format!("the body is no JSON: {error}")))
+}
+
+/// The JSON of another node's answer, which is not trusted to be short or to end.
+pub(crate) async fn answered_json(answer: Response) -> Result<Value> {
+    let read = Limited::new(answer.into_body(), BODY_BYTES_MAX).collect();
+    let read = tokio::time::timeout(BODY_TIME_MAX, read).await;
+    let bytes = read.ok().and_then(|read| Some(read.ok()?.to_bytes()));
+    let value = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let broken = || ApiError::unavailable("the engine's answer cannot be read");
+    value.filter(Value::is_object).ok_or_else(broken)
+}
+
+/// Reads to the end even what is too long: most clients see no answer before they have sent all.
+async fn read(body: &mut Body) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let data = frame.map_err(ApiError::invalid)?.into_data();
+        if bytes.len() <= BODY_BYTES_MAX {
+            bytes.extend_from_slice(&data.unwrap_or_default());
+        }
+    }
+    if bytes.len() > BODY_BYTES_MAX {
+        let why = format!("the body has more than {} MiB", BODY_BYTES_MAX >> 20);
+        return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, why));
+    }
+    Ok(bytes)
+}
+
+pub(crate) fn typed(content_type: &'static str, body: Body) -> Response {
+    let mut response = Response::new(body);
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+pub(crate) fn empty(status: StatusCode) -> Response {
+    let mut response = Response::default();
+    *response.status_mut() = status;
+    response
+}
+
+pub(crate) fn json(status: StatusCode, value: &Value) -> Response {
+    let mut bytes = Vec::new();
+    write(value, &mut bytes);
+    bytes.push(b'\n');
+    let mut response = typed(JSON, full(bytes));
+    *response.status_mut() = status;
+    response
+}
+
+pub(crate) fn ok(value: &Value) -> Response {
+    json(StatusCode::OK, value)
+}
+
+pub(crate) fn refusal(error: ApiError) -> Response {
+    json(error.status, &json!({"message": error.message}))
+}
+
+fn write(value: &Value, out: &mut Vec<u8>) {
+    serde_json::to_writer(out, &Printed(value)).expect("keys are texts, and memory takes all");
+}
+
+/// A JSON array, rendered only as fast as it is read.
+pub(crate) fn array(items: Items) -> impl Stream<Item = Vec<u8>> + Send {
+    let start = Some((items.enumerate(), b"[".to_vec()));
+    stream::unfold(start, |rest| async move {
+        let (mut items, mut piece) = rest?;
+        while piece.len() < PIECE_BYTES {
+            let Some((at, item)) = items.next() else {
+                piece.extend(b"]\n");
+                return Some((piece, None));
+            };
+            piece.extend((at > 0).then_some(b','));
+            write(&item, &mut piece);
+        }
+        // Heartbeats are answered on the same threads.
+        tokio::task::yield_now().await;
+        Some((piece, Some((items, Vec::new()))))
+    })
+}
+
+pub(crate) fn streamed(pieces: impl Stream<Item = Vec<u8>> + Send + 'static) -> Body {
+    StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece.into())))).boxed_unsync()
+}
+
+/// Where a producer writes; it waits while the client does not read.
+pub(crate) struct Sink(mpsc::Sender<Vec<u8>>);
+
+impl Sink {
+    pub(crate) async fn send(&self, piece: impl Into<Vec<u8>>) {
+        let piece = piece.into();
+        if !piece.is_empty() {
+            let _gone = self.0.send(piece).await;
+        }
+    }
+}
+
+/// A body that ends when its producer does. The producer is dropped when the client goes away.
+pub(crate) fn produced<F>(produce: impl FnOnce(Sink) -> F) -> Body
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let (out, pieces) = mpsc::channel(1);
+    let producer = produce(Sink(out.clone()));
+    tokio::spawn(async move {
+        tokio::select! {
+            () = producer => {}
+            () = out.closed() => {}
+        }
+    });
+    streamed(ReceiverStream::new(pieces))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_array_is_whole_wherever_its_pieces_end() {
+        for count in 0..6 {
+            let items = vec![json!("x".repeat(PIECE_BYTES / 2)); count];
+            let bytes = array(Box::new(items.clone().into_iter())).concat().await;
+            assert!(serde_json::from_slice::<Vec<Value>>(&bytes).unwrap() == items);
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Changes: one call of the control API each, and dockerd's answer to it.
+
+use docker_api::change::{self, Call, Input};
+use docker_api::route::Change;
+use docker_api::{ApiError, Result};
+use docker_json::show::Fields;
+use http::{Method, StatusCode};
+use node::LocalChannel;
+use serde_json::{Value, json};
+use store::State;
+use wire::api::control_client::ControlClient;
+
+use crate::body::{self, Request, Response};
+use crate::handler::Context;
+
+pub(crate) async fn make(cx: &Context, change: &Change, mut request: Request) -> Result<Response> {
+    let body = match *request.method() {
+        Method::DELETE => Value::Null,
+        _ => body::read_json(&mut request).await?,
+    };
+    let state = cx.view().await?.state;
+    let auth = request
+        .headers()
+        .get("x-registry-auth")
+        .map_or(Ok(""), |auth| auth.to_str());
+    let input = Input {
+        state: &state,
+        query: &cx.query,
+        body: &body,
+        registry_auth: auth.map_err(|_| ApiError::invalid("X-Registry-Auth: expected base64"))?,
+        now: manager::clock::now(),
+    };
+    let control = cx.control()?;
+    Ok(Box::pin(call(control, input.call(change)?, &state)).await?)
+}
+
+async fn call(
+    mut control: ControlClient<LocalChannel>,
+    call: Call,
+    state: &State,
+) -> tonic::Result<Response> {
+    let (done, gone) = (
+        body::empty(StatusCode::OK),
+        body::empty(StatusCode::NO_CONTENT),
+    );
+    let created = |id: Option<String>| body::json(StatusCode::CREATED, &json!({"ID": id}));
+    match call {
+        Call::CreateService(request) => {
+            let answer = control.create_service(*request).await?.into_inner();
+            let service = answer.service.unwrap_or_default();
+            let shown = Fields::default()
+                .with("ID", service.id.as_str())
+                .unless_empty("Warnings", change::warnings(state, service));
+            Ok(body::json(StatusCode::CREATED, &shown.done()))
+        }
+        Call::UpdateService(request) => {
+            let answer = control.update_service(*request).await?.into_inner();
+            let warnings = answer
+                .service
+                .map(|service| change::warnings(state, service));
+            Ok(body::ok(
+                &json!({"Warnings": warnings.filter(|all| !all.is_empty())}),
+            ))
+        }
+        Call::CreateSecret(request) => {
+            let answer = control.create_secret(request).await?.into_inner();
+            Ok(created(answer.secret.map(|secret| secret.id)))
+        }
+        Call::CreateConfig(request) => {
+            let answer = control.create_config(request).await?.into_inner();
+            Ok(created(answer.config.map(|config| config.id)))
+        }
+        Call::UpdateSecret(request) => control.update_secret(request).await.and(Ok(done)),
+        Call::UpdateConfig(request) => control.update_config(request).await.and(Ok(done)),
+        Call::UpdateNode(request) => control.update_node(request).await.and(Ok(done)),
+        Call::UpdateCluster(request) => control.update_cluster(*request).await.and(Ok(done)),
+        Call::RemoveService(request) => control.remove_service(request).await.and(Ok(done)),
+        Call::RemoveNode(request) => control.remove_node(request).await.and(Ok(done)),
+        Call::RemoveSecret(request) => control.remove_secret(request).await.and(Ok(gone)),
+        Call::RemoveConfig(request) => control.remove_config(request).await.and(Ok(gone)),
+    }
+}

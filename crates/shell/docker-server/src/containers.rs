@@ -1,0 +1,153 @@
+//! The cluster view: containers of all nodes. What is not a task's is this node's engine's.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use docker_api::containers::{self, Listing};
+use docker_api::route::Kind;
+use docker_api::{ApiError, Result};
+use http::{Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use store::State;
+use tokio::time::timeout;
+use types::Task;
+
+use crate::body::{self, JSON, Request, Response};
+use crate::handler::Context;
+use crate::networks::{tables, uri};
+use crate::{logs, remote};
+
+/// How long an inspection waits for an engine before the tables answer.
+const INSPECT_MAX: Duration = Duration::from_secs(10);
+
+/// Asks no other node. A worker refuses, so that its own containers do not pass for the cluster's.
+pub(crate) async fn list(cx: &Context) -> Result<Response> {
+    let manager = cx.manager()?;
+    let state = tables(cx).await.unwrap_or_else(|| manager.ledger.state());
+    let listing = Listing::new(state, &cx.query)?;
+    let mut local = None;
+    if let Some((engine, here)) = cx.engine().zip(cx.here())
+        && let Some(path) = listing.engine_path(here)
+    {
+        match engine.get_json(uri(path)?).await {
+            Ok(Value::Array(rows)) => local = Some((here, rows)),
+            Err(error) if error.status != StatusCode::SERVICE_UNAVAILABLE => return Err(error),
+            _ => tracing::warn!("the engine lists no containers; the tables stand in for it"),
+        }
+    }
+    let rows = listing.rows(local, manager::clock::now());
+    Ok(body::typed(JSON, body::streamed(body::array(rows))))
+}
+
+pub(crate) async fn one(
+    cx: &Context,
+    name: &str,
+    operation: &str,
+    request: Request,
+) -> Result<Response> {
+    let Some((state, task)) = find(cx, name).await? else {
+        return cx.pass(request).await;
+    };
+    let operation = containers::operation(&task, request.method(), operation)?;
+    let method = request.method().clone();
+    let answer = send(cx, &state, &task, operation, request);
+    match (method, operation) {
+        (Method::GET, "json") => Ok(inspect(&state, &task, answer).await),
+        (Method::GET, "logs") => match answer.await {
+            // Stock engines and processes have logs too.
+            Err(_) => logs::stream(cx, Kind::Task, &task.id.to_string()).await,
+            answer => answer,
+        },
+        (Method::POST, "exec") if task.node_id != cx.here() => match answer.await? {
+            refusal if !refusal.status().is_success() => Ok(refusal),
+            made => {
+                let made = body::answered_json(made).await?;
+                let id = containers::exec_id(made["Id"].as_str().unwrap_or_default(), &task);
+                Ok(body::json(StatusCode::CREATED, &json!({"Id": id})))
+            }
+        },
+        _ => answer.await,
+    }
+}
+
+pub(crate) async fn exec(
+    cx: &Context,
+    id: &str,
+    operation: &str,
+    request: Request,
+) -> Result<Response> {
+    let Some((of_engine, container)) = containers::split_exec_id(id) else {
+        return cx.pass(request).await;
+    };
+    cx.shared.cut.check(of_engine)?;
+    let missing = || ApiError::not_found(format!("exec {of_engine}"));
+    let (state, task) = find(cx, container).await?.ok_or_else(missing)?;
+    let operation = format!("exec/{of_engine}/{operation}");
+    remote::pass(cx, &state, &task, &operation, request).await
+}
+
+/// The task whose container a reference means, if it means one.
+async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State>, Arc<Task>)>> {
+    let Some(state) = tables(cx).await else {
+        return Ok(None);
+    };
+    let candidates = containers::candidates(&state, wanted);
+    let is_open = |task: &&Arc<Task>| !containers::is_whole(task, wanted);
+    let mut local = None;
+    if let Some(engine) = cx.engine().filter(|_| candidates.iter().any(is_open)) {
+        let name = utf8_percent_encode(wanted, NON_ALPHANUMERIC);
+        local = match engine
+            .get_json(uri(format!("/containers/{name}/json"))?)
+            .await
+        {
+            Err(error) if error.status == StatusCode::NOT_FOUND => None,
+            found => Some(found?),
+        };
+    }
+    let task = containers::choose(wanted, candidates, local.as_ref())?.cloned();
+    Ok(task.map(|task| (state, task)))
+}
+
+/// Passes a request to the engine that has a task's container.
+async fn send(
+    cx: &Context,
+    state: &State,
+    task: &Task,
+    operation: &str,
+    mut request: Request,
+) -> Result<Response> {
+    if task.node_id != cx.here() {
+        return remote::pass(cx, state, task, operation, request).await;
+    }
+    // By id: the engine knows no slots.
+    let (path, query) = (request.uri().path(), request.uri().query());
+    let version = path.split_once("/containers/").map_or("", |(v, _)| v);
+    let path = format!("{version}/containers/{}/{operation}", containers::id(task));
+    let (path, query) = (path.trim_end_matches('/'), query.unwrap_or_default());
+    *request.uri_mut() = uri(format!("{path}?{query}"))?;
+    cx.pass(request).await
+}
+
+/// The docker command inspects before most commands, so the tables answer where no engine does.
+async fn inspect(
+    state: &State,
+    task: &Task,
+    answer: impl Future<Output = Result<Response>>,
+) -> Response {
+    let of_engine = async {
+        let answer = answer.await?;
+        if !answer.status().is_success() {
+            return Ok(answer);
+        }
+        let mut shown = body::answered_json(answer).await?;
+        containers::add_to_inspection(state, task, &mut shown);
+        Ok::<_, ApiError>(body::ok(&shown))
+    };
+    let why = match timeout(INSPECT_MAX, of_engine).await {
+        Ok(Ok(answer)) => return answer,
+        Ok(Err(error)) => error.message,
+        Err(_) => "its engine does not answer".to_owned(),
+    };
+    body::ok(&containers::inspection(state, task, &why))
+}

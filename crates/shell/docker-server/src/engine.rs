@@ -1,0 +1,202 @@
+//! The node's engine: requests pass to it as they are, each over a connection of its own.
+
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use docker_api::route::Version;
+use docker_api::{ApiError, Result};
+use executor_docker::EngineAddress;
+use http::header::VIA;
+use http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use http_body_util::BodyExt;
+use hyper::upgrade::{self, OnUpgrade};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+
+use crate::body::{self, Body, Request, Response};
+
+/// Marks what was passed on, so that a daemon that is its own engine does not ask itself for ever.
+const PASSED: HeaderValue = HeaderValue::from_static("1.1 swarmd");
+
+/// How long a ping waits for an engine that has answered one before. Commands about the cluster
+/// begin with a ping, and must work while the engine hangs.
+const PING_MAX: Duration = Duration::from_secs(1);
+
+/// How long an answer that is put together here waits for the engine's part.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// How often a silent upgraded connection is tested for whether its client is still there.
+const PROBE_PERIOD: Duration = Duration::from_secs(1);
+
+const COPY_BYTES: usize = 32 << 10;
+
+pub(crate) struct Engine {
+    address: EngineAddress,
+    /// The headers of its last answer to a ping.
+    pinged: ArcSwap<HeaderMap>,
+}
+
+impl Engine {
+    pub(crate) fn new(address: EngineAddress) -> Self {
+        Self {
+            address,
+            pinged: ArcSwap::default(),
+        }
+    }
+
+    /// Passes a request on and its answer back; after a 101 the bytes of both directions.
+    pub(crate) async fn pass(&self, mut request: Request) -> Result<Response> {
+        let client = upgrade::on(&mut request);
+        request.headers_mut().append(VIA, PASSED);
+        let response = self.address.send(request).await;
+        let mut response = response.map_err(|e| self.silent(e))?;
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            tokio::spawn(tunnel(client, upgrade::on(&mut response)));
+        }
+        Ok(response.map(body::incoming))
+    }
+
+    /// The answer to a `GET`, if it is a success.
+    pub(crate) async fn get(&self, uri: Uri) -> Result<Response> {
+        let mut request = Request::default();
+        *request.uri_mut() = uri;
+        let response = timeout(ANSWER_MAX, self.pass(request)).await;
+        self.success(response.map_err(|e| self.silent(e))??).await
+    }
+
+    pub(crate) async fn get_json(&self, uri: Uri) -> Result<Value> {
+        self.json(self.get(uri).await?.into_body()).await
+    }
+
+    /// Turns a refusal of the engine into an error.
+    pub(crate) async fn success(&self, response: Response) -> Result<Response> {
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let body = self.json(response.into_body()).await.unwrap_or_default();
+        Err(ApiError::new(
+            status,
+            body["message"].as_str().unwrap_or("the engine refused"),
+        ))
+    }
+
+    pub(crate) async fn json(&self, body: Body) -> Result<Value> {
+        let read = timeout(ANSWER_MAX, body.collect())
+            .await
+            .map_err(|e| self.silent(e))?;
+        let bytes = read.map_err(|e| self.silent(e))?.to_bytes();
+        serde_json::from_slice(&bytes).map_err(|e| self.silent(e))
+    }
+
+    /// The headers of its answer to a ping, or of the last one if it gives none now.
+    pub(crate) async fn ping(&self) -> HeaderMap {
+        let limit = if self.pinged.load().is_empty() {
+            ANSWER_MAX
+        } else {
+            PING_MAX
+        };
+        if let Ok(Ok(answer)) = timeout(limit, self.get(Uri::from_static("/_ping"))).await {
+            self.pinged.store(answer.headers().clone().into());
+        }
+        HeaderMap::clone(&self.pinged.load())
+    }
+
+    fn silent(&self, why: impl Display) -> ApiError {
+        ApiError::unavailable(format!(
+            "the Docker Engine at {} does not answer: {why}",
+            self.address
+        ))
+    }
+}
+
+/// The newest version that both an engine and this server have, so that nothing is translated.
+pub(crate) fn common_version(of_engine: Option<&str>) -> Version {
+    of_engine
+        .and_then(Version::parse)
+        .map_or(Version::MAX, |v| v.min(Version::MAX))
+}
+
+/// Refuses what a daemon has passed on already.
+pub(crate) fn refuse_loop(request: &Request) -> Result<()> {
+    if request
+        .headers()
+        .get_all(VIA)
+        .iter()
+        .any(|via| via == PASSED)
+    {
+        let why = "swarmd's engine is a socket of swarmd; name dockerd's with --docker-host";
+        return Err(ApiError::new(StatusCode::LOOP_DETECTED, why));
+    }
+    Ok(())
+}
+
+async fn tunnel(client: OnUpgrade, engine: OnUpgrade) {
+    if let (Ok(client), Ok(engine)) = tokio::join!(client, engine)
+        && let Err(error) = relay(TokioIo::new(client), TokioIo::new(engine)).await
+    {
+        tracing::debug!(%error, "an upgraded connection broke");
+    }
+}
+
+/// Copies both ways. Input may end or be refused long before the output does, and the other way
+/// round.
+pub(crate) async fn relay(
+    client: impl AsyncRead + AsyncWrite,
+    engine: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    let (mut from_client, mut to_client) = tokio::io::split(client);
+    let (mut from_engine, mut to_engine) = tokio::io::split(engine);
+    let input = async {
+        let _refused = tokio::io::copy(&mut from_client, &mut to_engine).await;
+        let _closed = to_engine.shutdown().await;
+        Ok(())
+    };
+    let output = async {
+        let mut buffer = vec![0; COPY_BYTES];
+        loop {
+            let Ok(read) = timeout(PROBE_PERIOD, from_engine.read(&mut buffer)).await else {
+                // A client that is gone reads like one whose input has ended. Only a write tells
+                // them apart, and on a Unix socket an empty one does.
+                let _nothing = to_client.write(&[]).await?;
+                continue;
+            };
+            match read? {
+                0 => return to_client.shutdown().await,
+                count => to_client.write_all(&buffer[..count]).await?,
+            }
+        }
+    };
+    tokio::try_join!(input, output).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::UnixStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_relay_outlasts_the_input_and_ends_with_its_client() {
+        let (mut client, near) = UnixStream::pair().unwrap();
+        let (far, mut engine) = UnixStream::pair().unwrap();
+        let relayed = tokio::spawn(relay(near, far));
+        client.write_all(b"in").await.unwrap();
+        client.shutdown().await.unwrap();
+        let mut input = Vec::new();
+        engine.read_to_end(&mut input).await.unwrap();
+        assert_eq!(input, b"in");
+        engine.write_u8(7).await.unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), 7);
+        drop(client);
+        let ended = timeout(Duration::from_secs(60), relayed).await;
+        assert!(
+            ended.is_ok(),
+            "the connection to a silent engine stays open"
+        );
+    }
+}

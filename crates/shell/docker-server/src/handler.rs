@@ -1,0 +1,164 @@
+//! One request: its route, its rights, and who answers it.
+
+use std::sync::Arc;
+
+use docker_api::objects::View;
+use docker_api::route::{Route, Version};
+use docker_api::{ApiError, Query, Result};
+use http::{Method, StatusCode};
+use hyper::body::Incoming;
+use node::{Handle, LocalChannel, LocalManager};
+use transport::PeerInfo;
+use types::NodeId;
+use wire::api::control_client::ControlClient;
+
+use crate::body::{self, Request, Response};
+use crate::engine::{self, Engine};
+use crate::server::{Phase, Shared};
+use crate::socket::Access;
+use crate::{changes, containers, events, lock, logs, membership, networks, objects, system};
+
+const READ_ONLY: &str =
+    "this socket is read-only: it shows nodes, services, tasks and networks, and nothing else";
+
+/// Scripts look for these words of dockerd.
+const NO_MANAGER: &str = "This node is not a swarm manager.";
+
+/// What a request may use.
+pub(crate) struct Context {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) phase: Phase,
+    pub(crate) read_only: bool,
+    pub(crate) is_cluster_view: bool,
+    peer: PeerInfo,
+    pub(crate) version: Version,
+    pub(crate) query: Query,
+}
+
+pub(crate) async fn answer(
+    shared: Arc<Shared>,
+    access: Access,
+    peer: PeerInfo,
+    request: http::Request<Incoming>,
+) -> Response {
+    let request = request.map(body::incoming);
+    let read_only = access == Access::ReadOnly;
+    let answered = async move {
+        engine::refuse_loop(&request)?;
+        let (route, version) = Route::parse(request.method(), request.uri().path())?;
+        if read_only && !route.is_for_readers() {
+            return Err(ApiError::new(StatusCode::FORBIDDEN, READ_ONLY));
+        }
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        let phase = shared.phase.borrow().clone();
+        let mut cx = Context {
+            shared,
+            phase,
+            read_only,
+            is_cluster_view: access == Access::Cluster,
+            peer,
+            version,
+            query,
+        };
+        dispatch(&mut cx, route, request).await
+    };
+    answered.await.unwrap_or_else(body::refusal)
+}
+
+async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Response> {
+    match route {
+        Route::Ping => Ok(system::ping(cx).await),
+        Route::Version => Ok(system::version(cx).await),
+        Route::Info => Ok(system::info(cx).await),
+        Route::Swarm => system::swarm(cx).await,
+        Route::Events => events::stream(cx, request).await,
+        Route::List(kind) => objects::list(cx, kind).await,
+        Route::Inspect(kind, name) => {
+            Ok(body::ok(&cx.view().await?.inspect(kind, &name, &cx.query)?))
+        }
+        Route::Logs(kind, name) => logs::stream(cx, kind, &name).await,
+        Route::Change(change) => changes::make(cx, &change, request).await,
+        Route::UnlockKey => lock::key(cx).await,
+        Route::Unlock => lock::unlock(cx, request).await,
+        Route::Init => membership::init(cx, request).await,
+        Route::Join => membership::join(cx, request).await,
+        Route::Leave => membership::leave(cx).await,
+        Route::ListNetworks => networks::list(cx, request).await,
+        Route::InspectNetwork(name) => networks::inspect(cx, &name, request).await,
+        Route::CreateNetwork => networks::create(cx, request).await,
+        Route::RemoveNetwork(name) => networks::remove(cx, &name, request).await,
+        Route::PruneNetworks => networks::prune(cx, request).await,
+        Route::ConnectNetwork(name) => networks::attach(cx, &[name], request).await,
+        Route::CreateContainer => networks::create_container(cx, request).await,
+        Route::ListContainers if cx.is_cluster_view => containers::list(cx).await,
+        Route::Container(name, operation) if cx.is_cluster_view => {
+            Box::pin(containers::one(cx, &name, &operation, request)).await
+        }
+        Route::Exec(id, operation) if cx.is_cluster_view => {
+            Box::pin(containers::exec(cx, &id, &operation, request)).await
+        }
+        Route::ListContainers | Route::Container(..) | Route::Exec(..) | Route::Engine => {
+            cx.pass(request).await
+        }
+    }
+}
+
+impl Context {
+    pub(crate) fn node(&self) -> Result<&Handle> {
+        let why = match &self.phase {
+            Phase::Active(node) => return Ok(node),
+            Phase::Inactive => "It is in no cluster; use `docker swarm init` or `join`.",
+            Phase::Locked(_) => return Err(ApiError::unavailable(lock::LOCKED)),
+            Phase::Failed(why) => why,
+            Phase::Pending => "It is starting; try again in a moment.",
+        };
+        Err(ApiError::unavailable(format!("{NO_MANAGER} {why}")))
+    }
+
+    pub(crate) fn manager(&self) -> Result<LocalManager> {
+        let node = self.node()?;
+        node.manager().ok_or_else(|| {
+            let known: Vec<_> = node.managers().into_iter().map(|(_, addr)| addr).collect();
+            let colon = if known.is_empty() { "" } else { ": " };
+            let known = known.join(", ");
+            ApiError::unavailable(format!(
+                "{NO_MANAGER} Run this command on a manager{colon}{known}"
+            ))
+        })
+    }
+
+    pub(crate) fn channel(&self) -> Result<LocalChannel> {
+        Ok(self.manager()?.channel(self.peer.clone()))
+    }
+
+    pub(crate) fn control(&self) -> Result<ControlClient<LocalChannel>> {
+        self.channel().map(ControlClient::new)
+    }
+
+    /// The cluster with every change that was acknowledged before this call.
+    pub(crate) async fn view(&self) -> Result<View> {
+        self.shared.barrier.view(self.manager()?).await
+    }
+
+    /// The only way to the engine: a read-only socket has none.
+    pub(crate) fn engine(&self) -> Option<&Engine> {
+        self.shared.engine.as_ref().filter(|_| !self.read_only)
+    }
+
+    /// This node, if its engine speaks for its containers.
+    pub(crate) fn here(&self) -> Option<NodeId> {
+        self.engine().and(self.node().ok()).map(Handle::id)
+    }
+
+    pub(crate) async fn pass(&self, request: Request) -> Result<Response> {
+        let why = "there is no Docker Engine behind this socket: it serves only the cluster";
+        match self.engine() {
+            Some(engine) => engine.pass(request).await,
+            // `docker inspect` tries kind after kind for as long as the answer is 404.
+            None if request.method() == Method::GET => {
+                Err(ApiError::new(StatusCode::NOT_FOUND, why))
+            }
+            None => Err(ApiError::unsupported(why)),
+        }
+    }
+}

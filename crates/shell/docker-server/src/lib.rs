@@ -1,0 +1,27 @@
+//! Docker's Engine API on a node: sockets, streams, upgrades. `docker-api` decides.
+//!
+//! The cluster's objects are read from this manager's tables behind a read barrier, and changed
+//! through its gate, as by a client of the control socket. A worker has neither, so its socket
+//! gives no rights over the cluster. Everything else is passed to the node's engine as it is.
+//! In the cluster view, what concerns a task's container goes to the engine that has it.
+
+mod barrier;
+mod body;
+mod changes;
+mod containers;
+mod engine;
+mod events;
+mod handler;
+mod lock;
+mod logs;
+mod membership;
+mod networks;
+mod objects;
+mod remote;
+mod server;
+mod socket;
+mod system;
+
+pub use membership::Order;
+pub use server::{Phase, Server};
+pub use socket::{Socket, SocketError};

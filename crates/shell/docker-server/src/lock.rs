@@ -1,0 +1,41 @@
+//! `docker swarm unlock` and `unlock-key`.
+
+use docker_api::{ApiError, Result};
+use docker_json::read::Json;
+use http::StatusCode;
+use seal::Key;
+use serde_json::json;
+use wire::api::GetUnlockKeyRequest;
+use wire::api::ca_client::CaClient;
+
+use crate::body::{self, Request, Response};
+use crate::handler::Context;
+use crate::server::Phase;
+
+/// Scripts look for the first sentence, which is dockerd's.
+pub(crate) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be \
+                                 used. Give this manager the key with `docker swarm unlock`.";
+
+pub(crate) async fn key(cx: &Context) -> Result<Response> {
+    let mut client = CaClient::new(cx.channel()?);
+    let answer = client.get_unlock_key(GetUnlockKeyRequest {}).await?;
+    let text = Key::from_slice(&answer.get_ref().unlock_key).map(|key| key.expose_text());
+    Ok(body::ok(&json!({"UnlockKey": text.unwrap_or_default()})))
+}
+
+/// Answers when the node runs, so that the next command finds it.
+pub(crate) async fn unlock(cx: &Context, mut request: Request) -> Result<Response> {
+    let Phase::Locked(unlocker) = &cx.phase else {
+        return Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked"));
+    };
+    let body = body::read_json(&mut request).await?;
+    let text: String = Json::new(&body).get("UnlockKey")?;
+    let unlocked = unlocker.unlock(text.parse().map_err(ApiError::invalid)?);
+    unlocked.map_err(|wrong| ApiError::new(StatusCode::UNAUTHORIZED, wrong))?;
+    let mut phases = cx.shared.phase.subscribe();
+    let started = phases.wait_for(|phase| !matches!(phase, Phase::Locked(_) | Phase::Pending));
+    match started.await.as_deref() {
+        Ok(Phase::Failed(why)) => Err(ApiError::unavailable(why)),
+        _ => Ok(body::empty(StatusCode::OK)),
+    }
+}

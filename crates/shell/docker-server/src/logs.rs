@@ -1,0 +1,75 @@
+//! Logs of services and tasks. Whoever follows them goes on through a change of leader.
+
+use std::time::Duration;
+
+use docker_api::Result;
+use docker_api::logs::Reader;
+use docker_api::route::Kind;
+use node::LocalChannel;
+use tokio::time::Instant;
+use tonic::{Code, Status, Streaming};
+use wire::api::{SubscribeLogsMessage, logs_client::LogsClient};
+
+use crate::body::{self, Response, Sink};
+use crate::handler::Context;
+
+/// How long a subscription that broke is asked for again: far longer than a vote takes.
+const RESUME_MAX: Duration = Duration::from_secs(60);
+
+const RESUME_PAUSE: Duration = Duration::from_millis(200);
+
+type Client = LogsClient<LocalChannel>;
+type Subscription = Streaming<SubscribeLogsMessage>;
+
+pub(crate) async fn stream(cx: &Context, kind: Kind, name: &str) -> Result<Response> {
+    let state = cx.view().await?.state;
+    let mut reader = Reader::new(&state, kind, name, &cx.query, manager::clock::now())?;
+    let mut client = Client::new(cx.channel()?).max_decoding_message_size(usize::MAX);
+    let first = client.subscribe_logs(reader.request()).await?.into_inner();
+    let stopped = cx.node()?.manager_stopped();
+    let content_type = reader.content_type(cx.version);
+    let lines = body::produced(|out| async move {
+        let ended = tokio::select! {
+            ended = relay(client, first, &mut reader, &out) => ended,
+            () = stopped => Err(Status::unavailable("the manager of this node has stopped")),
+        };
+        out.send(reader.finish(ended.as_ref().err().map(Status::message)))
+            .await;
+    });
+    Ok(body::typed(content_type, lines))
+}
+
+async fn relay(
+    mut client: Client,
+    mut subscription: Subscription,
+    reader: &mut Reader,
+    out: &Sink,
+) -> tonic::Result<()> {
+    loop {
+        match subscription.message().await {
+            Ok(Some(batch)) => out.send(reader.take(batch.messages)).await,
+            Ok(None) => return Ok(()),
+            Err(status) if is_transient(&status) && reader.resume() => {
+                subscription = resubscribe(&mut client, reader).await?
+            }
+            Err(status) => return Err(status),
+        }
+    }
+}
+
+async fn resubscribe(client: &mut Client, reader: &Reader) -> tonic::Result<Subscription> {
+    let broke = Instant::now();
+    loop {
+        tokio::time::sleep(RESUME_PAUSE).await;
+        match client.subscribe_logs(reader.request()).await {
+            Err(status) if is_transient(&status) && broke.elapsed() < RESUME_MAX => {}
+            answer => return Ok(answer?.into_inner()),
+        }
+    }
+}
+
+/// The leader is gone, or the connection to it; only the latter gives a status with a source.
+fn is_transient(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::Aborted)
+        || std::error::Error::source(status).is_some()
+}

@@ -1,0 +1,87 @@
+//! `docker swarm init`, `join` and `leave`: commands for whoever owns the daemon's node.
+
+use docker_api::membership::{self, Command};
+use docker_api::{ApiError, Result};
+use http::StatusCode;
+use tokio::sync::oneshot;
+
+use crate::body::{self, Request, Response};
+use crate::handler::Context;
+use crate::server::Phase;
+
+/// A command, and where its outcome goes.
+pub type Order = (Command, oneshot::Sender<Result<()>>);
+
+pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Response> {
+    let body = body::read_json(&mut request).await?;
+    order(cx, membership::init(&body)?).await?;
+    cx.phase = cx.shared.phase.borrow().clone();
+    // A new leader may write the cluster object in the same moment.
+    if configure(cx, &body).await.is_err() {
+        configure(cx, &body).await?;
+    }
+    Ok(body::ok(&cx.node()?.id().to_string().into()))
+}
+
+async fn configure(cx: &Context, init: &serde_json::Value) -> Result<()> {
+    let settings = membership::settings(&cx.view().await?.state, init)?;
+    cx.control()?.update_cluster(settings).await?;
+    Ok(())
+}
+
+pub(crate) async fn join(cx: &Context, mut request: Request) -> Result<Response> {
+    let body = body::read_json(&mut request).await?;
+    order(cx, membership::join(&body)?).await
+}
+
+pub(crate) async fn leave(cx: &Context) -> Result<Response> {
+    let force = cx.query.flag("force");
+    order(cx, Command::Leave { force }).await
+}
+
+async fn order(cx: &Context, command: Command) -> Result<Response> {
+    // One at a time, so that the phase is still true when the command is taken.
+    let busy = |_| ApiError::unavailable("this node is entering or leaving a swarm; try again");
+    let _turn = cx.shared.turn.try_acquire().map_err(busy)?;
+    let phase = cx.shared.phase.borrow().clone();
+    if let Some(why) = obstacle(&phase, &command) {
+        return Err(ApiError::unavailable(why));
+    }
+    let Some(orders) = cx.shared.orders.get() else {
+        return Err(ApiError::unsupported(
+            "this daemon stays in its cluster; start it with `swarmd run --standby`, or stop it \
+             and use `swarmd leave` or `swarmd run --force-new-cluster`",
+        ));
+    };
+    let stopping = || ApiError::unavailable("this node is stopping");
+    let (reply, outcome) = oneshot::channel();
+    orders
+        .send((command, reply))
+        .await
+        .map_err(|_| stopping())?;
+    outcome.await.map_err(|_| stopping())??;
+    Ok(body::empty(StatusCode::OK))
+}
+
+/// Why a command cannot be carried out now. Scripts look for the capitalized words of dockerd.
+fn obstacle(phase: &Phase, command: &Command) -> Option<&'static str> {
+    let is_manager = matches!(phase, Phase::Active(node) if node.manager().is_some());
+    match (phase, command) {
+        (Phase::Pending, _) => Some("this node is starting or stopping; try again in a moment"),
+        (Phase::Locked(_), Command::Leave { force: true }) => None,
+        (Phase::Locked(_), _) => Some(crate::lock::LOCKED),
+        (Phase::Inactive, Command::Leave { .. }) => Some("This node is not part of a swarm"),
+        (_, Command::Leave { force: false }) if is_manager => Some(
+            "this node is a manager; demote it first, or give --force, which deletes its copy of \
+             the cluster's state and may cost the others their majority",
+        ),
+        (Phase::Inactive, _) | (_, Command::Leave { .. }) => None,
+        (
+            _,
+            Command::Init {
+                force_new_cluster, ..
+            },
+        ) if *force_new_cluster && is_manager => None,
+        _ => Some("This node is already part of a swarm. Leave it first with `docker swarm leave`"),
+    }
+}

@@ -1,0 +1,189 @@
+//! Networks of the cluster and of the engine, as one list.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use docker_api::networks::{self, ONLY_TASKS, Owner};
+use docker_api::{ApiError, Result};
+use executor_docker::LABEL_NETWORK_ID;
+use http::{StatusCode, Uri};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use store::{Record, State};
+use types::Network;
+use wire::api;
+
+use crate::body::{self, Request, Response};
+use crate::handler::Context;
+
+/// How long a removal waits for tasks to end: `docker stack rm` asks right after the services.
+const DRAIN_MAX: Duration = Duration::from_secs(60);
+
+/// How often it looks. Each look reads all tasks, so not at each of their changes.
+const DRAIN_PERIOD: Duration = Duration::from_millis(100);
+
+/// The tables of a manager. Without a leader they are taken as they are: the engine's networks
+/// must stay usable.
+pub(crate) async fn tables(cx: &Context) -> Option<Arc<State>> {
+    let manager = cx.manager().ok()?;
+    if manager.knows_leader()
+        && let Ok(view) = cx.view().await
+    {
+        return Some(view.state);
+    }
+    Some(manager.ledger.state())
+}
+
+pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
+    let Some(state) = tables(cx).await else {
+        return cx.pass(request).await;
+    };
+    let mut all = networks::list(&state, &cx.query)?;
+    if let Some(engine) = cx
+        .engine()
+        .filter(|_| !networks::is_cluster_only(&cx.query))
+    {
+        // Without the client's version, which the engine may not have.
+        let query = request.uri().query().unwrap_or_default();
+        match engine.get_json(uri(format!("/networks?{query}"))?).await {
+            Ok(local) => {
+                let local = local.as_array().into_iter().flatten();
+                all.extend(
+                    local
+                        .filter(|n| n["Labels"][LABEL_NETWORK_ID].is_null())
+                        .cloned(),
+                );
+            }
+            Err(error) if error.status.is_client_error() => return Err(error),
+            Err(error) => tracing::warn!(%error, "only the cluster's networks are listed"),
+        }
+    }
+    Ok(body::ok(&all.into()))
+}
+
+pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Result<Response> {
+    let (state, local) = match cx.query.text("scope") {
+        "swarm" => match networks::predefined(name) {
+            Some(network) => return Ok(body::ok(&network)),
+            None => (Some(cx.view().await?.state), None),
+        },
+        "" => (tables(cx).await, of_engine(cx, name).await),
+        _ => (None, None),
+    };
+    if let Some(state) = state
+        && let Owner::Cluster(network) = networks::owner(&state, name, local.as_ref())?
+    {
+        let (here, verbose) = (cx.node()?.id(), cx.query.flag("verbose"));
+        return Ok(body::ok(&networks::inspect(
+            &state, &network, here, verbose,
+        )));
+    }
+    cx.pass(request).await
+}
+
+pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Response> {
+    let body = body::read_json(&mut request).await?;
+    let Some((spec, warning)) = networks::to_create(&body)? else {
+        return cx.pass(request).await;
+    };
+    let mut control = cx.control()?;
+    let created = control
+        .create_network(api::CreateNetworkRequest { spec: Some(spec) })
+        .await?;
+    let id = created.into_inner().network.map(|network| network.id);
+    Ok(body::json(
+        StatusCode::CREATED,
+        &json!({"Id": id, "Warning": warning}),
+    ))
+}
+
+pub(crate) async fn remove(cx: &Context, name: &str, request: Request) -> Result<Response> {
+    let Some(state) = tables(cx).await else {
+        return cx.pass(request).await;
+    };
+    let local = of_engine(cx, name).await;
+    let Owner::Cluster(network) = networks::owner(&state, name, local.as_ref())? else {
+        return cx.pass(request).await;
+    };
+    let ledger = cx.manager()?.ledger;
+    let drained = async {
+        while networks::is_draining(&ledger.state(), &network) {
+            tokio::time::sleep(DRAIN_PERIOD).await;
+        }
+    };
+    // If tasks are left, the refusal names one.
+    let _late = tokio::time::timeout(DRAIN_MAX, drained).await;
+    remove_from_cluster(cx, &network).await?;
+    Ok(body::empty(StatusCode::NO_CONTENT))
+}
+
+pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
+    let Some(state) = tables(cx).await else {
+        return cx.pass(request).await;
+    };
+    let unused = networks::to_prune(&state, &cx.query)?;
+    let mut removed = Vec::new();
+    if let Some(engine) = cx.engine() {
+        let answer = engine.success(engine.pass(request).await?).await?;
+        let report = engine.json(answer.into_body()).await?;
+        removed = report["NetworksDeleted"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default();
+    }
+    for network in unused {
+        match remove_from_cluster(cx, &network).await {
+            Ok(()) => removed.push(network.name().into()),
+            // In use after all, or gone already.
+            Err(error) if error.status.is_client_error() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(body::ok(&json!({"NetworksDeleted": removed})))
+}
+
+pub(crate) async fn create_container(cx: &Context, mut request: Request) -> Result<Response> {
+    let body = body::read_json(&mut request).await?;
+    // What is wrong with the body is for the engine to say.
+    attach(
+        cx,
+        &networks::of_container(&body).unwrap_or_default(),
+        request,
+    )
+    .await
+}
+
+/// Passes on what puts a container on networks, unless one is the cluster's: the engine would say
+/// "not found" of what `docker network ls` shows.
+pub(crate) async fn attach(cx: &Context, names: &[String], request: Request) -> Result<Response> {
+    let state = cx
+        .manager()
+        .map(|manager| manager.ledger.state())
+        .unwrap_or_default();
+    for name in names {
+        if state.attached_network(name).is_some() && of_engine(cx, name).await.is_none() {
+            return Err(ApiError::unsupported(format!(
+                "cannot attach to {name}: {ONLY_TASKS}"
+            )));
+        }
+    }
+    cx.pass(request).await
+}
+
+async fn remove_from_cluster(cx: &Context, network: &Network) -> Result<()> {
+    let request = api::RemoveNetworkRequest {
+        network_id: network.id.to_string(),
+        name: String::new(),
+    };
+    cx.control()?.remove_network(request).await?;
+    Ok(())
+}
+
+async fn of_engine(cx: &Context, name: &str) -> Option<Value> {
+    let path = format!("/networks/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+    cx.engine()?.get_json(uri(path).ok()?).await.ok()
+}
+
+pub(crate) fn uri(path: String) -> Result<Uri> {
+    path.try_into().map_err(ApiError::invalid)
+}

@@ -1,0 +1,269 @@
+//! A request for the engine of another node, carried by `swarm.v1.Exec` through the leader.
+//!
+//! The call lives in the answer's body, or in the task that serves the upgraded connection. So it
+//! ends with the client, and each side gets only as much as it takes.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use docker_api::{ApiError, Result, containers};
+use executor::{INPUT_PIECES_MAX, PIECE_BYTES_MAX};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use http::StatusCode;
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body as _, Frame};
+use hyper::upgrade::{self, OnUpgrade};
+use hyper_util::rt::TokioIo;
+use store::State;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::ReaderStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Code, Streaming};
+use types::Task;
+use wire::swarm::v1::exec_client::ExecClient;
+use wire::swarm::v1::exec_input::Input;
+use wire::swarm::v1::exec_output::Output;
+use wire::swarm::v1::{self as pb, ExecInput, ExecOutput};
+
+use crate::body::{Body, Request, Response};
+use crate::engine;
+use crate::handler::Context;
+
+/// Execs that are remembered as cut off. Their clients ask at once.
+const CUT_EXECS_MAX: usize = 1_024;
+
+/// Execs whose connection broke. An upgraded connection cannot say so, and the docker command would
+/// take the part that it got for a success; but it asks for the exit code next.
+#[derive(Default)]
+pub(crate) struct CutExecs(Mutex<VecDeque<String>>);
+
+impl CutExecs {
+    fn add(&self, id: String) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.push_front(id);
+        all.truncate(CUT_EXECS_MAX);
+    }
+
+    pub(crate) fn check(&self, id: &str) -> Result<()> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let why = "the connection to the command's node broke: its output was cut off, and it may \
+                   still run";
+        match all.iter().any(|cut| cut == id) {
+            true => Err(ApiError::unavailable(why)),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Passes a request on and its answer back; after a 101 the bytes of both directions.
+pub(crate) async fn pass(
+    cx: &Context,
+    state: &State,
+    task: &Task,
+    operation: &str,
+    mut request: Request,
+) -> Result<Response> {
+    let exec = executor::offered(request.method().as_str(), operation);
+    let exec = exec.map_err(ApiError::unsupported)?.map(str::to_owned);
+    let node = containers::reachable(state, task)?;
+    let head = pb::EngineRequest {
+        task_id: task.id.to_string(),
+        method: request.method().to_string(),
+        operation: operation.to_owned(),
+        query: request.uri().query().unwrap_or_default().to_owned(),
+        headers: headers(&request),
+        api_minor: cx.version.1,
+    };
+    let client = upgrade::on(&mut request);
+    let mut call = Call::begin(cx, node, head, request.into_body()).await?;
+    let mut response = call.head().await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        *response.body_mut() = call.into_body();
+        return Ok(response);
+    }
+    let shared = cx.shared.clone();
+    tokio::spawn(call.serve(client, move || {
+        if let Some(exec) = exec {
+            shared.cut.add(exec);
+        }
+    }));
+    Ok(response)
+}
+
+/// Those that say what the body is and whether the connection is upgraded.
+fn headers(request: &Request) -> Vec<pb::Header> {
+    let mut headers = request.headers().clone();
+    // An engine refuses some requests whose body has no known length.
+    if let Some(length) = request.body().size_hint().exact() {
+        headers.insert(CONTENT_LENGTH, length.into());
+    }
+    let passed = [CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE];
+    executor_docker::header_pairs(&headers)
+        .filter(|(name, _)| passed.iter().any(|passed| passed == name.as_str()))
+        .map(|(name, value)| pb::Header { name, value })
+        .collect()
+}
+
+/// What goes to the node.
+struct Feed {
+    told: mpsc::Sender<ExecInput>,
+    /// Pieces that may still be sent before the node has taken one.
+    window: Semaphore,
+    /// The client went away in the middle. An engine keeps the container locked during an upload.
+    broken: CancellationToken,
+}
+
+impl Feed {
+    async fn tell(&self, input: Input) -> Option<()> {
+        let input = Some(input);
+        self.told.send(ExecInput { input }).await.ok()
+    }
+
+    /// Sends a stream, and its end unless it breaks.
+    async fn send(&self, bytes: impl Stream<Item = io::Result<Bytes>>) -> Option<()> {
+        let mut bytes = pin!(bytes);
+        while let Some(rest) = bytes.next().await {
+            let mut rest = rest.inspect_err(|_| self.broken.cancel()).ok()?;
+            while !rest.is_empty() {
+                self.window.acquire().await.ok()?.forget();
+                let piece = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
+                self.tell(Input::Data(piece)).await?;
+            }
+        }
+        self.tell(Input::End(true)).await
+    }
+}
+
+/// One request on its way. Dropping it ends the request on the node.
+struct Call {
+    node: String,
+    said: Streaming<ExecOutput>,
+    feed: Arc<Feed>,
+    /// Sends the body.
+    upload: Option<AbortOnDropHandle<Option<()>>>,
+}
+
+impl Call {
+    async fn begin(cx: &Context, node: &str, head: pb::EngineRequest, body: Body) -> Result<Self> {
+        let (told, inputs) = mpsc::channel(1);
+        let feed = Arc::new(Feed {
+            told,
+            window: Semaphore::new(INPUT_PIECES_MAX),
+            broken: CancellationToken::new(),
+        });
+        feed.tell(Input::Request(head)).await;
+        let mut client = ExecClient::new(cx.channel()?);
+        let said = match client.run(ReceiverStream::new(inputs)).await {
+            Err(status) if status.code() == Code::InvalidArgument => {
+                let why = "the leader runs a version of swarmd without the cluster view";
+                return Err(ApiError::unsupported(why));
+            }
+            said => said?.into_inner(),
+        };
+        let sender = feed.clone();
+        let upload = tokio::spawn(async move { sender.send(body.into_data_stream()).await });
+        Ok(Self {
+            node: node.to_owned(),
+            said,
+            feed,
+            upload: Some(AbortOnDropHandle::new(upload)),
+        })
+    }
+
+    /// The next part of the answer.
+    async fn next(&mut self) -> Result<Output> {
+        loop {
+            let said = self.feed.broken.run_until_cancelled(self.said.message());
+            let said = said.await;
+            let said = said.ok_or_else(|| ApiError::invalid("the request's body broke off"))?;
+            let said = said.map_err(|status| self.failed(status.message()))?;
+            match said.and_then(|said| said.output) {
+                // A node that claims more than it was sent gets no wider window.
+                Some(Output::Taken(_)) => {
+                    let is_owed = self.feed.window.available_permits() < INPUT_PIECES_MAX;
+                    self.feed.window.add_permits(is_owed.into());
+                }
+                Some(Output::Failure(why)) => return Err(self.failed(&why)),
+                Some(output) => return Ok(output),
+                None => return Err(self.failed("the answer broke off")),
+            }
+        }
+    }
+
+    async fn head(&mut self) -> Result<Response> {
+        let Output::Answer(answer) = self.next().await? else {
+            return Err(self.failed("the answer has no head"));
+        };
+        let status = u16::try_from(answer.status).unwrap_or_default();
+        let mut head = http::Response::builder().status(status);
+        for header in answer.headers {
+            head = head.header(header.name, header.value);
+        }
+        head.body(Body::default())
+            .map_err(|error| self.failed(&error.to_string()))
+    }
+
+    /// The next bytes; `None` at the end that the engine meant.
+    async fn data(&mut self) -> Result<Option<Bytes>> {
+        Ok(match self.next().await? {
+            Output::Stdout(bytes) => Some(bytes),
+            _ => None,
+        })
+    }
+
+    /// A body that fails if the call breaks, so that half an archive is not taken for one.
+    fn into_body(self) -> Body {
+        let frames = stream::try_unfold(self, |mut call| async {
+            let frame = call.data().await?.map(Frame::data);
+            Ok::<_, ApiError>(frame.map(|frame| (frame, call)))
+        });
+        StreamBody::new(frames.map_err(io::Error::other)).boxed_unsync()
+    }
+
+    /// Joins the call to an upgraded connection. `cut` is told before the client sees the end.
+    async fn serve(mut self, client: OnUpgrade, cut: impl FnOnce()) {
+        let Ok(client) = client.await else { return };
+        let (near, far) = tokio::io::duplex(PIECE_BYTES_MAX);
+        let (reader, mut writer) = tokio::io::split(far);
+        let (feed, upload) = (self.feed.clone(), self.upload.take());
+        let input = async move {
+            upload?.await.ok()??;
+            feed.send(ReaderStream::with_capacity(reader, PIECE_BYTES_MAX))
+                .await
+        };
+        let output = async move {
+            loop {
+                match self.data().await {
+                    Ok(Some(bytes)) if writer.write_all(&bytes).await.is_ok() => {}
+                    Ok(_) => break,
+                    Err(_) => break cut(),
+                }
+            }
+            let _gone = writer.shutdown().await;
+        };
+        // The output decides when the call ends, and the client when its connection does.
+        let call = async move {
+            let mut output = pin!(output);
+            tokio::select! {
+                () = &mut output => {}
+                _ = input => output.await,
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            _ = engine::relay(TokioIo::new(client), near) => {}
+            () = call => {}
+        }
+    }
+
+    fn failed(&self, why: &str) -> ApiError {
+        ApiError::unavailable(format!("node {}: {why}", self.node))
+    }
+}

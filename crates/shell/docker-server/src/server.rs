@@ -1,0 +1,148 @@
+//! Accepting connections, and what they share.
+
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use executor_docker::EngineAddress;
+use futures_util::StreamExt;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use node::{Handle, Unlocker};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
+use transport::{Closer, Connection, Incoming};
+
+use crate::barrier::Barrier;
+use crate::engine::Engine;
+use crate::objects::NodeList;
+use crate::remote::CutExecs;
+use crate::socket::Access;
+use crate::{Order, Socket, SocketError, handler};
+
+/// How long a connection may be without a request. Longer than Go's clients keep one (90 s), so
+/// that none is closed under a request.
+const IDLE_MAX: Duration = Duration::from_secs(300);
+
+/// Connections of a read-only socket; more are closed. Its clients are not trusted with the
+/// descriptors and the memory of a manager.
+const READERS_MAX: usize = 128;
+
+/// Whether the daemon is in a cluster.
+#[derive(Clone)]
+pub enum Phase {
+    /// It is in none.
+    Inactive,
+    /// Its node is starting or stopping.
+    Pending,
+    /// Its node waits for the unlock key.
+    Locked(Unlocker),
+    /// Its node runs.
+    Active(Handle),
+    /// Its node cannot go on, for this reason.
+    Failed(String),
+}
+
+pub(crate) struct Shared {
+    pub(crate) phase: watch::Sender<Phase>,
+    pub(crate) engine: Option<Engine>,
+    pub(crate) barrier: Barrier,
+    pub(crate) nodes: NodeList,
+    pub(crate) cut: CutExecs,
+    pub(crate) orders: OnceLock<mpsc::Sender<Order>>,
+    /// Held while an order is carried out.
+    pub(crate) turn: Semaphore,
+}
+
+/// The Engine API of one daemon. Dropping it closes its sockets and connections.
+pub struct Server {
+    shared: Arc<Shared>,
+    listeners: JoinSet<()>,
+    closers: Vec<Closer>,
+}
+
+impl Server {
+    /// A server without sockets, in front of the engine that runs the node's tasks, if one does.
+    pub fn new(engine: Option<EngineAddress>) -> Self {
+        let shared = Shared {
+            phase: watch::Sender::new(Phase::Pending),
+            engine: engine.map(Engine::new),
+            barrier: Barrier::start(),
+            nodes: NodeList::default(),
+            cut: CutExecs::default(),
+            orders: OnceLock::new(),
+            turn: Semaphore::new(1),
+        };
+        Self {
+            shared: Arc::new(shared),
+            listeners: JoinSet::new(),
+            closers: Vec::new(),
+        }
+    }
+
+    /// Serves one more socket.
+    ///
+    /// # Errors
+    /// If it cannot be made.
+    pub async fn listen(&mut self, socket: &Socket) -> Result<(), SocketError> {
+        let incoming = socket.bind().await?;
+        self.closers.push(incoming.closer());
+        let path = socket.path.as_deref().unwrap_or("stdin".as_ref()).display();
+        let (read_only, cluster) = (socket.read_only, socket.cluster);
+        self.listeners
+            .spawn(accept(incoming, self.shared.clone(), socket.access()));
+        tracing::info!(%path, read_only, cluster, "serving the Engine API");
+        Ok(())
+    }
+
+    /// The commands to enter and leave clusters. Until this is called they are refused.
+    pub fn orders(&self) -> mpsc::Receiver<Order> {
+        let (orders, queue) = mpsc::channel(1);
+        self.shared.orders.get_or_init(|| orders);
+        queue
+    }
+
+    /// Tells what has become of the daemon's node.
+    pub fn set_phase(&self, phase: Phase) {
+        self.shared.phase.send_replace(phase);
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.closers.iter().for_each(Closer::close);
+    }
+}
+
+async fn accept(mut incoming: Incoming, shared: Arc<Shared>, access: Access) {
+    let mut open = JoinSet::new();
+    while let Some(Ok(connection)) = incoming.next().await {
+        while open.try_join_next().is_some() {}
+        if access != Access::ReadOnly || open.len() < READERS_MAX {
+            open.spawn(serve(connection, shared.clone(), access));
+        }
+    }
+}
+
+async fn serve(connection: Connection, shared: Arc<Shared>, access: Access) {
+    let peer = connection.peer().clone();
+    let service = service_fn(|request| {
+        let answer = Box::pin(handler::answer(
+            shared.clone(),
+            access,
+            peer.clone(),
+            request,
+        ));
+        async { Ok::<_, Infallible>(answer.await) }
+    });
+    let served = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_MAX)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(connection), service)
+        .with_upgrades();
+    if let Err(error) = served.await {
+        tracing::debug!(%error, "a client of the Engine API went away");
+    }
+}

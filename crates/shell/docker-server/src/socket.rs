@@ -1,0 +1,154 @@
+//! Where the API is served, and to whom.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use nix::unistd::Group;
+use transport::{BindError, Incoming, LocalListener};
+
+const GROUP_MODE: u32 = 0o660;
+
+const OPTIONS: &str = "cluster, read-only, group=NAME";
+
+/// A socket as `--api` names it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Socket {
+    /// Its file; `None` for the listening socket that is the standard input of this process.
+    pub path: Option<PathBuf>,
+    /// It serves only what service discovery needs.
+    pub read_only: bool,
+    /// It shows the containers of all nodes.
+    pub cluster: bool,
+    /// Who may open it beside the daemon's user.
+    pub group: Option<String>,
+}
+
+/// Why a socket cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub enum SocketError {
+    /// The file cannot be made.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// The group is unknown.
+    #[error("there is no group {0} on this machine")]
+    Group(String),
+    /// Standard input is something else.
+    #[error("standard input is no listening Unix socket")]
+    Stdin(#[source] io::Error),
+}
+
+/// What a socket serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// The cluster's objects that service discovery needs, and no engine.
+    ReadOnly,
+    /// The cluster and this node's engine.
+    Engine,
+    /// The same, and the containers of tasks on other nodes.
+    Cluster,
+}
+
+impl Socket {
+    pub(crate) fn access(&self) -> Access {
+        match (self.read_only, self.cluster) {
+            (true, _) => Access::ReadOnly,
+            (false, false) => Access::Engine,
+            (false, true) => Access::Cluster,
+        }
+    }
+
+    pub(crate) async fn bind(&self) -> Result<Incoming, SocketError> {
+        let Some(path) = &self.path else {
+            return Ok(LocalListener::over(take_stdin().map_err(SocketError::Stdin)?).incoming());
+        };
+        let Some(name) = &self.group else {
+            return Ok(LocalListener::bind(path).await?.incoming());
+        };
+        let named = Group::from_name(name)
+            .ok()
+            .flatten()
+            .map(|g| g.gid.as_raw());
+        let gid = named
+            .or(name.parse().ok())
+            .ok_or_else(|| SocketError::Group(name.clone()))?;
+        let failed = |error| BindError::new(path.display().to_string(), error);
+        // The listener would make a directory that the group cannot enter.
+        path.parent()
+            .map_or(Ok(()), fs::create_dir_all)
+            .map_err(failed)?;
+        let listener = LocalListener::bind(path).await?;
+        std::os::unix::fs::lchown(path, None, Some(gid)).map_err(failed)?;
+        fs::set_permissions(path, Permissions::from_mode(GROUP_MODE)).map_err(failed)?;
+        Ok(listener.incoming())
+    }
+}
+
+/// A socket that the service manager holds outlives this process, and so do its bind mounts.
+fn take_stdin() -> io::Result<tokio::net::UnixListener> {
+    let socket = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    if socket.local_addr()?.is_unnamed() || socket.peer_addr().is_ok() {
+        return Err(io::Error::other("it is a connection"));
+    }
+    socket.set_nonblocking(true)?;
+    // Processes that the daemon starts must not inherit it.
+    nix::unistd::dup2_stdin(fs::File::open("/dev/null")?)?;
+    tokio::net::UnixListener::from_std(std::os::fd::OwnedFd::from(socket).into())
+}
+
+impl FromStr for Socket {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut parts = text.split(',').map(str::trim);
+        let address = parts.next().unwrap_or_default();
+        let path = address.strip_prefix("unix://").unwrap_or(address);
+        if address.starts_with("tcp://") {
+            return Err("TCP is not offered by this version; forward the socket over SSH".into());
+        }
+        let is_file = address != "stdin";
+        if is_file && !path.starts_with('/') {
+            return Err("expected unix:///PATH with an absolute path, stdin or none".into());
+        }
+        let mut socket = Self {
+            path: is_file.then(|| path.into()),
+            ..Self::default()
+        };
+        for option in parts {
+            match (option, option.strip_prefix("group=")) {
+                ("read-only", _) => socket.read_only = true,
+                ("cluster", _) => socket.cluster = true,
+                (_, Some(_)) if !is_file => return Err("who made the socket sets its group".into()),
+                (_, Some(group)) => socket.group = Some(group.to_owned()),
+                _ => return Err(format!("{option:?} is not one of {OPTIONS}")),
+            }
+        }
+        if socket.read_only && socket.cluster {
+            return Err("a read-only socket shows no containers; leave out `cluster`".into());
+        }
+        Ok(socket)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistyped_option_gives_no_socket_with_all_rights() {
+        let socket: Socket = "unix:///a.sock, read-only,group=web".parse().unwrap();
+        assert!(socket.read_only && socket.group.as_deref() == Some("web"));
+        for wrong in [
+            "unix:///a.sock,readonly",
+            "unix:///a.sock,cluster,read-only",
+            "unix://a.sock",
+            "tcp://[::1]:2375",
+            "",
+        ] {
+            assert!(wrong.parse::<Socket>().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! What the engine says of its node.
+
+use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
+use types::node::{EngineDescription, IMAGES_LABEL, NodeDescription, Platform, PluginDescription};
+use types::{GenericResource, Labels, Resources};
+
+use crate::files::IdOffset;
+
+/// Billionths of a core in a core.
+const NANOS_PER_CPU: i64 = 1_000_000_000;
+
+/// What the engine says of itself and its machine, with the images it holds and the drivers of the
+/// plugins it manages. The driver of the cluster's networks is left out.
+pub(crate) fn description(
+    info: SystemInfo,
+    images: String,
+    managed: Vec<PluginDescription>,
+) -> NodeDescription {
+    let nano_cpus = nano_cpus(&info);
+    let own = PluginDescription::of_networks();
+    let mut plugins = plugins(info.plugins.unwrap_or_default(), managed);
+    plugins.retain(|plugin| *plugin != own);
+    let mut labels = labels(info.labels.unwrap_or_default());
+    let facts = [
+        ("storagedriver", info.driver.unwrap_or_default()),
+        ("kernelversion", info.kernel_version.unwrap_or_default()),
+        ("operatingsystem", info.operating_system.unwrap_or_default()),
+    ];
+    for (key, value) in facts.into_iter().filter(|(_, value)| !value.is_empty()) {
+        // A label that somebody gave the engine stands.
+        labels.entry(key.to_owned()).or_insert(value);
+    }
+    if !images.is_empty() {
+        labels.insert(IMAGES_LABEL.to_owned(), images);
+    }
+    NodeDescription {
+        hostname: info.name.unwrap_or_default(),
+        platform: Platform {
+            architecture: info.architecture.unwrap_or_default(),
+            os: info.os_type.unwrap_or_default(),
+        },
+        resources: Resources {
+            nano_cpus,
+            memory_bytes: info.mem_total.unwrap_or_default(),
+            generic: generic(info.generic_resources.unwrap_or_default()),
+        },
+        engine: EngineDescription {
+            version: info.server_version.unwrap_or_default(),
+            labels,
+            plugins,
+        },
+        ..NodeDescription::default()
+    }
+}
+
+/// The cores of the machine, in billionths; 0 if the engine does not say.
+pub(crate) fn nano_cpus(info: &SystemInfo) -> i64 {
+    info.ncpu.unwrap_or_default().saturating_mul(NANOS_PER_CPU)
+}
+
+/// Whether the engine keeps containers from files that are not labelled for them.
+pub(crate) fn has_selinux(info: &SystemInfo) -> bool {
+    has_security_option(info, "name=selinux")
+}
+
+/// Whether the engine runs without root, and so sees neither `/run` nor the network of the machine.
+pub(crate) fn is_rootless(info: &SystemInfo) -> bool {
+    has_security_option(info, "name=rootless")
+}
+
+/// How far the engine shifts the users of its containers (`userns-remap`). Its directory is then
+/// named after whoever a container's root is on the node, like `/var/lib/docker/100000.100000`.
+pub(crate) fn id_offset(info: &SystemInfo) -> IdOffset {
+    let offset = || {
+        let (_, name) = info.docker_root_dir.as_deref()?.rsplit_once('/')?;
+        let (uid, gid) = name.split_once('.')?;
+        Some(IdOffset {
+            uid: uid.parse().ok()?,
+            gid: gid.parse().ok()?,
+        })
+    };
+    let is_remapped = has_security_option(info, "name=userns");
+    is_remapped.then(offset).flatten().unwrap_or_default()
+}
+
+fn has_security_option(info: &SystemInfo, name: &str) -> bool {
+    // Like `name=seccomp,profile=default`.
+    let mut options = info.security_options.iter().flatten();
+    options.any(|option| option.split(',').any(|part| part == name))
+}
+
+/// The engine's labels are `key=value`; one without a value has an empty one.
+fn labels(list: Vec<String>) -> Labels {
+    let pair = |text: String| match text.split_once('=') {
+        Some((key, value)) => (key.to_owned(), value.to_owned()),
+        None => (text, String::new()),
+    };
+    list.into_iter().map(pair).collect()
+}
+
+/// What `node-generic-resources` in the engine's configuration says.
+fn generic(list: Vec<GenericResourcesInner>) -> Vec<GenericResource> {
+    let resource = |either: GenericResourcesInner| {
+        let (named, counted) = (either.named_resource_spec, either.discrete_resource_spec);
+        let named = named.map(|unit| GenericResource::Named {
+            kind: unit.kind.unwrap_or_default(),
+            value: unit.value.unwrap_or_default(),
+        });
+        let counted = counted.map(|units| GenericResource::Discrete {
+            kind: units.kind.unwrap_or_default(),
+            value: units.value.unwrap_or_default(),
+        });
+        named.or(counted)
+    };
+    list.into_iter().filter_map(resource).collect()
+}
+
+fn plugins(info: PluginsInfo, managed: Vec<PluginDescription>) -> Vec<PluginDescription> {
+    let kinds = [
+        ("Volume", info.volume),
+        ("Network", info.network),
+        ("Authorization", info.authorization),
+        ("Log", info.log),
+    ];
+    let mut plugins: Vec<_> = kinds
+        .into_iter()
+        .flat_map(|(kind, names)| {
+            let plugin = move |name| PluginDescription {
+                kind: kind.to_owned(),
+                name,
+            };
+            names.unwrap_or_default().into_iter().map(plugin)
+        })
+        .chain(managed)
+        .collect();
+    plugins.sort();
+    plugins.dedup();
+    plugins
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn engine_facts_become_a_description() {
+        let info = SystemInfo {
+            name: Some("n1".into()),
+            ncpu: Some(2),
+            mem_total: Some(1 << 30),
+            labels: Some(vec![
+                "rack=r1".into(),
+                "ssd".into(),
+                "storagedriver=mine".into(),
+            ]),
+            driver: Some("overlay2".into()),
+            kernel_version: Some("6.1.0".into()),
+            plugins: Some(PluginsInfo {
+                volume: Some(vec!["local".into()]),
+                log: Some(vec!["json-file".into()]),
+                network: Some(vec!["swarmd".into()]),
+                ..PluginsInfo::default()
+            }),
+            ..SystemInfo::default()
+        };
+        let described = description(info, "redis:7".into(), vec![]);
+        assert_eq!(described.hostname, "n1");
+        assert_eq!(described.resources.nano_cpus, 2_000_000_000);
+        assert_eq!(described.engine.labels["rack"], "r1");
+        assert_eq!(described.engine.labels["ssd"], "");
+        assert_eq!(described.engine.labels["kernelversion"], "6.1.0");
+        assert_eq!(described.engine.labels["storagedriver"], "mine");
+        assert_eq!(described.engine.labels[IMAGES_LABEL], "redis:7");
+        let names: Vec<_> = described
+            .engine
+            .plugins
+            .iter()
+            .map(|p| p.name.as_str())
+            .collect();
+        assert_eq!(names, ["json-file", "local"]);
+    }
+
+    #[test]
+    fn generic_resources_of_the_engine_are_offered() {
+        let info = r#"{"GenericResources":[
+            {"NamedResourceSpec":{"Kind":"NVIDIA-GPU","Value":"UUID1"}},
+            {"DiscreteResourceSpec":{"Kind":"SSD","Value":3}}]}"#;
+        let described = description(serde_json::from_str(info).unwrap(), String::new(), vec![]);
+        let gpu = GenericResource::Named {
+            kind: "NVIDIA-GPU".into(),
+            value: "UUID1".into(),
+        };
+        let ssds = GenericResource::Discrete {
+            kind: "SSD".into(),
+            value: 3,
+        };
+        assert_eq!(described.resources.generic, [gpu, ssds]);
+    }
+
+    #[test]
+    fn remapped_users_are_told_by_the_engines_directory() {
+        let offset = |option: &str, dir: &str| {
+            id_offset(&SystemInfo {
+                security_options: Some(vec!["name=apparmor".into(), option.into()]),
+                docker_root_dir: Some(dir.into()),
+                ..SystemInfo::default()
+            })
+        };
+        let remapped = IdOffset {
+            uid: 100_000,
+            gid: 200_000,
+        };
+        let dir = "/var/lib/docker/100000.200000";
+        assert_eq!(offset("name=userns", dir), remapped);
+        assert_eq!(offset("name=rootless", dir), IdOffset::default());
+        assert_eq!(
+            offset("name=userns", "/var/lib/docker"),
+            IdOffset::default()
+        );
+    }
+
+    #[test]
+    fn selinux_is_one_of_the_security_options() {
+        let with = |options: &[&str]| {
+            let options = options.iter().map(|option| (*option).to_owned());
+            has_selinux(&SystemInfo {
+                security_options: Some(options.collect()),
+                ..SystemInfo::default()
+            })
+        };
+        assert!(with(&["name=seccomp,profile=default", "name=selinux"]));
+        assert!(!with(&["name=seccomp,profile=/etc/selinux.json"]));
+        assert!(!has_selinux(&SystemInfo::default()));
+    }
+}

@@ -1,0 +1,217 @@
+//! Runs tasks as containers of a Docker Engine, through its HTTP API.
+//!
+//! The engine holds all state: a task's container is found by its labels, so an agent that lost
+//! its database finds its tasks again. What is true of a container is what the engine's `inspect`
+//! says; events only say when to look (`watch`).
+//!
+//! The engine need not be in swarm mode and may use `live-restore`: containers then run on while
+//! it restarts and are simply seen again. Without it the engine stops them, and that end is what
+//! their tasks report.
+//!
+//! It never changes or removes a container that is not labelled as a task's.
+
+mod address;
+mod command;
+mod describe;
+mod engine;
+mod files;
+mod held;
+mod image;
+mod inspect;
+mod lifecycle;
+mod logs;
+mod networks;
+mod patient;
+mod places;
+mod plugins;
+mod request;
+mod spec;
+mod tasks;
+mod time;
+mod watch;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dataplane::PLUGIN_DIR;
+use executor::{
+    BoxFuture, Command, EngineRequest, ExecError, Executor, Exit, Found, LogOptions, LogStream,
+    ResolvedImage, RunningCommand, Started, TaskRun,
+};
+use futures_util::future::join;
+use overlay::Attached;
+use tokio_util::task::AbortOnDropHandle;
+use types::container::PullOptions;
+use types::node::NodeDescription;
+use types::{NodeId, TaskId};
+
+pub use address::{AddressError, EngineAddress};
+pub use engine::ConnectError;
+pub use image::PullPolicy;
+pub use networks::LABEL_NETWORK_ID;
+pub use patient::PatientDocker;
+pub use request::header_pairs;
+
+use crate::engine::Engine;
+use crate::held::Held;
+use crate::lifecycle::Lifecycle;
+use crate::networks::Networks;
+use crate::plugins::Plugins;
+
+/// Where secrets and configs of tasks are kept unless told otherwise; `/run` is a tmpfs.
+const FILES_DIR_DEFAULT: &str = "/run/swarmd/files";
+
+/// How an engine is used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DockerConfig {
+    /// Where the engine answers.
+    pub address: EngineAddress,
+    /// When images are pulled.
+    pub pull: PullPolicy,
+    /// Where secrets and configs of tasks are kept; must be on a tmpfs that the engine sees too.
+    pub files_dir: PathBuf,
+    /// Where the engine looks for plugins: it asks for the networks of the cluster there.
+    pub plugin_dir: PathBuf,
+}
+
+impl Default for DockerConfig {
+    fn default() -> Self {
+        Self {
+            address: EngineAddress::default(),
+            pull: PullPolicy::default(),
+            files_dir: PathBuf::from(FILES_DIR_DEFAULT),
+            plugin_dir: PathBuf::from(PLUGIN_DIR),
+        }
+    }
+}
+
+/// An executor over one Docker Engine.
+#[derive(Debug)]
+pub struct DockerExecutor {
+    lifecycle: Arc<Lifecycle>,
+    engine: Engine,
+    held: Held,
+    plugins: Plugins,
+    networks: Arc<Networks>,
+    _tasks: [AbortOnDropHandle<()>; 3],
+}
+
+impl DockerExecutor {
+    /// Connects to the engine. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`] when nothing answers there or it is too old. An engine that goes away
+    /// later is waited for.
+    pub async fn connect(config: DockerConfig) -> Result<Self, ConnectError> {
+        let engine = Engine::connect(config.address).await?;
+        let networks = Arc::new(Networks::start(&engine, &config.plugin_dir).await);
+        let lifecycle = Arc::new(Lifecycle::new(
+            engine.clone(),
+            config.files_dir,
+            config.pull,
+            networks.clone(),
+        ));
+        let watch = tokio::spawn(watch::follow(engine.clone(), lifecycle.tasks()));
+        let revived = tokio::spawn(lifecycle.clone().kill_revived());
+        let tidy = tokio::spawn(networks::tidy(networks.clone(), engine.clone()));
+        Ok(Self {
+            lifecycle,
+            engine,
+            held: Held::default(),
+            plugins: Plugins::default(),
+            networks,
+            _tasks: [watch, tidy, revived].map(AbortOnDropHandle::new),
+        })
+    }
+}
+
+impl Executor for DockerExecutor {
+    fn name(&self) -> &'static str {
+        "docker"
+    }
+
+    fn is_local(&self) -> bool {
+        self.engine.address.is_local()
+    }
+
+    fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
+        Box::pin(async move {
+            let info = self.lifecycle.info().await?;
+            let images = self.held.names(&self.engine);
+            let (images, drivers) = join(images, self.plugins.drivers(&self.engine)).await;
+            let is_rootless = describe::is_rootless(&info);
+            let mut description = describe::description(info, images, drivers);
+            self.networks.describe(&mut description.engine, is_rootless);
+            Ok(description)
+        })
+    }
+
+    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+        Box::pin(self.lifecycle.adopt(node))
+    }
+
+    fn prepare<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.prepare(run))
+    }
+
+    fn start<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<Started, ExecError>> {
+        Box::pin(self.lifecycle.start(run))
+    }
+
+    fn wait(&self, task: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>> {
+        Box::pin(self.lifecycle.wait(task))
+    }
+
+    fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.stop(task))
+    }
+
+    fn kill(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.kill(task))
+    }
+
+    fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.remove(task))
+    }
+
+    fn logs(
+        &self,
+        task: TaskId,
+        options: LogOptions,
+    ) -> BoxFuture<'_, Result<LogStream, ExecError>> {
+        Box::pin(self.lifecycle.logs(task, options))
+    }
+
+    fn command(
+        &self,
+        task: TaskId,
+        command: Command,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
+        Box::pin(self.lifecycle.command(task, command))
+    }
+
+    fn request(
+        &self,
+        task: TaskId,
+        request: EngineRequest,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
+        Box::pin(self.lifecycle.request(task, request))
+    }
+
+    fn resolve<'a>(
+        &'a self,
+        image: &'a str,
+        login: &'a PullOptions,
+    ) -> BoxFuture<'a, Result<Option<ResolvedImage>, ExecError>> {
+        Box::pin(image::resolve(&self.engine, image, login))
+    }
+
+    fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.take_down())
+    }
+
+    fn networks(&self) -> Option<&tokio::sync::watch::Sender<Option<Attached>>> {
+        self.networks.told()
+    }
+}

@@ -1,0 +1,726 @@
+//! The life of a task's container: created, started, watched, stopped, removed.
+
+mod ends;
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
+
+use bollard::errors::Error;
+use bollard::models::{
+    ContainerCreateBody, ContainerInspectResponse, ContainerSummary, SystemInfo,
+};
+use bollard::query_parameters::{
+    CreateContainerOptionsBuilder, KillContainerOptionsBuilder, ListContainersOptionsBuilder,
+    RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptions,
+};
+use executor::{
+    Command, ExecError, Exit, ExitCause, Found, LABEL_NODE_ID, LABEL_TASK_ID, LogOptions,
+    LogStream, RunningCommand, Started, TaskRun,
+};
+use futures_util::{StreamExt, stream};
+use nix::unistd::geteuid;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+use types::naming::task_name;
+use types::task::ContainerStatus;
+use types::{NodeId, TaskId, defaults};
+
+use crate::engine::{Engine, is_conflict, is_not_found, words};
+use crate::files::FileStore;
+use crate::image::{self, Images, PullPolicy};
+use crate::inspect::{Phase, task_of};
+use crate::networks::Networks;
+use crate::places::Places;
+use crate::tasks::{Entry, Seen, TaskTable};
+use crate::{command, describe, logs, spec};
+
+/// Containers inspected at a time when the agent starts.
+const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
+
+/// How long all of them may take; what the list says has to do for the rest.
+const INSPECTIONS_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A wait looks at its container this often without being nudged, for an event stream that died
+/// without a word.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// While the engine does not answer, a wait asks this often.
+const ABSENT_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a wait bears an engine that does not answer before it says so; a restart of the
+/// engine takes a few seconds, or its containers' grace periods without `live-restore`.
+const ENGINE_ABSENCE_MAX: Duration = Duration::from_secs(30);
+
+/// How long a killed container may take to end. One that hangs in the kernel never does, and
+/// Docker 20.10 does not even answer then.
+const KILL_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// What the engine's refusal to create a container speaks of when its name is taken.
+const NAME_TAKEN: &str = "container name";
+
+/// What it speaks of when it lacks the driver of a volume, and not the image.
+const VOLUME_PLUGIN: &str = "volume plugin";
+
+/// What is done with containers of tasks.
+#[derive(Debug)]
+pub(crate) struct Lifecycle {
+    engine: Engine,
+    tasks: Arc<TaskTable>,
+    images: Images,
+    pull: PullPolicy,
+    files: FileStore,
+    places: Places,
+    networks: Arc<Networks>,
+    /// What the engine said last of SELinux; assumed until it says anything.
+    has_selinux: AtomicBool,
+    /// The engine said last that it is rootless.
+    is_rootless: AtomicBool,
+    /// Billionths of a core that the engine said last that it has.
+    nano_cpus: AtomicI64,
+}
+
+/// What may come of creating a container.
+enum Created {
+    Yes,
+    ImageMissing(String),
+}
+
+impl Lifecycle {
+    pub(crate) fn new(
+        engine: Engine,
+        files_dir: PathBuf,
+        pull: PullPolicy,
+        networks: Arc<Networks>,
+    ) -> Self {
+        Self {
+            engine,
+            tasks: Arc::default(),
+            images: Images::default(),
+            pull,
+            files: FileStore::new(files_dir),
+            places: Places::default(),
+            networks,
+            has_selinux: AtomicBool::new(true),
+            is_rootless: AtomicBool::new(false),
+            nano_cpus: AtomicI64::new(0),
+        }
+    }
+
+    pub(crate) fn tasks(&self) -> Arc<TaskTable> {
+        Arc::clone(&self.tasks)
+    }
+
+    pub(crate) async fn info(&self) -> Result<SystemInfo, ExecError> {
+        let info = self.engine.docker().info().await;
+        let info = info.map_err(|error| self.engine.unclear("cannot describe the node", &error))?;
+        let has_selinux = describe::has_selinux(&info);
+        self.has_selinux.store(has_selinux, Ordering::Relaxed);
+        self.nano_cpus
+            .store(describe::nano_cpus(&info), Ordering::Relaxed);
+        self.is_rootless
+            .store(describe::is_rootless(&info), Ordering::Relaxed);
+        self.files.set_offset(describe::id_offset(&info));
+        Ok(info)
+    }
+
+    pub(crate) async fn adopt(&self, node: NodeId) -> Result<Vec<Found>, ExecError> {
+        let containers = self.list(format!("{LABEL_NODE_ID}={node}")).await?;
+        let until = Instant::now() + INSPECTIONS_TIME_MAX;
+        let found = stream::iter(containers)
+            .map(|container| self.found(container, until))
+            .buffer_unordered(INSPECTIONS_IN_FLIGHT_MAX)
+            .collect::<Vec<_>>()
+            .await;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    /// What is listed is there, also if the engine cannot describe it: one broken container must
+    /// not hide the others.
+    async fn found(&self, container: ContainerSummary, until: Instant) -> Option<Found> {
+        let id = container.id.clone()?;
+        let Some(task_id) = task_of(&container) else {
+            tracing::warn!(container = id, "its task label is no task id, left alone");
+            return None;
+        };
+        let phase = match timeout_at(until, self.inspect(&id)).await {
+            Ok(Ok(inspect)) => Phase::of(&inspect?),
+            Ok(Err(_)) | Err(_) => Phase::listed(&container),
+        };
+        let entry = self.tasks.entry(task_id);
+        entry.set_container(Some(id));
+        entry.seen().never_ran = phase == Phase::Created;
+        Some(Found {
+            task_id,
+            state: phase.found(),
+        })
+    }
+
+    // === create ===
+
+    pub(crate) async fn prepare(self: &Arc<Self>, run: &TaskRun) -> Result<(), ExecError> {
+        let expanded = executor::expand(run)?;
+        let files = self.files.placed(run);
+        let has_selinux = self.has_selinux.load(Ordering::Relaxed);
+        let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
+        spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
+        self.check_files(run)?;
+        let pull_error = self
+            .images
+            .refresh(&self.engine, &expanded, self.pull)
+            .await;
+        match self.create(run, body.clone()).await? {
+            Created::Yes => return Ok(()),
+            Created::ImageMissing(engine_words) => {
+                if let Some(error) = pull_error {
+                    return Err(image::not_here(&expanded.image, &error));
+                }
+                tracing::debug!(engine_words, "pulling");
+            }
+        }
+        self.images.fetch(&self.engine, &expanded).await?;
+        match self.create(run, body).await? {
+            Created::Yes => Ok(()),
+            Created::ImageMissing(error) => Err(image::not_here(&expanded.image, &error)),
+        }
+    }
+
+    fn check_files(&self, run: &TaskRun) -> Result<(), ExecError> {
+        let is_shut_out = self.is_rootless.load(Ordering::Relaxed) && geteuid().is_root();
+        if is_shut_out && !run.files.is_empty() {
+            return Err(ExecError::rejected(
+                "a rootless engine cannot read the secrets and configs of a swarmd that is root",
+            ));
+        }
+        if run.files.is_empty() || self.engine.address.is_local() {
+            return self.files.write(run);
+        }
+        Err(ExecError::rejected(
+            "secrets and configs need an engine on the same machine, reached by its socket",
+        ))
+    }
+
+    /// Creates the container. Runs to its end even if the caller is dropped, so that a later call
+    /// finds either nothing or the whole container.
+    async fn create(
+        self: &Arc<Self>,
+        run: &TaskRun,
+        body: ContainerCreateBody,
+    ) -> Result<Created, ExecError> {
+        let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
+        let entry = self.tasks.entry(run.id());
+        let turn = entry.turn().await;
+        shielded(async move {
+            let _one_at_a_time = turn;
+            let _provided = this.networks.provide(&this.engine, &run).await?;
+            let options = CreateContainerOptionsBuilder::default().name(&name).build();
+            let docker = this.engine.docker();
+            let create = docker.create_container(Some(options), body);
+            match this.places.call(create).await {
+                Ok(created) => {
+                    this.networks
+                        .connect(&this.engine, &run, &created.id)
+                        .await?;
+                    entry.set_container(Some(created.id));
+                    entry.set_fresh();
+                    entry.seen().never_ran = true;
+                    Ok(Created::Yes)
+                }
+                Err(error) if is_conflict(&error) => this.taken(&run, &name, &entry, &error).await,
+                Err(error) if is_not_found(&error) && !words(&error).contains(VOLUME_PLUGIN) => {
+                    Ok(Created::ImageMissing(words(&error)))
+                }
+                Err(error) => Err(this.engine.failed("cannot create the container", &error)),
+            }
+        })
+        .await
+    }
+
+    /// A name that is taken is ours if this task has a container: then it was created before. A
+    /// conflict may also be about something else, like a volume that has another driver.
+    async fn taken(
+        &self,
+        run: &TaskRun,
+        name: &str,
+        entry: &Entry,
+        conflict: &Error,
+    ) -> Result<Created, ExecError> {
+        if let Some(container) = self.listed(run.id()).await? {
+            if let (Some(id), Phase::Created) = (&container.id, Phase::listed(&container)) {
+                self.networks.connect(&self.engine, run, id).await?;
+            }
+            entry.set_container(container.id);
+            return Ok(Created::Yes);
+        }
+        match self.inspect(name).await? {
+            Some(_) => Err(ExecError::rejected(format!(
+                "a container that is not this task's has the name {name:?}"
+            ))),
+            None if words(conflict).contains(NAME_TAKEN) => Err(ExecError::retry(format!(
+                "the container {name:?} is being removed"
+            ))),
+            None => Err(self.engine.failed("cannot create the container", conflict)),
+        }
+    }
+
+    // === start ===
+
+    pub(crate) async fn start(self: &Arc<Self>, run: &TaskRun) -> Result<Started, ExecError> {
+        let never_ran = self.tasks.entry(run.id()).seen().never_ran;
+        let started_now = match self.begin_in_turn(run).await {
+            // `docker container prune` takes what waits for its turn.
+            Err(ExecError::NotFound(_)) if never_ran => {
+                Box::pin(self.prepare(run)).await?;
+                self.begin_in_turn(run).await?
+            }
+            begun => begun?,
+        };
+        let entry = self.tasks.entry(run.id());
+        let mut nudges = entry.subscribe();
+        loop {
+            nudges.mark_unchanged();
+            let phase = self
+                .phase(run.id())
+                .await?
+                .ok_or(ExecError::NotFound(run.id()))?;
+            match phase {
+                Phase::Running(started) => {
+                    self.networks.runs(run.id(), Some(started.container.pid));
+                    return Ok(started);
+                }
+                // It was started just now and is done already: that it ended is for `wait` to say,
+                // unless a health check was to say yes first.
+                Phase::Ended {
+                    exit,
+                    has_check: false,
+                } if started_now => {
+                    return Ok(Started {
+                        container: exit.container,
+                        ports: Vec::new(),
+                    });
+                }
+                Phase::Ended { exit, .. } => {
+                    let exit = self.explained(run.id(), exit).await?;
+                    self.close(run.id(), &nudges);
+                    return Err(ExecError::Exited(exit));
+                }
+                Phase::Unhealthy(_, grace) => {
+                    self.end_unhealthy(run.id(), grace).await?;
+                    continue;
+                }
+                // The way to it is to be there before other nodes hear that it serves.
+                Phase::Starting(early) => self.networks.runs(run.id(), Some(early.container.pid)),
+                Phase::Created => {}
+            }
+            nudged(&mut nudges, RECHECK_INTERVAL).await;
+        }
+    }
+
+    async fn begin_in_turn(self: &Arc<Self>, run: &TaskRun) -> Result<bool, ExecError> {
+        let (this, run) = (Arc::clone(self), run.clone());
+        let entry = self.tasks.entry(run.id());
+        let turn = entry.turn().await;
+        shielded(async move {
+            let _one_at_a_time = turn;
+            this.begin(&run, &entry).await
+        })
+        .await
+    }
+
+    /// Starts the container unless it ever was; returns whether it did. Needs the entry's gate.
+    async fn begin(&self, run: &TaskRun, entry: &Entry) -> Result<bool, ExecError> {
+        let task = run.id();
+        let is_fresh = entry.take_fresh();
+        if !is_fresh {
+            match self.phase(task).await? {
+                None => return Err(ExecError::NotFound(task)),
+                Some(Phase::Created) => {}
+                Some(_) => return Ok(false),
+            }
+            // A restart of the machine emptied the tmpfs.
+            self.check_files(run)?;
+        }
+        self.networks.ready(run).await?;
+        let _provided = self.networks.provide(&self.engine, run).await?;
+        let id = entry.container().ok_or(ExecError::NotFound(task))?;
+        let docker = self.engine.docker();
+        let start = docker.start_container(&id, None::<StartContainerOptions>);
+        *entry.seen() = Seen {
+            is_watched: true,
+            ..Seen::default()
+        };
+        match self.places.call(start).await {
+            Ok(()) => Ok(true),
+            Err(error) if is_not_found(&error) && self.inspect(&id).await?.is_none() => {
+                entry.seen().never_ran = true;
+                Err(ExecError::NotFound(task))
+            }
+            Err(error) => Err(self.engine.failed("cannot start the container", &error)),
+        }
+    }
+
+    // === watch ===
+
+    pub(crate) async fn wait(&self, task: TaskId) -> Result<Exit, ExecError> {
+        let entry = self.tasks.entry(task);
+        let mut nudges = entry.subscribe();
+        let mut last_seen: Option<ContainerStatus> = None;
+        let mut absent_since: Option<Instant> = None;
+        let exit = loop {
+            nudges.mark_unchanged();
+            match self.phase(task).await {
+                Ok(None) => {
+                    let Some(container) = last_seen else {
+                        drop(entry);
+                        self.tasks.forget_unused(task);
+                        return Err(ExecError::NotFound(task));
+                    };
+                    break lost(container, "its container was removed");
+                }
+                Ok(Some(Phase::Ended { exit, .. })) => break self.explained(task, exit).await?,
+                Ok(Some(Phase::Unhealthy(_, grace))) => {
+                    self.end_unhealthy(task, grace).await?;
+                    continue;
+                }
+                // Only what was started is waited for: the engine lost that in a power cut.
+                Ok(Some(Phase::Created)) => {
+                    let container = ContainerStatus {
+                        container_id: entry.container().unwrap_or_default(),
+                        ..ContainerStatus::default()
+                    };
+                    break lost(container, "the engine does not know that it ever ran");
+                }
+                Ok(Some(phase)) => {
+                    absent_since = None;
+                    entry.seen().is_watched = true;
+                    last_seen = container_of(phase).or(last_seen);
+                    let pid = last_seen.as_ref().map(|container| container.pid);
+                    self.networks.runs(task, pid);
+                }
+                Err(error) => {
+                    let since = *absent_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() > ENGINE_ABSENCE_MAX {
+                        return Err(error);
+                    }
+                }
+            }
+            let pause = match absent_since {
+                Some(_) => ABSENT_RECHECK_INTERVAL,
+                None => RECHECK_INTERVAL,
+            };
+            nudged(&mut nudges, pause).await;
+        };
+        self.close(task, &nudges);
+        Ok(exit)
+    }
+
+    /// How far the container of a task got. It is found by its id if that is known, else by its
+    /// label. One that lost its layer in a power cut is listed, but can never be inspected again.
+    async fn phase(&self, task: TaskId) -> Result<Option<Phase>, ExecError> {
+        let entry = self.tasks.entry(task);
+        if let Some(id) = entry.container() {
+            match self.inspect(&id).await {
+                Ok(Some(inspect)) => return Ok(Some(Phase::of(&inspect))),
+                Ok(None) => entry.set_container(None),
+                Err(error) => tracing::debug!(%task, %error, "looking at the list"),
+            }
+        }
+        let Some(container) = self.listed(task).await? else {
+            return Ok(None);
+        };
+        let id = container.id.clone().unwrap_or_default();
+        entry.set_container(Some(id.clone()));
+        match self.inspect(&id).await {
+            Ok(inspect) => Ok(inspect.as_ref().map(Phase::of)),
+            Err(error) => match Phase::listed(&container) {
+                // The list does not say how it is, nor all of its ports.
+                Phase::Running(_) => Err(error),
+                phase => Ok(Some(phase)),
+            },
+        }
+    }
+
+    /// The id of a task's container, whatever state that is in.
+    async fn container(&self, task: TaskId) -> Result<Option<String>, ExecError> {
+        match self.tasks.entry(task).container() {
+            Some(id) => Ok(Some(id)),
+            None => Ok(self.listed(task).await?.and_then(|container| container.id)),
+        }
+    }
+
+    async fn inspect(&self, id: &str) -> Result<Option<ContainerInspectResponse>, ExecError> {
+        match self.engine.docker().inspect_container(id, None).await {
+            Ok(inspect) => Ok(Some(inspect)),
+            Err(error) if is_not_found(&error) => Ok(None),
+            Err(error) => Err(self.engine.unclear("cannot inspect the container", &error)),
+        }
+    }
+
+    async fn listed(&self, task: TaskId) -> Result<Option<ContainerSummary>, ExecError> {
+        let containers = self.list(format!("{LABEL_TASK_ID}={task}")).await?;
+        Ok(containers.into_iter().next())
+    }
+
+    async fn list(&self, label: String) -> Result<Vec<ContainerSummary>, ExecError> {
+        let filters = HashMap::from([("label".to_owned(), vec![label])]);
+        let options = ListContainersOptionsBuilder::default()
+            .all(true)
+            .filters(&filters)
+            .build();
+        let list = self.engine.docker().list_containers(Some(options)).await;
+        list.map_err(|error| self.engine.unclear("cannot list the containers", &error))
+    }
+
+    // === end ===
+
+    pub(crate) async fn stop(&self, task: TaskId) -> Result<(), ExecError> {
+        self.networks.drain(task).await;
+        self.signal(task).await
+    }
+
+    /// Sends the stop signal, and kills after the grace period.
+    async fn signal(&self, task: TaskId) -> Result<(), ExecError> {
+        if let Some(id) = self.after_start(task).await? {
+            let docker = self.engine.docker_for_stop();
+            let stop = docker.stop_container(&id, None::<StopContainerOptions>);
+            self.accepted("cannot stop the container", stop.await)?;
+        }
+        self.ended(task).await
+    }
+
+    pub(crate) async fn kill(&self, task: TaskId) -> Result<(), ExecError> {
+        let Some(id) = self.after_start(task).await? else {
+            return self.ended(task).await;
+        };
+        let killed = timeout(KILL_TIME_MAX, self.kill_container(task, &id)).await;
+        killed.unwrap_or_else(|_| {
+            Err(ExecError::retry(format!(
+                "the container {id} does not die of SIGKILL"
+            )))
+        })
+    }
+
+    /// Ends a container whose health check failed. One that cannot die must not pass for a task
+    /// that runs: the error is final, so that the task is replaced.
+    async fn end_unhealthy(&self, task: TaskId, grace: Duration) -> Result<(), ExecError> {
+        self.note_unhealthy(task).await?;
+        let patience = grace.saturating_add(defaults::STOP_SLACK);
+        if let Ok(stopped) = timeout(patience, self.signal(task)).await {
+            return stopped;
+        }
+        let Err(error) = self.kill(task).await else {
+            return Ok(());
+        };
+        // An engine that does not answer says nothing about the container.
+        self.phase(task).await?;
+        Err(ExecError::rejected(format!(
+            "its health check failed, and it does not die: {error}"
+        )))
+    }
+
+    async fn send_kill(&self, id: &str) -> Result<(), Error> {
+        let options = KillContainerOptionsBuilder::default()
+            .signal("SIGKILL")
+            .build();
+        self.engine.docker().kill_container(id, Some(options)).await
+    }
+
+    async fn kill_container(&self, task: TaskId, id: &str) -> Result<(), ExecError> {
+        self.accepted("cannot kill the container", self.send_kill(id).await)?;
+        self.ended(task).await
+    }
+
+    /// The container of a task, after any start that is under way.
+    async fn after_start(&self, task: TaskId) -> Result<Option<String>, ExecError> {
+        let entry = self.tasks.entry(task);
+        let _after_start = entry.gate.lock().await;
+        self.container(task).await
+    }
+
+    /// The engine goes on with a stop whose answer took too long, and refuses one for what does not
+    /// run or is gone.
+    fn accepted(&self, doing: &str, result: Result<(), Error>) -> Result<(), ExecError> {
+        match result {
+            Ok(()) | Err(Error::RequestTimeoutError) => Ok(()),
+            Err(error) if is_conflict(&error) || is_not_found(&error) => Ok(()),
+            Err(error) => Err(self.engine.failed(doing, &error)),
+        }
+    }
+
+    /// Waits until nothing of a task runs.
+    async fn ended(&self, task: TaskId) -> Result<(), ExecError> {
+        let entry = self.tasks.entry(task);
+        let mut nudges = entry.subscribe();
+        loop {
+            nudges.mark_unchanged();
+            match self.phase(task).await? {
+                None | Some(Phase::Created | Phase::Ended { .. }) => break,
+                Some(_) => nudged(&mut nudges, RECHECK_INTERVAL).await,
+            }
+        }
+        // Should it be started after all, its files are to be written again.
+        entry.take_fresh();
+        self.close(task, &nudges);
+        Ok(())
+    }
+
+    /// Removes the secrets and configs of a task that has ended: it never runs again, and its
+    /// container may stay for long. What fails here is tried again, and told, by `remove`.
+    fn clear_files(&self, task: TaskId) {
+        if let Err(error) = self.files.remove(task) {
+            tracing::warn!(%task, %error, "cannot remove the files of secrets and configs");
+        }
+    }
+
+    pub(crate) async fn remove(&self, task: TaskId) -> Result<(), ExecError> {
+        let entry = self.tasks.entry(task);
+        let _after_start = entry.gate.lock().await;
+        let mut nudges = entry.subscribe();
+        loop {
+            nudges.mark_unchanged();
+            let Some(id) = self.container(task).await? else {
+                break;
+            };
+            // Anonymous volumes go with their container.
+            let options = RemoveContainerOptionsBuilder::default()
+                .force(true)
+                .v(true)
+                .build();
+            match self
+                .engine
+                .docker()
+                .remove_container(&id, Some(options))
+                .await
+            {
+                Ok(()) => break,
+                Err(error) if is_not_found(&error) => break,
+                // Another removal of it is under way.
+                Err(error) if is_conflict(&error) => {
+                    nudged(&mut nudges, ABSENT_RECHECK_INTERVAL).await;
+                }
+                Err(error) => {
+                    return Err(self.engine.failed("cannot remove the container", &error));
+                }
+            }
+        }
+        self.tasks.forget(task);
+        self.networks.runs(task, None);
+        self.files.forget(task).map_err(|error| {
+            ExecError::retry(format!(
+                "cannot remove the files of secrets and configs: {error}"
+            ))
+        })
+    }
+
+    pub(crate) async fn take_down(&self) -> Result<(), ExecError> {
+        self.files.take_down();
+        self.networks.take_down(&self.engine).await
+    }
+
+    pub(crate) async fn logs(
+        self: &Arc<Self>,
+        task: TaskId,
+        mut options: LogOptions,
+    ) -> Result<LogStream, ExecError> {
+        let phase = self.phase(task).await?;
+        let id = self.tasks.entry(task).container();
+        let (Some(phase), Some(id)) = (phase, id) else {
+            self.tasks.forget_unused(task);
+            return Err(ExecError::NotFound(task));
+        };
+        let is_early = options.follow && phase == Phase::Created;
+        if is_early {
+            // All of its output is still to come, and is followed.
+            options.tail = None;
+        }
+        let this = Arc::clone(self);
+        let begun = async move { !is_early || this.has_begun(task).await };
+        Ok(logs::open(self.engine.clone(), id, options, begun))
+    }
+
+    pub(crate) async fn command(
+        &self,
+        task: TaskId,
+        command: Command,
+    ) -> Result<RunningCommand, ExecError> {
+        let phase = self.phase(task).await?;
+        let id = self.tasks.entry(task).container();
+        let Some((phase, id)) = phase.zip(id) else {
+            self.tasks.forget_unused(task);
+            return Err(ExecError::NotFound(task));
+        };
+        match phase {
+            Phase::Created => return Err(ExecError::rejected("its container has not started")),
+            Phase::Ended { exit, .. } => return Err(ExecError::Exited(exit)),
+            _ => {}
+        }
+        shielded(command::run(self.engine.clone(), id, command)).await
+    }
+
+    pub(crate) async fn request(
+        &self,
+        task: TaskId,
+        request: executor::EngineRequest,
+    ) -> Result<RunningCommand, ExecError> {
+        let Some(container) = self.container(task).await? else {
+            self.tasks.forget_unused(task);
+            return Err(ExecError::NotFound(task));
+        };
+        crate::request::run(self.engine.clone(), container, request).await
+    }
+
+    /// Waits until a created container is started; false if it is removed instead.
+    async fn has_begun(&self, task: TaskId) -> bool {
+        let entry = self.tasks.entry(task);
+        let mut nudges = entry.subscribe();
+        loop {
+            nudges.mark_unchanged();
+            let pause = match self.phase(task).await {
+                Ok(Some(Phase::Created)) => RECHECK_INTERVAL,
+                Ok(Some(_)) => return true,
+                Ok(None) => break,
+                Err(_) => ABSENT_RECHECK_INTERVAL,
+            };
+            nudged(&mut nudges, pause).await;
+        }
+        drop(entry);
+        self.tasks.forget_unused(task);
+        false
+    }
+}
+
+/// Runs a future to its end even if the caller is dropped.
+async fn shielded<T: Send + 'static>(
+    future: impl Future<Output = Result<T, ExecError>> + Send + 'static,
+) -> Result<T, ExecError> {
+    match tokio::spawn(future).await {
+        Ok(result) => result,
+        Err(error) => Err(ExecError::retry(format!(
+            "the executor is shutting down: {error}"
+        ))),
+    }
+}
+
+async fn nudged(nudges: &mut watch::Receiver<u64>, pause: Duration) {
+    // A timeout is a nudge too. The sender lives in the caller's entry.
+    let _ = tokio::time::timeout(pause, nudges.changed()).await;
+}
+
+fn container_of(phase: Phase) -> Option<ContainerStatus> {
+    match phase {
+        Phase::Starting(s) | Phase::Running(s) | Phase::Unhealthy(s, _) => Some(s.container),
+        Phase::Created | Phase::Ended { .. } => None,
+    }
+}
+
+fn lost(container: ContainerStatus, why: &str) -> Exit {
+    Exit {
+        code: -1,
+        cause: ExitCause::Lost,
+        detail: why.to_owned(),
+        container,
+        ..Exit::default()
+    }
+}

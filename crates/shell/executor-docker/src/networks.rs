@@ -1,0 +1,343 @@
+//! Puts containers on the networks of the cluster: the engine gets a network for each of them whose
+//! driver is this process, and no say in addresses.
+
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bollard::models::{Ipam, NetworkConnectRequest, NetworkCreateRequest};
+use bollard::query_parameters::{
+    InspectNetworkOptions, ListContainersOptionsBuilder, ListNetworksOptionsBuilder,
+};
+use dataplane::{DRIVER, Plane, PlaneError};
+use executor::{ExecError, TaskRun};
+use overlay::Attached;
+use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock, watch};
+use tokio::time::{Instant, sleep_until};
+use types::network::{NetworkAttachment, plain_address};
+use types::network_status::{PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, TROUBLE_LABEL};
+use types::node::{EngineDescription, PluginDescription};
+use types::{Network, TaskId};
+
+use crate::engine::{Engine, is_not_found};
+use crate::spec::{Endpoint, endpoints};
+
+/// Label of an engine's network with the id of the cluster's.
+pub const LABEL_NETWORK_ID: &str = "com.docker.swarm.network.id";
+
+/// The bridge through which the engine lets containers of such networks out.
+const GATEWAY_BRIDGE: &str = "docker_gwbridge";
+
+/// Label of that bridge if it was made here, and not by the engine or an administrator.
+const LABEL_GATEWAY: &str = "swarmd.gateway";
+
+const UNABLE: &str = "cannot carry networks of the cluster";
+
+/// How long a start waits until managers have said who else is on its networks; then it is tried
+/// again.
+const READY_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Networks that containers which have ended still name are looked at again this often.
+const LEFTOVER_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The networks of the cluster on this engine.
+#[derive(Debug)]
+pub(crate) struct Networks {
+    /// Or why there is none.
+    plane: Result<Plane, String>,
+    /// `None` if the engine is on another machine.
+    plugin_dir: Option<PathBuf>,
+    /// Held while a container is made, so that its networks are not removed meanwhile.
+    in_use: Arc<RwLock<()>>,
+    /// Held while a network is made: engines make several of one name.
+    making: Mutex<()>,
+}
+
+impl Networks {
+    /// Finds out whether this node can carry them. One that cannot says so once and runs all other
+    /// tasks.
+    pub(crate) async fn start(engine: &Engine, plugin_dir: &Path) -> Self {
+        let plane = match engine.address.is_local() {
+            true => Plane::start(plugin_dir).await.map_err(|error| match error {
+                PlaneError::Machine(why) => format!("{why}, then restart swarmd"),
+                PlaneError::Plugin(why) => why.to_string(),
+            }),
+            false => Err("the engine is on another machine".to_owned()),
+        };
+        let plane = plane.inspect_err(|reason| {
+            tracing::warn!(reason, "tasks here cannot be on networks of the cluster");
+        });
+        Self {
+            plane,
+            plugin_dir: engine.address.is_local().then(|| plugin_dir.to_owned()),
+            in_use: Arc::default(),
+            making: Mutex::default(),
+        }
+    }
+
+    /// Where to put what managers say; `None` if this node cannot carry networks.
+    pub(crate) fn told(&self) -> Option<&watch::Sender<Option<Attached>>> {
+        self.plane.as_ref().ok().map(Plane::told)
+    }
+
+    /// Adds what the cluster is to know of this node's networking. That is not the engine's to say:
+    /// it lists the driver once it was used, for ever.
+    pub(crate) fn describe(&self, engine: &mut EngineDescription, is_rootless: bool) {
+        let trouble = match &self.plane {
+            _ if is_rootless => Some(format!("{UNABLE}: its Docker Engine is rootless")),
+            Err(why) => Some(format!("{UNABLE}: {why}")),
+            Ok(plane) => {
+                let routes = dataplane::routes().into_iter().take(ROUTES_MAX);
+                let routes: Vec<_> = routes.map(|route| route.to_string()).collect();
+                engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
+                engine.labels.insert(PROBES_LABEL.into(), "1".into());
+                engine.plugins.push(PluginDescription::of_networks());
+                plane.trouble()
+            }
+        };
+        engine
+            .labels
+            .extend(trouble.map(|text| (TROUBLE_LABEL.to_owned(), text)));
+    }
+
+    /// Removes the networks of the cluster from engine and kernel.
+    pub(crate) async fn take_down(&self, engine: &Engine) -> Result<(), ExecError> {
+        let Ok(plane) = &self.plane else {
+            return take_down_kernel(self.plugin_dir.as_deref()).await;
+        };
+        // The engine asks the driver when it removes them, so that goes last.
+        let is_clean = remove_labelled(engine, LABEL_NETWORK_ID, &HashSet::new()).await;
+        let _others_use_it = remove_labelled(engine, LABEL_GATEWAY, &HashSet::new()).await;
+        plane.take_down().await.map_err(not_removed)?;
+        let kept = "the engine keeps some, see `docker network ls --filter driver=swarmd`";
+        is_clean.then_some(()).ok_or_else(|| not_removed(kept))
+    }
+
+    /// Makes the engine know the networks of a task. They stay while the answer is held.
+    pub(crate) async fn provide(
+        &self,
+        engine: &Engine,
+        run: &TaskRun,
+    ) -> Result<OwnedRwLockReadGuard<()>, ExecError> {
+        let held = self.in_use.clone().read_owned().await;
+        for Endpoint { name, network, .. } in endpoints(run)? {
+            if let Err(why) = &self.plane {
+                return Err(ExecError::rejected(format!("this node {UNABLE}: {why}")));
+            }
+            let _one_at_a_time = self.making.lock().await;
+            provide(engine, &name, &network).await?;
+        }
+        Ok(held)
+    }
+
+    /// Puts a container that was not started on all networks of its task but the first, on which it
+    /// was made. May be repeated.
+    pub(crate) async fn connect(
+        &self,
+        engine: &Engine,
+        run: &TaskRun,
+        container: &str,
+    ) -> Result<(), ExecError> {
+        for endpoint in endpoints(run)?.into_iter().skip(1) {
+            let request = NetworkConnectRequest {
+                container: container.to_owned(),
+                endpoint_config: Some(endpoint.settings),
+            };
+            let connected = engine
+                .docker()
+                .connect_network(&endpoint.name, request)
+                .await;
+            connected.map_err(|error| engine.failed("cannot attach the container", &error))?;
+        }
+        Ok(())
+    }
+
+    /// Notes that a task runs as this process, or none: ports that every node opens may lead to it.
+    pub(crate) fn runs(&self, task: TaskId, pid: Option<i32>) {
+        if let Ok(plane) = &self.plane {
+            plane.runs(task, pid.filter(|pid| *pid != 0));
+        }
+    }
+
+    /// Waits until nothing is sent to a task that is to stop.
+    pub(crate) async fn drain(&self, task: TaskId) {
+        if let Ok(plane) = &self.plane {
+            plane.drain(task).await;
+        }
+    }
+
+    /// Waits until a task can talk to the others on its networks.
+    pub(crate) async fn ready(&self, run: &TaskRun) -> Result<(), ExecError> {
+        let Ok(plane) = &self.plane else {
+            return Ok(());
+        };
+        for attached in run.task.networks.iter() {
+            let Some(address) = address(attached) else {
+                continue;
+            };
+            let network = &attached.network;
+            if !plane
+                .ready(run.id(), network.id, address, READY_TIME_MAX)
+                .await
+            {
+                return Err(ExecError::retry(format!(
+                    "waiting for the managers to say who is on network {}",
+                    network.spec.annotations.name
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes the networks of the cluster from the kernel, if the engine is on this machine.
+pub(crate) async fn take_down_kernel(plugin_dir: Option<&Path>) -> Result<(), ExecError> {
+    match plugin_dir {
+        Some(dir) => dataplane::take_down(dir).await.map_err(not_removed),
+        None => Ok(()),
+    }
+}
+
+fn not_removed(why: impl std::fmt::Display) -> ExecError {
+    ExecError::retry(format!("cannot remove the networks of the cluster: {why}"))
+}
+
+fn address(attached: &NetworkAttachment) -> Option<std::net::Ipv4Addr> {
+    attached.network.vni()?;
+    attached
+        .addresses
+        .first()
+        .and_then(|text| plain_address(text))
+}
+
+async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
+    match engine
+        .docker()
+        .inspect_network(name, None::<InspectNetworkOptions>)
+        .await
+    {
+        Ok(_) => Ok(true),
+        Err(error) if is_not_found(&error) => Ok(false),
+        Err(error) => Err(engine.failed("cannot look at the network", &error)),
+    }
+}
+
+/// Makes the bridge as the engine would, but with a label: leaving removes only what was made here.
+async fn provide_gateway(engine: &Engine) {
+    let options = [
+        ("name", GATEWAY_BRIDGE),
+        ("enable_icc", "false"),
+        ("enable_ip_masquerade", "true"),
+    ];
+    let option =
+        |(key, value): (_, &str)| (format!("com.docker.network.bridge.{key}"), value.into());
+    let request = NetworkCreateRequest {
+        name: GATEWAY_BRIDGE.to_owned(),
+        driver: Some("bridge".to_owned()),
+        enable_ipv6: Some(false),
+        options: Some(options.map(option).into()),
+        labels: Some([(LABEL_GATEWAY.to_owned(), String::new())].into()),
+        ..NetworkCreateRequest::default()
+    };
+    if let Err(error) = engine.docker().create_network(request).await {
+        tracing::debug!(%error, "the engine is left to make {GATEWAY_BRIDGE}");
+    }
+}
+
+async fn provide(engine: &Engine, name: &str, network: &Network) -> Result<(), ExecError> {
+    if exists(engine, name).await? {
+        return Ok(());
+    }
+    if !network.spec.internal && !exists(engine, GATEWAY_BRIDGE).await? {
+        provide_gateway(engine).await;
+    }
+    let id = network.id.to_string();
+    let request = NetworkCreateRequest {
+        name: name.to_owned(),
+        driver: Some(DRIVER.to_owned()),
+        internal: Some(network.spec.internal),
+        ipam: Some(Ipam {
+            driver: Some("null".to_owned()),
+            ..Ipam::default()
+        }),
+        labels: Some(HashMap::from([(LABEL_NETWORK_ID.to_owned(), id)])),
+        ..NetworkCreateRequest::default()
+    };
+    let made = engine.docker().create_network(request).await;
+    made.map_err(|error| engine.failed("cannot make the network", &error))?;
+    Ok(())
+}
+
+/// Removes the engine's networks that nobody needs any more, for as long as it is wanted.
+pub(crate) async fn tidy(networks: Arc<Networks>, engine: Engine) {
+    let Some(mut told) = networks.told().map(watch::Sender::subscribe) else {
+        return;
+    };
+    let (mut kept, mut recheck) = (None, None);
+    loop {
+        let wanted = told.borrow_and_update().as_ref().map(wanted);
+        if let Some(wanted) = wanted.filter(|wanted| kept.as_ref() != Some(wanted)) {
+            let is_clean = match networks.in_use.try_write() {
+                Ok(_nobody) => remove_labelled(&engine, LABEL_NETWORK_ID, &wanted).await,
+                // A container is being made, and may be for one of them.
+                Err(_) => false,
+            };
+            kept = Some(wanted);
+            recheck = (!is_clean).then(|| Instant::now() + LEFTOVER_RECHECK_INTERVAL);
+        }
+        tokio::select! {
+            changed = told.changed() => if changed.is_err() { return },
+            () = sleep_until(recheck.unwrap_or_else(Instant::now)), if recheck.is_some() => {
+                (kept, recheck) = (None, None);
+            }
+        }
+    }
+}
+
+/// The names of the engine's networks that the tasks of this node are on.
+fn wanted(attached: &Attached) -> HashSet<String> {
+    let of_all = attached.networks.values().flat_map(|directory| {
+        let here = directory.entries().values();
+        let here = here.filter(|entry| entry.node == attached.node);
+        here.map(|entry| entry.engine_network_name(&directory.network))
+    });
+    of_all.collect()
+}
+
+/// Removes the networks with a label that are neither wanted nor used; returns whether only wanted
+/// ones are left.
+async fn remove_labelled(engine: &Engine, label: &str, wanted: &HashSet<String>) -> bool {
+    let docker = engine.docker();
+    let labelled = HashMap::from([("label", vec![label])]);
+    let options = ListNetworksOptionsBuilder::default()
+        .filters(&labelled)
+        .build();
+    let Ok(listed) = docker.list_networks(Some(options)).await else {
+        return false;
+    };
+    let mut is_clean = true;
+    for network in listed {
+        let (name, id) = (
+            network.name.unwrap_or_default(),
+            network.id.unwrap_or_default(),
+        );
+        if wanted.contains(&name) {
+            continue;
+        }
+        let is_unused = is_unused(engine, [&name, &id]).await;
+        is_clean &= is_unused && docker.remove_network(&id).await.is_ok();
+    }
+    is_clean
+}
+
+/// Whether no container names a network, also none that has ended. Containers that were never
+/// started know it by its name only.
+async fn is_unused(engine: &Engine, name_and_id: [&str; 2]) -> bool {
+    let on_it = HashMap::from([("network", name_and_id.to_vec())]);
+    let options = ListContainersOptionsBuilder::default()
+        .all(true)
+        .filters(&on_it);
+    let listed = engine.docker().list_containers(Some(options.build())).await;
+    listed.is_ok_and(|containers| containers.is_empty())
+}

@@ -1,0 +1,179 @@
+//! Plain HTTP with the engine, for requests that are passed on as their clients made them.
+
+use std::fmt::Display;
+use std::io;
+
+use bytes::Bytes;
+use executor::{
+    CommandInput, CommandLink, CommandOutput, EngineRequest, ExecError, Output, PIECE_BYTES_MAX,
+    RunningCommand,
+};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use http::header::HOST;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body, Frame, Incoming};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncWriteExt, WriteHalf};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::either::Either;
+use tokio_util::io::ReaderStream;
+
+use crate::EngineAddress;
+use crate::engine::{ApiVersion, Engine};
+
+type Said = mpsc::Sender<Result<CommandOutput, ExecError>>;
+type Writer = WriteHalf<TokioIo<Upgraded>>;
+
+impl EngineAddress {
+    /// Sends a request over a connection of its own, which ends with the answer.
+    ///
+    /// # Errors
+    /// If the engine gives no answer.
+    pub async fn send<B>(&self, mut request: Request<B>) -> io::Result<Response<Incoming>>
+    where
+        B: Body<Data = Bytes, Error = io::Error> + Send + 'static,
+    {
+        let host = request.headers_mut().entry(HOST);
+        host.or_insert(HeaderValue::from_static("docker"));
+        let stream = match self {
+            Self::Unix(path) => Either::Left(UnixStream::connect(path).await?),
+            Self::Tcp(addr) => Either::Right(TcpStream::connect(addr).await?),
+        };
+        let opened = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+        let (mut sender, connection) = opened.map_err(io::Error::other)?;
+        tokio::spawn(connection.with_upgrades());
+        sender.send_request(request).await.map_err(io::Error::other)
+    }
+}
+
+/// Names and values of the headers that are text.
+pub fn header_pairs(headers: &HeaderMap) -> impl Iterator<Item = (String, String)> {
+    let pairs = headers.iter();
+    pairs.filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())))
+}
+
+/// Begins a request about a container.
+pub(crate) async fn run(
+    engine: Engine,
+    container: String,
+    asked: EngineRequest,
+) -> Result<RunningCommand, ExecError> {
+    let (operation, query) = (&asked.operation, &asked.query);
+    let path = match executor::offered(&asked.method, operation)? {
+        None => format!("containers/{container}/{operation}"),
+        Some(exec) => {
+            let found = engine.docker().inspect_exec(exec).await;
+            let found = found.map_err(|e| engine.failed("cannot find the command", &e))?;
+            if found.container_id != Some(container) {
+                return Err(ExecError::rejected("the command is another container's"));
+            }
+            operation.clone()
+        }
+    };
+    // The client agreed on its version with another node's engine.
+    let ApiVersion(major, minor) = engine.api().min(ApiVersion(1, asked.api_minor as usize));
+    let mut head = Request::builder()
+        .method(asked.method.as_str())
+        .uri(format!("/v{major}.{minor}/{path}?{query}"));
+    for (name, value) in &asked.headers {
+        head = head.header(name, value);
+    }
+    let head = head.body(());
+    let head = head.map_err(|error| ExecError::rejected(format!("no request: {error}")))?;
+    let (running, link) = RunningCommand::channel();
+    tokio::spawn(carry(engine.address, head, link));
+    Ok(running)
+}
+
+/// Carries both directions until the answer has ended or nobody wants it any more.
+async fn carry(address: EngineAddress, head: Request<()>, link: CommandLink) {
+    let CommandLink { input, output } = link;
+    let (body, pieces) = mpsc::channel(1);
+    let (upgraded, writer) = oneshot::channel();
+    let request = head.map(|()| StreamBody::new(frames(pieces)));
+    let answered = async { read(address.send(request).await?, upgraded, &output).await };
+    let ended = tokio::select! {
+        ended = answered => ended,
+        () = write(input, body, writer, &output) => return,
+        () = output.closed() => return,
+    };
+    let last = ended.map(|()| CommandOutput::Exit(0)).map_err(|error| {
+        ExecError::retry(format!(
+            "the Docker Engine at {address} does not answer: {error}"
+        ))
+    });
+    let _nobody_reads = output.send(last).await;
+}
+
+/// A body that ends with `None`. Without that it fails: half an upload must not pass for one.
+fn frames(pieces: mpsc::Receiver<Option<Bytes>>) -> impl Stream<Item = io::Result<Frame<Bytes>>> {
+    stream::unfold(pieces, |mut pieces| async {
+        let frame = match pieces.recv().await {
+            Some(piece) => Ok(Frame::data(piece?)),
+            None => Err(io::ErrorKind::UnexpectedEof.into()),
+        };
+        Some((frame, pieces))
+    })
+}
+
+/// Ends when nobody wants the answer any more. What the engine does not take is dropped: it may
+/// still have something to say.
+async fn write(
+    mut input: mpsc::Receiver<CommandInput>,
+    body: mpsc::Sender<Option<Bytes>>,
+    writer: oneshot::Receiver<Writer>,
+    said: &Said,
+) {
+    while let Some(CommandInput::Data(piece)) = input.recv().await {
+        let _refused = body.send(Some(piece)).await;
+        let _nobody_reads = said.send(Ok(CommandOutput::Taken)).await;
+    }
+    if input.is_closed() {
+        return;
+    }
+    let _refused = body.send(None).await;
+    if let Ok(mut writer) = writer.await {
+        while let Some(CommandInput::Data(piece)) = input.recv().await {
+            let _refused = writer.write_all(&piece).await;
+            let _nobody_reads = said.send(Ok(CommandOutput::Taken)).await;
+        }
+        let _closed = writer.shutdown().await;
+    }
+    while input.recv().await.is_some() {}
+}
+
+async fn read(
+    mut answer: Response<Incoming>,
+    upgraded: oneshot::Sender<Writer>,
+    said: &Said,
+) -> io::Result<()> {
+    let headers = header_pairs(answer.headers()).collect();
+    say(said, CommandOutput::Answer(answer.status().into(), headers)).await?;
+    let mut pieces = if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let connection = hyper::upgrade::on(&mut answer).await.map_err(broken)?;
+        let (reader, writer) = tokio::io::split(TokioIo::new(connection));
+        let _nobody_writes = upgraded.send(writer);
+        ReaderStream::with_capacity(reader, PIECE_BYTES_MAX).boxed()
+    } else {
+        let body = answer.into_body().into_data_stream();
+        body.map_err(broken).boxed()
+    };
+    while let Some(mut rest) = pieces.try_next().await? {
+        while !rest.is_empty() {
+            let piece = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
+            say(said, CommandOutput::Data(Output::Stdout, piece)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn say(said: &Said, output: CommandOutput) -> io::Result<()> {
+    said.send(Ok(output)).await.map_err(broken)
+}
+
+fn broken(why: impl Display) -> io::Error {
+    io::Error::other(why.to_string())
+}

@@ -1,0 +1,147 @@
+//! From a task to the engine's create request. Pure: asks nothing, changes nothing.
+
+mod host;
+mod mounts;
+mod network;
+
+use std::collections::HashMap;
+
+use bollard::models::{ContainerCreateBody, HealthConfig, NetworkingConfig};
+use executor::{ExecError, TaskRun, parse_signal, task_labels};
+use types::container::Healthcheck;
+use types::{ContainerSpec, Labels, defaults};
+
+use crate::engine::ApiVersion;
+use crate::files::PlacedFile;
+
+pub(crate) use network::{Endpoint, endpoints, host_ports, port_key};
+
+/// The kernel's limit.
+const HOSTNAME_BYTES_MAX: usize = 64;
+
+/// The create request of a task whose templates are expanded into `spec` and whose secrets and
+/// configs are at `files`, for an engine that speaks `api` and may use SELinux.
+///
+/// # Errors
+///
+/// [`ExecError::Rejected`] with what this engine cannot honour.
+pub(crate) fn create_body(
+    run: &TaskRun,
+    spec: &ContainerSpec,
+    files: &[PlacedFile],
+    api: ApiVersion,
+    has_selinux: bool,
+) -> Result<ContainerCreateBody, ExecError> {
+    // No `..`: a new field does not compile before it is honoured or refused.
+    #[rustfmt::skip]
+    let ContainerSpec {
+        image, command, args, hostname, env, dir, user, tty, open_stdin, healthcheck,
+        stop_signal, stop_grace_period,
+        // In `host`.
+        groups: _, isolation: _, pids_limit: _, sysctls: _, capability_add: _, capability_drop: _,
+        ulimits: _, oom_score_adj: _, privileges: _, init: _, read_only: _, hosts: _, dns: _,
+        // In `mounts`, the latter two as `files`.
+        mounts: _, secrets: _, configs: _,
+        // In `task_labels`, and when the image is pulled.
+        labels: _, pull_options: _,
+    } = spec;
+    if image.is_empty() {
+        return Err(ExecError::rejected("the service names no image"));
+    }
+    let ports = host_ports(run)?;
+    let exposed: Vec<_> = ports.iter().map(port_key).collect();
+    let mut host_config = host::host_config(run, spec)?;
+    mounts::add(&mut host_config, spec, files, api, has_selinux)?;
+    network::add(&mut host_config, run, &ports)?;
+    let endpoints = endpoints(run)?;
+    network::ask_for_names(&mut host_config, &endpoints);
+    let first = endpoints.into_iter().next();
+    let first = first.map(|endpoint| HashMap::from([(endpoint.name, endpoint.settings)]));
+    Ok(ContainerCreateBody {
+        hostname: host_name(hostname)?,
+        user: text(user),
+        exposed_ports: some(exposed),
+        tty: Some(*tty),
+        open_stdin: Some(*open_stdin),
+        env: some(env.clone()),
+        cmd: some(args.clone()),
+        healthcheck: healthcheck.as_ref().map(health).transpose()?,
+        image: text(image),
+        working_dir: text(dir),
+        entrypoint: some(command.clone()),
+        labels: Some(map(&task_labels(run))),
+        stop_signal: signal(stop_signal)?,
+        stop_timeout: Some(stop_timeout_secs(*stop_grace_period)),
+        host_config: Some(host_config),
+        networking_config: first.map(|first| NetworkingConfig {
+            endpoints_config: Some(first),
+        }),
+        ..ContainerCreateBody::default()
+    })
+}
+
+/// Lowers a CPU limit to what the node has, if that is known: the engine refuses a higher one.
+pub(crate) fn fit_cpus(body: &mut ContainerCreateBody, nano_cpus: i64) {
+    if let Some(host) = body.host_config.as_mut().filter(|_| nano_cpus > 0) {
+        host.nano_cpus = host.nano_cpus.map(|limit| limit.min(nano_cpus));
+    }
+}
+
+fn host_name(name: &str) -> Result<Option<String>, ExecError> {
+    match name.len() {
+        ..=HOSTNAME_BYTES_MAX => Ok(text(name)),
+        length => Err(ExecError::rejected(format!(
+            "the host name {name:?} has {length} characters, at most {HOSTNAME_BYTES_MAX} fit"
+        ))),
+    }
+}
+
+fn signal(name: &str) -> Result<Option<String>, ExecError> {
+    if !name.is_empty() {
+        let refuse = |error| ExecError::rejected(format!("stop signal: {error}"));
+        parse_signal(name).map_err(refuse)?;
+    }
+    Ok(text(name))
+}
+
+/// The engine counts whole seconds; a fraction is rounded up so that nobody gets less.
+fn stop_timeout_secs(grace: Option<std::time::Duration>) -> i64 {
+    let grace = grace.unwrap_or(defaults::STOP_GRACE_PERIOD);
+    let secs = grace.as_secs() + u64::from(grace.subsec_nanos() > 0);
+    i64::try_from(secs).unwrap_or(i64::MAX)
+}
+
+fn health(check: &Healthcheck) -> Result<HealthConfig, ExecError> {
+    let nanos = |d: Option<std::time::Duration>| {
+        let nanos = |d: std::time::Duration| {
+            i64::try_from(d.as_nanos())
+                .map_err(|_| ExecError::rejected("a time of the health check is too long"))
+        };
+        d.map(nanos).transpose()
+    };
+    Ok(HealthConfig {
+        test: some(check.test.clone()),
+        interval: nanos(check.interval)?,
+        timeout: nanos(check.timeout)?,
+        retries: Some(i64::from(check.retries)),
+        start_period: nanos(check.start_period)?,
+        start_interval: nanos(check.start_interval)?,
+    })
+}
+
+/// `None` for an empty text: the engine takes the image's value then.
+fn text(value: &str) -> Option<String> {
+    (!value.is_empty()).then(|| value.to_owned())
+}
+
+/// `None` for an empty list: the engine takes the image's value then.
+fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
+    (!list.is_empty()).then_some(list)
+}
+
+fn map(labels: &Labels) -> HashMap<String, String> {
+    labels.iter().map(|(k, v)| (k.clone(), v.clone())).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,158 @@
+//! Ports and networks of a container.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bollard::models::{EndpointSettings, HostConfig, PortBinding};
+use dataplane::{ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
+use executor::{ExecError, TaskRun};
+use overlay::engine_network_name;
+use types::Network;
+use types::network::{NODE_NETWORKS, NetworkAttachment};
+use types::service::{PortConfig, PublishMode};
+
+/// The ports of a task that its node publishes.
+pub(crate) fn host_ports(run: &TaskRun) -> Result<Vec<PortConfig>, ExecError> {
+    let allocated = run.task.endpoint.as_deref().map(|endpoint| &endpoint.ports);
+    let declared = run
+        .task
+        .service_spec
+        .endpoint
+        .as_ref()
+        .map(|endpoint| &endpoint.ports);
+    let ports = allocated.or(declared).into_iter().flatten();
+    let host: Vec<_> = ports
+        .filter(|p| p.publish_mode == PublishMode::Host)
+        .cloned()
+        .collect();
+    match host
+        .iter()
+        .find(|port| !is_port(port.target_port) || port.published_port > PORT_MAX)
+    {
+        Some(port) => Err(ExecError::rejected(format!(
+            "the port {}:{} is out of range",
+            port.published_port, port.target_port
+        ))),
+        None => Ok(host),
+    }
+}
+
+const PORT_MAX: u32 = 65_535;
+
+fn is_port(number: u32) -> bool {
+    (1..=PORT_MAX).contains(&number)
+}
+
+/// The port as the engine names it: `80/tcp`.
+pub(crate) fn port_key(port: &PortConfig) -> String {
+    format!("{}/{}", port.target_port, port.protocol.name())
+}
+
+/// A container's place on a network of the cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Endpoint {
+    /// What the engine calls the network.
+    pub(crate) name: String,
+    /// The network.
+    pub(crate) network: Arc<Network>,
+    /// What its driver is told.
+    pub(crate) settings: EndpointSettings,
+}
+
+/// The places of a task on networks of the cluster, in the order of its spec.
+///
+/// # Errors
+///
+/// [`ExecError::Rejected`] if it has no address on one of them.
+pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
+    let of_cluster = run
+        .task
+        .networks
+        .iter()
+        .filter(|a| a.network.vni().is_some());
+    let service = &run.task.service_annotations().name;
+    let has_hostname = !run.container()?.hostname.is_empty();
+    let endpoint = |attached: &NetworkAttachment| {
+        let (id, name) = (
+            attached.network.id.to_string(),
+            &attached.network.spec.annotations.name,
+        );
+        let missing = || ExecError::rejected(format!("the task has no address on network {name}"));
+        let address = attached.addresses.first().ok_or_else(missing)?;
+        let task = run.id().to_string();
+        let options = [
+            (NETWORK_OPTION, &id),
+            (TASK_OPTION, &task),
+            (ADDRESS_OPTION, address),
+        ];
+        let options = options.map(|(key, value)| (key.to_owned(), value.clone()));
+        Ok(Endpoint {
+            name: engine_network_name(&attached.network, service, has_hostname),
+            network: attached.network.clone(),
+            settings: EndpointSettings {
+                driver_opts: Some(options.into()),
+                ..EndpointSettings::default()
+            },
+        })
+    };
+    of_cluster.map(endpoint).collect()
+}
+
+/// Has a container ask for names where the tasks of its first network do. Servers of its own come
+/// next.
+pub(super) fn ask_for_names(host: &mut HostConfig, endpoints: &[Endpoint]) {
+    let subnet = endpoints
+        .first()
+        .and_then(|endpoint| endpoint.network.subnet());
+    if let Some(subnet) = subnet {
+        let servers = host.dns.get_or_insert_default();
+        servers.insert(0, subnet.gateway.clone());
+    }
+}
+
+/// Adds the published ports and the network.
+pub(super) fn add(
+    host: &mut HostConfig,
+    run: &TaskRun,
+    ports: &[PortConfig],
+) -> Result<(), ExecError> {
+    let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
+    for port in ports {
+        // An empty text lets the engine choose.
+        let number = Some(port.published_port).filter(|number| *number != 0);
+        let binding = PortBinding {
+            host_ip: None,
+            host_port: Some(number.map(|n| n.to_string()).unwrap_or_default()),
+        };
+        let list = bindings.entry(port_key(port)).or_default();
+        list.get_or_insert_default().push(binding);
+    }
+    host.port_bindings = (!bindings.is_empty()).then_some(bindings);
+    host.network_mode = network_mode(run)?;
+    Ok(())
+}
+
+/// The network that the container is made on: the first of the cluster's, or the engine's own that
+/// the task asks for, if any.
+fn network_mode(run: &TaskRun) -> Result<Option<String>, ExecError> {
+    if let Some(first) = endpoints(run)?.into_iter().next() {
+        return Ok(Some(first.name));
+    }
+    let allocated = run
+        .task
+        .networks
+        .iter()
+        .map(|n| n.network.spec.annotations.name.as_str());
+    let declared = run.task.spec().networks.iter().map(|n| n.target.as_str());
+    let mut names: Vec<_> = allocated.collect();
+    if names.is_empty() {
+        names = declared.collect();
+    }
+    match names.as_slice() {
+        [] => Ok(None),
+        [name] if NODE_NETWORKS.contains(name) => Ok(Some((*name).to_owned())),
+        [name, ..] => Err(ExecError::rejected(format!(
+            "the network {name:?} cannot be attached on this node: it has host, bridge and none"
+        ))),
+    }
+}

@@ -1,0 +1,155 @@
+//! What the executor remembers of each task between calls. Containers can be found again by
+//! label.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{Notify, OwnedMutexGuard, watch};
+use types::{TaskId, Timestamp};
+
+/// The tasks this executor was asked about.
+#[derive(Debug, Default)]
+pub(crate) struct TaskTable {
+    entries: Mutex<HashMap<TaskId, Arc<Entry>>>,
+    /// The container of a task that has ended may run again.
+    pub(crate) revived: Notify,
+}
+
+/// What this process has seen of a container.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Seen {
+    /// It was there, and has not been started.
+    pub(crate) never_ran: bool,
+    /// It ran, and the engine has not gone away since.
+    pub(crate) is_watched: bool,
+    /// It was sent a signal through the engine.
+    pub(crate) is_signalled: bool,
+    /// When the engine last finished stopping it.
+    pub(crate) stopped_at: Option<Timestamp>,
+    /// It is stopped for its health check, which said this.
+    pub(crate) unhealthy: Option<String>,
+    /// Its task has ended.
+    pub(crate) is_over: bool,
+}
+
+/// One task.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    /// Id of its container, once known.
+    container: Mutex<Option<String>>,
+    /// Created by this process and surely never started.
+    fresh: AtomicBool,
+    seen: Mutex<Seen>,
+    /// Held while the container is created or started: one such call at a time, so that a
+    /// container that already ended is not mistaken for a new one.
+    pub(crate) gate: Arc<tokio::sync::Mutex<()>>,
+    /// Counts nudges: "something about the container may have changed".
+    nudges: watch::Sender<u64>,
+}
+
+impl Default for Entry {
+    fn default() -> Self {
+        Self {
+            container: Mutex::default(),
+            fresh: AtomicBool::new(false),
+            seen: Mutex::default(),
+            gate: Arc::default(),
+            nudges: watch::Sender::new(0),
+        }
+    }
+}
+
+impl Entry {
+    /// Waits for the gate. A call that goes on without its caller takes it before it is spawned,
+    /// so that whatever the caller does next comes after it.
+    pub(crate) async fn turn(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.gate).lock_owned().await
+    }
+
+    pub(crate) fn container(&self) -> Option<String> {
+        self.lock().clone()
+    }
+
+    pub(crate) fn set_container(&self, id: Option<String>) {
+        *self.lock() = id;
+    }
+
+    pub(crate) fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_fresh(&self) {
+        self.fresh.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn take_fresh(&self) -> bool {
+        self.fresh.swap(false, Ordering::AcqRel)
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.nudges.subscribe()
+    }
+
+    pub(crate) fn nudge(&self) {
+        self.nudges.send_modify(|count| *count += 1);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<String>> {
+        self.container
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl TaskTable {
+    /// The task's entry, made if there is none.
+    pub(crate) fn entry(&self, task: TaskId) -> Arc<Entry> {
+        Arc::clone(self.lock().entry(task).or_default())
+    }
+
+    /// Forgets a task and lets those who wait for it look again.
+    pub(crate) fn forget(&self, task: TaskId) {
+        let entry = self.lock().remove(&task);
+        if let Some(entry) = entry {
+            entry.set_container(None);
+            entry.nudge();
+        }
+    }
+
+    /// Forgets a task that has no container, unless somebody is at work on it.
+    pub(crate) fn forget_unused(&self, task: TaskId) {
+        let mut entries = self.lock();
+        let is_unused =
+            |entry: &Arc<Entry>| Arc::strong_count(entry) == 1 && entry.container().is_none();
+        if entries.get(&task).is_some_and(is_unused) {
+            entries.remove(&task);
+        }
+    }
+
+    pub(crate) fn get(&self, task: TaskId) -> Option<Arc<Entry>> {
+        self.lock().get(&task).cloned()
+    }
+
+    pub(crate) fn has_ended_tasks(&self) -> bool {
+        self.lock().values().any(|entry| entry.seen().is_over)
+    }
+
+    /// The engine may have gone away.
+    pub(crate) fn lose_sight(&self) {
+        for entry in self.lock().values() {
+            entry.seen().is_watched = false;
+        }
+    }
+
+    /// Nudges everybody.
+    pub(crate) fn nudge_all(&self) {
+        for entry in self.lock().values() {
+            entry.nudge();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<TaskId, Arc<Entry>>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

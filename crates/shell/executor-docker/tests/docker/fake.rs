@@ -1,0 +1,165 @@
+//! An engine that only talks, for what a real one cannot be made to say.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::Context;
+
+use executor_docker::{DockerConfig, DockerExecutor, EngineAddress};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::support::{TestNode, head, serve_each};
+
+/// Status and body for a call like `GET /containers/json`; `None` leaves it without an answer.
+type Answer = dyn Fn(&str) -> Option<(u16, String)> + Send + Sync;
+
+/// The status of an engine that ends while it is asked.
+pub(crate) const HANGS_UP: u16 = 0;
+
+/// What follows a call in the list of calls once its asker gave it up.
+const GIVEN_UP: &str = " given up";
+
+/// Serves on a socket of its own until it is dropped.
+pub(crate) struct FakeEngine {
+    dir: tempfile::TempDir,
+    mind: Arc<Mind>,
+    // Dropped with the engine, and with it every connection.
+    _server: JoinSet<()>,
+}
+
+/// What all connections share.
+struct Mind {
+    answer: Box<Answer>,
+    calls: watch::Sender<Vec<String>>,
+    /// Logins for registries, as they came.
+    logins: Mutex<Vec<String>>,
+    /// It speaks API 1.this and no other.
+    api_minor: AtomicUsize,
+}
+
+impl FakeEngine {
+    pub(crate) fn open(
+        answer: impl Fn(&str) -> Option<(u16, String)> + Send + Sync + 'static,
+    ) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(dir.path().join("engine.sock")).unwrap();
+        let mind = Arc::new(Mind {
+            answer: Box::new(answer),
+            calls: watch::Sender::default(),
+            logins: Mutex::default(),
+            api_minor: AtomicUsize::new(41),
+        });
+        let accept =
+            move |cx: &mut Context<'_>| listener.poll_accept(cx).map_ok(|(stream, _)| stream);
+        let shared = Arc::clone(&mind);
+        let server = serve_each(accept, move |stream| serve(stream, Arc::clone(&shared)));
+        Self {
+            dir,
+            mind,
+            _server: server,
+        }
+    }
+
+    /// What an executor needs to take this for the engine.
+    pub(crate) fn config(&self, node: &TestNode) -> DockerConfig {
+        DockerConfig {
+            address: EngineAddress::Unix(self.dir.path().join("engine.sock")),
+            ..node.config()
+        }
+    }
+
+    /// An executor that takes this for the engine.
+    pub(crate) async fn executor(&self, node: &TestNode) -> DockerExecutor {
+        DockerExecutor::connect(self.config(node)).await.unwrap()
+    }
+
+    /// Goes on as an engine of another version.
+    pub(crate) fn upgrade(&self, api_minor: usize) {
+        self.mind.api_minor.store(api_minor, Ordering::Relaxed);
+    }
+
+    /// How often something was asked.
+    pub(crate) fn count(&self, call: &str) -> usize {
+        self.mind
+            .calls
+            .borrow()
+            .iter()
+            .filter(|c| *c == call)
+            .count()
+    }
+
+    /// The logins for registries that came with the calls.
+    pub(crate) fn logins(&self) -> Vec<String> {
+        self.mind.logins.lock().unwrap().clone()
+    }
+
+    /// All that was asked, in its order.
+    pub(crate) fn calls(&self) -> Vec<String> {
+        self.mind.calls.borrow().clone()
+    }
+
+    /// Waits until something was asked so often.
+    pub(crate) async fn until(&self, call: &str, count: usize) {
+        let mut calls = self.mind.calls.subscribe();
+        let often = |calls: &Vec<String>| calls.iter().filter(|c| *c == call).count() >= count;
+        calls.wait_for(often).await.unwrap();
+    }
+
+    /// Waits until whoever asked something hung up without an answer.
+    pub(crate) async fn until_given_up(&self, call: &str) {
+        self.until(&format!("{call}{GIVEN_UP}"), 1).await;
+    }
+}
+
+/// One call for each connection.
+async fn serve(stream: UnixStream, mind: Arc<Mind>) {
+    let mut stream = BufReader::new(stream);
+    let Some(head) = head(&mut stream).await else {
+        return;
+    };
+    let login = |line: &str| Some(line.strip_prefix("x-registry-auth: ")?.to_owned());
+    let logins = head.lines().filter_map(login);
+    mind.logins.lock().unwrap().extend(logins);
+    // `GET /v1.41/containers/json?all=true HTTP/1.1`
+    let mut words = head.split([' ', '?']);
+    let (method, path) = (words.next().unwrap(), words.next().unwrap());
+    let spoken = format!("1.{}", mind.api_minor.load(Ordering::Relaxed));
+    let (version, path) = match path
+        .strip_prefix("/v")
+        .and_then(|rest| rest.split_once('/'))
+    {
+        Some((version, rest)) if version.contains('.') => (version, format!("/{rest}")),
+        _ => (spoken.as_str(), path.to_owned()),
+    };
+    let call = format!("{method} {path}");
+    let answer = match call.as_str() {
+        "GET /version" => Some((200, format!(r#"{{"ApiVersion":"{spoken}"}}"#))),
+        _ if version != spoken => Some(refusal(version)),
+        _ => (mind.answer)(&call),
+    };
+    mind.calls.send_modify(|calls| calls.push(call.clone()));
+    let Some((status, body)) = answer else {
+        // However that ends, the asker is gone.
+        let _ = stream.read_to_end(&mut Vec::new()).await;
+        let given_up = format!("{call}{GIVEN_UP}");
+        return mind.calls.send_modify(|calls| calls.push(given_up));
+    };
+    if status == HANGS_UP {
+        return;
+    }
+    let length = body.len();
+    let text = format!(
+        "HTTP/1.1 {status} Said\r\nContent-Type: application/json\r\nConnection: close\r\n\
+         Content-Length: {length}\r\n\r\n{body}"
+    );
+    // Whoever asked may have gone away.
+    let _ = stream.write_all(text.as_bytes()).await;
+}
+
+/// What an engine says to a client of a version that it does not speak.
+pub(crate) fn refusal(version: &str) -> (u16, String) {
+    let why = format!(r#"{{"message":"client version {version} is too old"}}"#);
+    (400, why)
+}

@@ -1,0 +1,943 @@
+//! The Docker executor against the machine's own engine. Skipped, with the reason printed, where
+//! there is none; a failure there if `CI` is set.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod fake;
+mod registry;
+mod rootless;
+mod support;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE;
+use bollard::models::{Plugin, PluginConfig, PluginConfigInterface};
+use executor::conformance::{self, Script, Subject};
+use executor::{
+    BoxFuture, ExecError, Executor, ExitCause, FileKind, FoundState, LABEL_TASK_ID, TaskFile,
+    TaskRun, testing,
+};
+use executor_docker::{ConnectError, DockerConfig, DockerExecutor, EngineAddress, PullPolicy};
+use fake::{FakeEngine, HANGS_UP, refusal};
+use futures_util::future::{FutureExt, join_all};
+use registry::Registry;
+use support::{Relay, TestNode, docker, engine_is_there, output, shell};
+use types::container::{
+    FileTarget, Healthcheck, Mount, MountKind, PullOptions, TmpfsOptions, Ulimit, VolumeOptions,
+};
+use types::node::PluginDescription;
+use types::service::{EndpointSpec, PortConfig, PublishMode};
+use types::{NodeId, Resources, SecretBytes, TaskId};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+
+async fn within<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(DEADLINE, future)
+        .await
+        .expect("in time")
+}
+
+async fn run_to_end(executor: &DockerExecutor, run: &TaskRun) -> (i32, String) {
+    within(executor.prepare(run)).await.unwrap();
+    within(executor.start(run)).await.unwrap();
+    let exit = within(executor.wait(run.id())).await.unwrap();
+    let text = within(output(executor, run)).await;
+    within(executor.remove(run.id())).await.unwrap();
+    (exit.code, text)
+}
+
+struct Docker(TestNode);
+
+impl Subject for Docker {
+    fn open(&self) -> BoxFuture<'_, Arc<dyn Executor>> {
+        Box::pin(async { self.0.open().await as Arc<dyn Executor> })
+    }
+
+    fn node(&self) -> NodeId {
+        self.0.id
+    }
+
+    fn run(&self, script: Script) -> TaskRun {
+        self.0.run(|spec| match script {
+            Script::Run => spec.command = shell("trap 'exit 0' TERM; while :; do sleep 0.1; done"),
+            Script::IgnoreStop => {
+                spec.command = shell("trap '' TERM; echo deaf; while :; do sleep 1; done");
+            }
+            Script::Exit(code) => {
+                spec.command = shell(&format!("echo out 1; echo out 2; exit {code}"));
+            }
+            Script::Impossible => spec.stop_signal = "SIGNOPE".into(),
+        })
+    }
+}
+
+#[tokio::test]
+async fn it_keeps_the_rules_of_every_executor() {
+    if engine_is_there() {
+        conformance::check(&Docker(TestNode::new())).await;
+    }
+}
+
+#[tokio::test]
+async fn the_container_sees_what_the_spec_says() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let script = "echo $A $PWD; hostname; id -u; id -G; cat /etc/hosts | grep extra; \
+                  ulimit -n; touch /ro 2>&1 | wc -l; ls -d /scratch; cat /proc/sys/kernel/msgmax";
+    let run = node.run_of(|service| {
+        service.task.resources.limits = Some(Resources {
+            nano_cpus: 500_000_000,
+            memory_bytes: 32 << 20,
+            generic: vec![],
+        });
+        let spec = service.task.container_mut().unwrap();
+        spec.command = shell(script);
+        spec.env = vec!["A={{.Node.Hostname}}".into()];
+        spec.dir = "/tmp".into();
+        spec.hostname = "h-{{.Task.Slot}}".into();
+        spec.user = "7:8".into();
+        spec.groups = vec!["9".into()];
+        spec.hosts = vec!["10.1.2.3 extra".into()];
+        spec.read_only = true;
+        spec.init = Some(true);
+        spec.capability_drop = vec!["ALL".into()];
+        spec.sysctls.insert("kernel.msgmax".into(), "4096".into());
+        spec.ulimits = vec![Ulimit {
+            name: "nofile".into(),
+            soft: 64,
+            hard: 64,
+        }];
+        spec.mounts = vec![Mount {
+            kind: MountKind::Tmpfs,
+            target: "/scratch".into(),
+            tmpfs: Some(TmpfsOptions {
+                size_bytes: 65536,
+                mode: 0o1777,
+                options: "noexec".into(),
+            }),
+            ..Mount::default()
+        }];
+    });
+    let (code, text) = run_to_end(&executor, &run).await;
+    let lines: Vec<_> = text.lines().collect();
+    assert_eq!(lines[..4], ["n1 /tmp", "h-1", "7", "8 9"], "{text}");
+    assert!(lines[4].starts_with("10.1.2.3"), "{text}");
+    assert_eq!(lines[5..], ["64", "1", "/scratch", "4096"], "{text}");
+    assert_eq!(code, 0);
+}
+
+fn check(test: &str) -> Healthcheck {
+    Healthcheck {
+        test: vec!["CMD-SHELL".into(), test.into()],
+        interval: Some(Duration::from_millis(200)),
+        timeout: Some(Duration::from_secs(10)),
+        retries: 2,
+        ..Healthcheck::default()
+    }
+}
+
+#[tokio::test]
+async fn a_task_with_a_health_check_starts_when_it_is_healthy_and_ends_when_it_is_not() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let ready = node.run(|spec| {
+        spec.command = shell("sleep 0.5; echo > /tmp/ready; exec sleep 1000");
+        spec.healthcheck = Some(Healthcheck {
+            // On a busy machine the first checks may come before the file.
+            start_period: Some(DEADLINE),
+            ..check("cat /tmp/ready")
+        });
+        spec.stop_signal = "SIGKILL".into();
+    });
+    within(executor.prepare(&ready)).await.unwrap();
+    let started = within(executor.start(&ready)).await.unwrap();
+    let files = docker(&["exec", &started.container.container_id, "ls", "/tmp"]).unwrap();
+    assert_eq!(files, "ready", "start returned when the check said yes");
+    docker(&[
+        "exec",
+        &started.container.container_id,
+        "busybox",
+        "rm",
+        "/tmp/ready",
+    ])
+    .unwrap();
+    let exit = within(executor.wait(ready.id())).await.unwrap();
+    assert_eq!(exit.cause, ExitCause::Unhealthy, "{exit}");
+
+    let never = node.run(|spec| {
+        spec.command = shell("exec sleep 1000");
+        spec.healthcheck = Some(check("false"));
+        spec.stop_signal = "SIGKILL".into();
+    });
+    within(executor.prepare(&never)).await.unwrap();
+    match within(executor.start(&never)).await {
+        Err(ExecError::Exited(exit)) => assert_eq!(exit.cause, ExitCause::Unhealthy),
+        other => panic!("a task that never gets healthy does not start: {other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_healthy_task_may_be_paused_and_may_end_well() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let job = node.run(|spec| {
+        spec.command = shell("trap 'exit 0' TERM; echo > /tmp/ready; while :; do sleep 0.1; done");
+        spec.healthcheck = Some(Healthcheck {
+            // On a busy machine the first checks may come before the file.
+            start_period: Some(DEADLINE),
+            ..check("cat /tmp/ready")
+        });
+    });
+    within(executor.prepare(&job)).await.unwrap();
+    let started = within(executor.start(&job)).await.unwrap();
+    // It ends by itself, but not before it was seen to be healthy.
+    let container = &started.container.container_id;
+    docker(&["kill", "--signal", "TERM", container]).unwrap();
+    let exit = within(executor.wait(job.id())).await.unwrap();
+    assert!(exit.is_success(), "{exit:?}");
+
+    let service = node.run(|spec| {
+        spec.command = shell("exec sleep 1000");
+        spec.healthcheck = Some(check("true"));
+        spec.stop_signal = "SIGKILL".into();
+    });
+    within(executor.prepare(&service)).await.unwrap();
+    let started = within(executor.start(&service)).await.unwrap();
+    let mut wait = tokio::spawn({
+        let (executor, id) = (Arc::clone(&executor), service.id());
+        async move { executor.wait(id).await }
+    });
+    docker(&["pause", &started.container.container_id]).unwrap();
+    let early = tokio::time::timeout(Duration::from_millis(500), &mut wait).await;
+    assert!(early.is_err(), "a pause is no end: {early:?}");
+    docker(&["unpause", &started.container.container_id]).unwrap();
+    within(executor.stop(service.id())).await.unwrap();
+    let exit = within(wait).await.unwrap().unwrap();
+    assert_eq!((exit.code, exit.cause), (137, ExitCause::Ended));
+}
+
+#[tokio::test]
+async fn secrets_arrive_in_memory_also_with_a_read_only_root() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let mut run = node.run(|spec| {
+        spec.command = shell(
+            "cat /run/secrets/password /conf; stat -c %u:%g:%a /run/secrets/password; \
+             (echo x >> /run/secrets/password) 2>/dev/null || echo refused",
+        );
+        spec.read_only = true;
+    });
+    let file = |kind, name: &str, content: &str, uid: &str| TaskFile {
+        kind,
+        name: name.into(),
+        target: FileTarget {
+            name: name.into(),
+            uid: uid.into(),
+            gid: "0".into(),
+            mode: 0o400,
+        },
+        content: SecretBytes::new(content.as_bytes().to_vec()),
+    };
+    run.files = vec![
+        file(FileKind::Secret, "password", "hunter2\n", "5"),
+        file(FileKind::Config, "conf", "setting\n", "0"),
+    ];
+    let files = |run: &TaskRun| node.files_dir.join(run.id().to_string());
+    // As an agent does first: it tells whether the files need labels.
+    within(executor.describe()).await.unwrap();
+    within(executor.prepare(&run)).await.unwrap();
+    assert!(files(&run).exists());
+    within(executor.start(&run)).await.unwrap();
+    let exit = within(executor.wait(run.id())).await.unwrap();
+    assert!(!files(&run).exists(), "files go when the task has ended");
+    let text = within(output(&*executor, &run)).await;
+    assert_eq!(text, "hunter2\nsetting\n5:0:400\nrefused\n");
+    assert_eq!(exit.code, 0);
+
+    let mut stopped = node.run(|spec| spec.command = shell("exec sleep 1000"));
+    stopped.files = run.files.clone();
+    within(executor.prepare(&stopped)).await.unwrap();
+    within(executor.stop(stopped.id())).await.unwrap();
+    assert!(!files(&stopped).exists(), "it never started");
+    within(executor.start(&stopped)).await.unwrap();
+    assert!(files(&stopped).exists(), "a start brings them back");
+    within(executor.stop(stopped.id())).await.unwrap();
+    assert!(
+        !files(&stopped).exists(),
+        "files go when the task is stopped"
+    );
+}
+
+#[tokio::test]
+async fn a_port_left_to_the_engine_is_reported_with_its_number() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let run = node.run_of(|service| {
+        service.task.container_mut().unwrap().command = shell("exec sleep 1000");
+        service.endpoint = Some(EndpointSpec {
+            ports: vec![PortConfig {
+                target_port: 80,
+                publish_mode: PublishMode::Host,
+                ..PortConfig::default()
+            }],
+            ..EndpointSpec::default()
+        });
+    });
+    within(executor.prepare(&run)).await.unwrap();
+    let started = within(executor.start(&run)).await.unwrap();
+    assert_eq!(started.ports.len(), 1, "{:?}", started.ports);
+    assert_eq!(started.ports[0].target_port, 80);
+    assert!(started.ports[0].published_port > 0);
+    within(executor.remove(run.id())).await.unwrap();
+}
+
+#[tokio::test]
+async fn failures_are_told_in_one_sentence() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let missing = node.run(|spec| spec.image = "127.0.0.1:1/missing:1".into());
+    let error = within(executor.prepare(&missing)).await.unwrap_err();
+    let text = error.to_string();
+    assert!(matches!(error, ExecError::Rejected(_)));
+    assert!(
+        text.starts_with("image \"127.0.0.1:1/missing:1\" is not on this node"),
+        "{text}"
+    );
+
+    let source = node.run(|spec| {
+        spec.mounts = vec![Mount {
+            source: "/no/such/source".into(),
+            target: "/a".into(),
+            ..Mount::default()
+        }];
+    });
+    let error = within(executor.prepare(&source)).await.unwrap_err();
+    assert!(error.to_string().contains("/no/such/source"), "{error}");
+
+    let command = node.run(|spec| spec.command = vec!["/no/such/command".into()]);
+    within(executor.prepare(&command)).await.unwrap();
+    let error = within(executor.start(&command)).await.unwrap_err();
+    assert!(matches!(&error, ExecError::Rejected(why) if why.contains("/no/such/command")));
+}
+
+#[tokio::test]
+async fn an_unreachable_registry_does_not_stop_an_image_that_is_on_the_node() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let config = DockerConfig {
+        pull: PullPolicy::Always,
+        ..node.config()
+    };
+    let executor = DockerExecutor::connect(config).await.unwrap();
+    // Nothing listens on that registry's port.
+    let image = "127.0.0.1:1/swarmd-test/busybox:1";
+    docker(&["tag", support::IMAGE, image]).unwrap();
+    let run = node.run(|spec| {
+        spec.image = image.into();
+        spec.command = shell("exit 4");
+    });
+    let (code, _) = run_to_end(&executor, &run).await;
+    docker(&["rmi", image]).unwrap();
+    assert_eq!(code, 4);
+}
+
+#[tokio::test]
+async fn a_name_taken_by_a_stranger_is_refused_and_the_stranger_left_alone() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let run = node.run(|spec| spec.command = shell("exec sleep 1000"));
+    let name = types::naming::task_name(&run.task);
+    let stranger = docker(&["create", "--name", &name, support::IMAGE, "/bin/true"]).unwrap();
+    let error = within(executor.prepare(&run)).await.unwrap_err();
+    within(executor.remove(run.id())).await.unwrap();
+    let still_there = docker(&["rm", "-f", &stranger]);
+    assert!(error.to_string().contains(&name), "{error}");
+    assert!(still_there.is_ok(), "{still_there:?}");
+}
+
+#[tokio::test]
+async fn a_container_removed_behind_our_back_is_lost() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let run = node.run(|spec| spec.command = shell("exec sleep 1000"));
+    within(executor.prepare(&run)).await.unwrap();
+    let started = within(executor.start(&run)).await.unwrap();
+    let wait = tokio::spawn({
+        let (executor, id) = (Arc::clone(&executor), run.id());
+        async move { executor.wait(id).await }
+    });
+    let found = within(executor.adopt(node.id)).await.unwrap();
+    assert!(matches!(found[0].state, FoundState::Running(_)));
+    docker(&["rm", "-f", &started.container.container_id]).unwrap();
+    let exit = within(wait).await.unwrap().unwrap();
+    // The engine kills first; whoever looks between kill and removal sees the kill.
+    assert!(exit.cause == ExitCause::Lost || exit.code == 137, "{exit}");
+}
+
+#[tokio::test]
+async fn many_starts_at_once_all_succeed() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let runs: Vec<_> = (0..12)
+        .map(|_| node.run(|spec| spec.command = shell("exec sleep 1000")))
+        .collect();
+    let mut group = tokio::task::JoinSet::new();
+    for run in &runs {
+        let (executor, run) = (Arc::clone(&executor), run.clone());
+        group.spawn(async move {
+            executor.prepare(&run).await?;
+            executor.start(&run).await
+        });
+    }
+    while let Some(result) = within(group.join_next()).await {
+        result.unwrap().unwrap();
+    }
+    assert_eq!(
+        within(executor.adopt(node.id)).await.unwrap().len(),
+        runs.len()
+    );
+}
+
+#[tokio::test]
+async fn an_end_while_the_engine_was_out_of_reach_is_seen_when_it_is_back() {
+    if !engine_is_there() {
+        return;
+    }
+    let node = TestNode::new();
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("engine.sock");
+    let relay = Relay::open(&socket);
+    let config = DockerConfig {
+        address: EngineAddress::Unix(socket.clone()),
+        ..node.config()
+    };
+    let executor = Arc::new(DockerExecutor::connect(config).await.unwrap());
+    let run = node.run(|spec| spec.command = shell("exec sleep 1000"));
+    within(executor.prepare(&run)).await.unwrap();
+    let started = within(executor.start(&run)).await.unwrap();
+    let mut wait = tokio::spawn({
+        let (executor, id) = (Arc::clone(&executor), run.id());
+        async move { executor.wait(id).await }
+    });
+    relay.cut();
+    let error = within(executor.describe()).await.unwrap_err();
+    assert!(
+        error.is_temporary() && error.to_string().contains("does not answer"),
+        "{error}"
+    );
+    docker(&["kill", &started.container.container_id]).unwrap();
+    let early = tokio::time::timeout(Duration::from_millis(200), &mut wait).await;
+    assert!(early.is_err(), "nobody can know yet");
+    let _relay = Relay::open(&socket);
+    let exit = within(wait).await.unwrap().unwrap();
+    assert_eq!((exit.code, exit.cause), (137, ExitCause::Ended));
+}
+
+const INSPECT: &str = "GET /containers/c1/json";
+const PULL: &str = "POST /images/create";
+
+/// What an engine says that lost the layer of a container in a power cut.
+fn broken(state: &str, status: &str, task: TaskId) -> FakeEngine {
+    let list = format!(
+        r#"[{{"Id":"c1","State":"{state}","Status":"{status}",
+             "Labels":{{"{LABEL_TASK_ID}":"{task}"}}}}]"#
+    );
+    FakeEngine::open(move |call| match call {
+        "GET /containers/json" => Some((200, list.clone())),
+        INSPECT => {
+            let why = r#"{"message":"RWLayer of container c1 is unexpectedly nil"}"#;
+            Some((500, why.to_owned()))
+        }
+        "POST /containers/c1/stop" => Some((304, String::new())),
+        "DELETE /containers/c1" => Some((204, String::new())),
+        _ => None,
+    })
+}
+
+#[tokio::test]
+async fn a_container_that_cannot_be_inspected_is_found_told_and_removed() {
+    let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
+    let engine = broken("exited", "Exited (255) 2 hours ago", task);
+    let executor = engine.executor(&node).await;
+    let found = within(executor.adopt(node.id)).await.unwrap();
+    assert_eq!((found.len(), found[0].task_id), (1, task));
+    let exit = within(executor.wait(task)).await.unwrap();
+    assert_eq!((exit.code, exit.cause), (255, ExitCause::Ended));
+    within(executor.stop(task)).await.unwrap();
+    within(executor.remove(task)).await.unwrap();
+    assert_eq!(engine.count("DELETE /containers/c1"), 1);
+}
+
+#[tokio::test]
+async fn an_error_of_the_engine_does_not_end_a_task_that_runs() {
+    let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
+    let engine = broken("running", "Up 2 hours", task);
+    let executor = engine.executor(&node).await;
+    let found = within(executor.adopt(node.id)).await.unwrap();
+    assert!(matches!(found[0].state, FoundState::Running(_)));
+    let asked = engine.count(INSPECT);
+    tokio::select! {
+        exit = executor.wait(task) => panic!("nobody said that it ended: {exit:?}"),
+        () = within(engine.until(INSPECT, asked + 3)) => {}
+    }
+}
+
+#[tokio::test]
+async fn an_engine_that_is_slow_to_list_its_images_can_be_described() {
+    let node = TestNode::new();
+    let engine = FakeEngine::open(|call| match call {
+        "GET /info" => Some((200, r#"{"Name":"n1"}"#.to_owned())),
+        "GET /plugins" => Some((500, r#"{"message":"no plugins here"}"#.to_owned())),
+        _ => None,
+    });
+    let executor = engine.executor(&node).await;
+    for _ in 0..2 {
+        let described = within(executor.describe()).await.unwrap();
+        assert_eq!(described.hostname, "n1");
+    }
+    assert_eq!(
+        engine.count("GET /images/json"),
+        1,
+        "it is left alone for a while"
+    );
+}
+
+#[tokio::test]
+async fn drivers_of_enabled_plugins_are_offered() {
+    let plugin = |name: &str, interface: &str, enabled| Plugin {
+        name: name.into(),
+        enabled,
+        config: PluginConfig {
+            interface: PluginConfigInterface {
+                types: vec![interface.into()],
+                ..PluginConfigInterface::default()
+            },
+            ..PluginConfig::default()
+        },
+        ..Plugin::default()
+    };
+    let plugins = [
+        plugin("loki:latest", "docker.logdriver/1.0", true),
+        plugin("vieux/sshfs:latest", "docker.volumedriver/1.0", false),
+    ];
+    let mut plugins = serde_json::to_value(&plugins).unwrap();
+    // As the engine lists a variable without a value, which bollard does not know.
+    let variable = r#"{"Name":"DEBUG","Description":"","Settable":null,"Value":null}"#;
+    let variable: serde_json::Value = serde_json::from_str(variable).unwrap();
+    plugins[1]["Config"]["Env"] = vec![variable].into();
+    let plugins = plugins.to_string();
+    let node = TestNode::new();
+    let engine = FakeEngine::open(move |call| match call {
+        "GET /info" => Some((200, r#"{"Name":"n1"}"#.to_owned())),
+        "GET /images/json" => Some((200, "[]".to_owned())),
+        "GET /plugins" => Some((200, plugins.clone())),
+        _ => None,
+    });
+    let executor = engine.executor(&node).await;
+    let described = within(executor.describe()).await.unwrap();
+    let loki = PluginDescription {
+        kind: "Log".into(),
+        name: "loki:latest".into(),
+    };
+    // Whether the machine carries networks is not the engine's doing.
+    let own = PluginDescription::of_networks();
+    let offered = described.engine.plugins.into_iter();
+    let offered: Vec<_> = offered.filter(|plugin| *plugin != own).collect();
+    assert_eq!(offered, [loki]);
+}
+
+/// An answer with which a container was created.
+fn created(id: &str) -> Option<(u16, String)> {
+    Some((201, format!(r#"{{"Id":"{id}","Warnings":[]}}"#)))
+}
+
+/// What an engine says of a container that runs.
+fn running(id: &str) -> Option<(u16, String)> {
+    let body = format!(r#"{{"Id":"{id}","State":{{"Status":"running"}}}}"#);
+    Some((200, body))
+}
+
+/// Lets time pass at once for all that wait by the clock.
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn an_engine_that_was_upgraded_is_known_as_what_it_is() {
+    let node = TestNode::new();
+    let engine = FakeEngine::open(|call| match call {
+        "GET /info" => Some((200, r#"{"Name":"n1"}"#.to_owned())),
+        "GET /images/json" | "GET /plugins" => Some((200, "[]".to_owned())),
+        // Ends at once, as when the engine restarts.
+        "GET /events" => Some((200, String::new())),
+        "POST /containers/create" => created("c1"),
+        _ => None,
+    });
+    let executor = engine.executor(&node).await;
+    let run = node.run(|spec| {
+        spec.mounts = vec![Mount {
+            kind: MountKind::Volume,
+            source: "data".into(),
+            target: "/data".into(),
+            volume: Some(VolumeOptions {
+                subpath: "a".into(),
+                ..VolumeOptions::default()
+            }),
+            ..Mount::default()
+        }];
+    });
+    let error = within(executor.prepare(&run)).await.unwrap_err();
+    assert!(error.to_string().contains("needs Docker 26"), "{error}");
+    engine.upgrade(45);
+    // The next may have asked for the version before.
+    let follows = engine.count("GET /events") + 2;
+    within(engine.until("GET /events", follows)).await;
+    within(executor.describe()).await.unwrap();
+    within(executor.prepare(&run)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_task_outlives_the_moment_in_which_the_engine_is_another_version() {
+    let node = TestNode::new();
+    let engine = FakeEngine::open(|call| match call {
+        "POST /containers/create" => Some(refusal("1.41")),
+        _ => None,
+    });
+    let executor = engine.executor(&node).await;
+    let error = within(executor.prepare(&node.run(|_| {}))).await;
+    let error = error.unwrap_err();
+    assert!(error.is_temporary(), "{error}");
+}
+
+#[tokio::test]
+async fn starts_that_hang_do_not_hold_up_others() {
+    const HANGING: usize = 8;
+    let (node, count) = (TestNode::new(), AtomicUsize::new(0));
+    let engine = FakeEngine::open(move |call| match call {
+        "POST /containers/create" => {
+            created(&format!("c{}", count.fetch_add(1, Ordering::Relaxed)))
+        }
+        "POST /containers/c8/start" => Some((204, String::new())),
+        "GET /containers/c8/json" => running("c8"),
+        _ => None,
+    });
+    let executor = Arc::new(engine.executor(&node).await);
+    let runs: Vec<_> = (0..=HANGING).map(|_| node.run(|_| {})).collect();
+    for run in &runs {
+        within(executor.prepare(run)).await.unwrap();
+    }
+    let mut hanging = tokio::task::JoinSet::new();
+    for (number, run) in runs[..HANGING].iter().enumerate() {
+        let (executor, run) = (Arc::clone(&executor), run.clone());
+        hanging.spawn(async move { executor.start(&run).await });
+        within(engine.until(&format!("POST /containers/c{number}/start"), 1)).await;
+    }
+    skip(Duration::from_secs(6)).await;
+    let started = within(executor.start(&runs[HANGING])).await.unwrap();
+    assert_eq!(started.container.container_id, "c8");
+    assert!(hanging.try_join_next().is_none(), "they are waited for");
+}
+
+#[tokio::test]
+async fn a_volume_of_another_driver_is_told_in_the_engines_words() {
+    let node = TestNode::new();
+    let conflict = |why: &'static str| {
+        FakeEngine::open(move |call| match call {
+            "POST /containers/create" => Some((409, format!(r#"{{"message":"{why}"}}"#))),
+            "GET /containers/json" => Some((200, "[]".to_owned())),
+            _ if call.ends_with("/json") => Some((404, r#"{"message":"nothing"}"#.to_owned())),
+            _ => None,
+        })
+    };
+    let volume = conflict("create data: conflict: volume name must be unique");
+    let executor = volume.executor(&node).await;
+    let error = within(executor.prepare(&node.run(|_| {}))).await;
+    let error = error.unwrap_err();
+    let is_told = error.to_string().contains("volume name must be unique");
+    assert!(is_told && !error.is_temporary(), "{error}");
+
+    let name = conflict("Conflict. The container name is already in use by container c1");
+    let executor = name.executor(&node).await;
+    let error = within(executor.prepare(&node.run(|_| {}))).await;
+    let error = error.unwrap_err();
+    let is_told = error.to_string().contains("is being removed");
+    assert!(is_told && error.is_temporary(), "{error}");
+}
+
+const START: &str = "POST /containers/c1/start";
+const STOP: &str = "POST /containers/c1/stop";
+const KILL: &str = "POST /containers/c1/kill";
+const RUNNING: &str = r#"{"Id":"c1","State":{"Status":"running"}}"#;
+
+/// An engine with a container that stays as it is, whatever is done to it.
+fn immortal(task: TaskId, inspect: &str, kill: Option<(u16, String)>) -> FakeEngine {
+    let inspect = inspect.to_owned();
+    let list =
+        format!(r#"[{{"Id":"c1","State":"running","Labels":{{"{LABEL_TASK_ID}":"{task}"}}}}]"#);
+    FakeEngine::open(move |call| match call {
+        "GET /containers/json" => Some((200, list.clone())),
+        INSPECT => Some((200, inspect.clone())),
+        KILL => kill.clone(),
+        _ => None,
+    })
+}
+
+#[tokio::test]
+async fn a_stop_comes_after_a_start_that_was_abandoned_at_once() {
+    let node = TestNode::new();
+    let engine = FakeEngine::open(|call| match call {
+        "POST /containers/create" => created("c1"),
+        START | STOP => Some((204, String::new())),
+        INSPECT => {
+            let ended = r#"{"Id":"c1","State":{"Status":"exited","ExitCode":0}}"#;
+            Some((200, ended.to_owned()))
+        }
+        _ => None,
+    });
+    let executor = engine.executor(&node).await;
+    let run = node.run(|_| {});
+    within(executor.prepare(&run)).await.unwrap();
+    assert!(executor.start(&run).now_or_never().is_none());
+    within(executor.stop(run.id())).await.unwrap();
+    within(engine.until(START, 1)).await;
+    let calls = engine.calls();
+    let place = |call: &str| calls.iter().position(|c| c == call);
+    assert!(place(START) < place(STOP), "{calls:?}");
+}
+
+#[tokio::test]
+async fn a_stop_is_not_given_up_within_a_long_grace_period() {
+    let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
+    let engine = immortal(task, RUNNING, None);
+    let executor = engine.executor(&node).await;
+    let stop = tokio::spawn(async move { executor.stop(task).await });
+    within(engine.until(STOP, 1)).await;
+    skip(Duration::from_secs(3600)).await;
+    let given_up = tokio::time::timeout(Duration::from_millis(300), engine.until_given_up(STOP));
+    assert!(given_up.await.is_err(), "the engine would kill it");
+    // Whoever does give it up is seen.
+    stop.abort();
+    within(engine.until_given_up(STOP)).await;
+}
+
+#[tokio::test]
+async fn a_container_that_does_not_die_is_told() {
+    // Docker 20.10 does not answer then, newer ones do.
+    for answer in [None, Some((204, String::new()))] {
+        let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
+        let engine = immortal(task, RUNNING, answer);
+        let executor = engine.executor(&node).await;
+        let kill = tokio::spawn(async move { executor.kill(task).await });
+        within(engine.until(KILL, 1)).await;
+        skip(Duration::from_secs(11)).await;
+        let error = within(kill).await.unwrap().unwrap_err();
+        let is_told = error.to_string().contains("c1 does not die of SIGKILL");
+        assert!(is_told && error.is_temporary(), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_unhealthy_container_that_does_not_die_is_no_task_that_runs() {
+    let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
+    let unhealthy = r#"{"Id":"c1","Config":{"StopTimeout":2},"State":{"Status":"running",
+                        "Health":{"Status":"unhealthy","FailingStreak":3}}}"#;
+    let engine = immortal(task, unhealthy, None);
+    let executor = engine.executor(&node).await;
+    let wait = tokio::spawn(async move { executor.wait(task).await });
+    within(engine.until(STOP, 1)).await;
+    skip(Duration::from_secs(33)).await;
+    within(engine.until(KILL, 1)).await;
+    skip(Duration::from_secs(11)).await;
+    let error = within(wait).await.unwrap().unwrap_err();
+    let is_told = error.to_string().contains("its health check failed");
+    assert!(is_told && !error.is_temporary(), "{error}");
+}
+
+#[tokio::test]
+async fn a_started_container_that_the_engine_lists_as_created_is_lost() {
+    let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
+    let created = r#"{"Id":"c1","State":{"Status":"created"}}"#;
+    let engine = immortal(task, created, None);
+    let executor = engine.executor(&node).await;
+    let exit = within(executor.wait(task)).await.unwrap();
+    assert_eq!(exit.cause, ExitCause::Lost, "{exit}");
+    assert_eq!(exit.container.container_id, "c1");
+}
+
+#[tokio::test]
+async fn a_container_that_ends_before_it_is_healthy_has_not_started() {
+    let node = TestNode::new();
+    let with_health = |health: &str| {
+        let state = format!(r#"{{"Status":"exited","ExitCode":3{health}}}"#);
+        let inspect = format!(r#"{{"Id":"c1","State":{state}}}"#);
+        FakeEngine::open(move |call| match call {
+            "POST /containers/create" => created("c1"),
+            START => Some((204, String::new())),
+            INSPECT => Some((200, inspect.clone())),
+            _ => None,
+        })
+    };
+    let run = node.run(|_| {});
+    // As the engine leaves it when it no longer checks.
+    let checked = with_health(r#","Health":{"Status":"unhealthy","FailingStreak":1}"#);
+    let executor = checked.executor(&node).await;
+    within(executor.prepare(&run)).await.unwrap();
+    match within(executor.start(&run)).await {
+        Err(ExecError::Exited(exit)) => assert_eq!((exit.code, exit.cause), (3, ExitCause::Ended)),
+        other => panic!("its health check never said yes: {other:?}"),
+    }
+
+    let unchecked = with_health("");
+    let executor = unchecked.executor(&node).await;
+    within(executor.prepare(&run)).await.unwrap();
+    within(executor.start(&run)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_tag_is_resolved_to_the_digest_and_the_platforms_that_the_registry_names() {
+    let engine = FakeEngine::open(|call| match call {
+        "GET /distribution/host:5000/app/json"
+        | "GET /distribution/host:5000/app:latest@sha256:00/json" => Some((
+            200,
+            r#"{"Descriptor": {"digest": "sha256:00"}, "Platforms": [
+                {"os": "linux", "architecture": "amd64"},
+                {"os": "linux", "architecture": "arm", "variant": "v7"},
+                {"os": "unknown", "architecture": "unknown"}]}"#
+                .to_owned(),
+        )),
+        _ => Some((401, r#"{"message": "not logged in"}"#.to_owned())),
+    });
+    let executor = engine.executor(&TestNode::new()).await;
+    let nobody = PullOptions::default();
+    let found = within(executor.resolve("host:5000/app", &nobody)).await;
+    let found = found.unwrap().unwrap();
+    assert_eq!(found.image, "host:5000/app:latest@sha256:00");
+    let platforms = found.platforms.iter();
+    let platforms: Vec<_> = platforms.map(|p| (&*p.os, &*p.architecture)).collect();
+    assert_eq!(platforms, [("linux", "amd64"), ("linux", "")]);
+
+    let pinned = within(executor.resolve(&found.image, &nobody)).await;
+    assert_eq!(pinned, Ok(Some(found)));
+    let refused = within(executor.resolve("private", &nobody)).await;
+    assert_eq!(refused.unwrap_err().to_string(), "not logged in");
+
+    // These characters become `+` and `/` in the alphabet that engines do not read.
+    let json = r#"{"username":"u","password":"~~~???>>>"}"#;
+    let login = PullOptions {
+        registry_auth: URL_SAFE.encode(json),
+    };
+    assert!(within(executor.resolve("private", &login)).await.is_err());
+    let sent = engine.logins().pop().unwrap();
+    let read = String::from_utf8(URL_SAFE.decode(sent).unwrap()).unwrap();
+    assert!(read.contains("~~~???>>>"), "{read}");
+}
+
+#[tokio::test]
+async fn a_pull_that_breaks_off_is_no_verdict() {
+    let engine = FakeEngine::open(|call| match call {
+        "POST /images/create" => Some((HANGS_UP, String::new())),
+        _ => Some((404, r#"{"message": "no such image"}"#.to_owned())),
+    });
+    let node = TestNode::new();
+    let executor = engine.executor(&node).await;
+    let error = within(executor.prepare(&node.run(|_| {}))).await;
+    let error = error.unwrap_err();
+    assert!(error.is_temporary(), "{error}");
+}
+
+#[tokio::test]
+async fn a_pinned_image_is_pulled_and_run_when_its_tag_is_gone() {
+    if !engine_is_there() {
+        return;
+    }
+    let registry = Registry::open(support::root_file_system().unwrap()).await;
+    let node = TestNode::new();
+    let executor = node.open().await;
+    let found = within(executor.resolve(&registry.image, &PullOptions::default())).await;
+    let image = found.unwrap().unwrap().image;
+    assert!(image.starts_with(&format!("{}@sha256:", registry.image)));
+    registry.forget_tag();
+    let run = node.run(|spec| {
+        spec.image = image.clone();
+        spec.command = shell("exit 4");
+    });
+    let (code, _) = run_to_end(&executor, &run).await;
+    docker(&["rmi", &image]).unwrap();
+    assert_eq!(code, 4);
+    let gone = within(executor.resolve(&registry.image, &PullOptions::default())).await;
+    assert!(gone.is_err(), "{gone:?}");
+}
+
+#[tokio::test]
+async fn tasks_that_want_an_image_at_once_share_one_pull() {
+    let node = TestNode::new();
+    let engine = FakeEngine::open(|call| match call {
+        PULL => Some((500, r#"{"message":"the registry is away"}"#.to_owned())),
+        "POST /containers/create" => created("c1"),
+        _ => None,
+    });
+    let config = DockerConfig {
+        pull: PullPolicy::Always,
+        ..engine.config(&node)
+    };
+    let executor = DockerExecutor::connect(config).await.unwrap();
+    let runs: Vec<_> = (0..10).map(|_| node.run(|_| {})).collect();
+    let prepared = join_all(runs.iter().map(|run| executor.prepare(run)));
+    for result in within(prepared).await {
+        result.unwrap();
+    }
+    assert_eq!(engine.count(PULL), 1);
+    within(executor.prepare(&runs[0])).await.unwrap();
+    assert_eq!(engine.count(PULL), 2, "who comes later asks anew");
+}
+
+#[tokio::test]
+async fn an_engine_that_is_not_there_gives_one_clear_sentence() {
+    for address in ["unix:///no/such/docker.sock", "tcp://127.0.0.1:1"] {
+        let config = DockerConfig {
+            address: address.parse::<EngineAddress>().unwrap(),
+            ..DockerConfig::default()
+        };
+        let error = within(DockerExecutor::connect(config)).await.unwrap_err();
+        assert!(matches!(error, ConnectError::Unreachable { .. }));
+        let text = error.to_string();
+        assert!(
+            text.contains(address) && text.contains("--executor process"),
+            "{text}"
+        );
+    }
+}

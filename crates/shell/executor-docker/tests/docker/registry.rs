@@ -1,0 +1,105 @@
+//! A registry with one image, on loopback, where engines ask without TLS.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::task::Context;
+
+use sha2::{Digest, Sha256};
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::support::{head, serve_each};
+
+const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
+const CONFIG: &str = "application/vnd.docker.container.image.v1+json";
+const LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
+const TAG: &str = "/v2/app/manifests/1";
+
+/// Type and bytes, by path.
+type Content = BTreeMap<String, (&'static str, Vec<u8>)>;
+
+/// Serves until it is dropped.
+pub(crate) struct Registry {
+    /// The image by its tag.
+    pub image: String,
+    content: Arc<Mutex<Content>>,
+    // Dropped with the registry, and with it every connection.
+    _server: JoinSet<()>,
+}
+
+impl Registry {
+    /// Holds an image of one layer, a tar archive.
+    pub(crate) async fn open(layer: Vec<u8>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let image = format!("{}/app:1", listener.local_addr().unwrap());
+        let content = Arc::new(Mutex::new(content(layer)));
+        let accept =
+            move |cx: &mut Context<'_>| listener.poll_accept(cx).map_ok(|(stream, _)| stream);
+        let shared = Arc::clone(&content);
+        let server = serve_each(accept, move |stream| serve(stream, Arc::clone(&shared)));
+        Self {
+            image,
+            content,
+            _server: server,
+        }
+    }
+
+    /// From now on the image has its digest only.
+    pub(crate) fn forget_tag(&self) {
+        self.content.lock().unwrap().remove(TAG);
+    }
+}
+
+fn digest(bytes: &[u8]) -> String {
+    format!("sha256:{:x}", Sha256::digest(bytes))
+}
+
+fn content(layer: Vec<u8>) -> Content {
+    let diff = digest(&layer);
+    let config = format!(
+        r#"{{"architecture": "amd64", "os": "linux", "config": {{}},
+            "rootfs": {{"type": "layers", "diff_ids": ["{diff}"]}}}}"#
+    );
+    let mut content = Content::new();
+    let mut blob = |kind, bytes: Vec<u8>| {
+        let (size, digest) = (bytes.len(), digest(&bytes));
+        content.insert(format!("/v2/app/blobs/{digest}"), (kind, bytes));
+        format!(r#"{{"mediaType": "{kind}", "size": {size}, "digest": "{digest}"}}"#)
+    };
+    let (config, layer) = (blob(CONFIG, config.into_bytes()), blob(LAYER, layer));
+    let manifest = format!(
+        r#"{{"schemaVersion": 2, "mediaType": "{MANIFEST}", "config": {config},
+            "layers": [{layer}]}}"#
+    );
+    let manifest = manifest.into_bytes();
+    let by_digest = format!("/v2/app/manifests/{}", digest(&manifest));
+    content.insert(by_digest, (MANIFEST, manifest.clone()));
+    content.insert(TAG.to_owned(), (MANIFEST, manifest));
+    content.insert("/v2/".to_owned(), ("application/json", b"{}".to_vec()));
+    content
+}
+
+/// One call for each connection.
+async fn serve(stream: TcpStream, content: Arc<Mutex<Content>>) {
+    let mut stream = BufReader::new(stream);
+    let Some(head) = head(&mut stream).await else {
+        return;
+    };
+    // `GET /v2/app/manifests/1 HTTP/1.1`
+    let mut words = head.split(' ');
+    let (method, path) = (words.next().unwrap(), words.next().unwrap());
+    let found = content.lock().unwrap().get(path).cloned();
+    let status = if found.is_some() { 200 } else { 404 };
+    let (kind, bytes) = found.unwrap_or(("application/json", b"{}".to_vec()));
+    let (length, digest) = (bytes.len(), digest(&bytes));
+    let head = format!(
+        "HTTP/1.1 {status} Said\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n\
+         Docker-Content-Digest: {digest}\r\nConnection: close\r\n\r\n"
+    );
+    // Whoever asked may have gone away.
+    let _ = stream.write_all(head.as_bytes()).await;
+    if method == "GET" {
+        let _ = stream.write_all(&bytes).await;
+    }
+}

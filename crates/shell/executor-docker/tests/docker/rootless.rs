@@ -1,0 +1,35 @@
+//! An engine that runs without root.
+
+use executor::{Executor, FileKind, TaskFile};
+use types::SecretBytes;
+use types::container::FileTarget;
+use types::network_status::TROUBLE_LABEL;
+
+use crate::fake::FakeEngine;
+use crate::support::TestNode;
+
+#[tokio::test]
+async fn a_rootless_engine_gets_neither_networks_nor_files_of_root_and_says_why() {
+    let engine = FakeEngine::open(|call| match call {
+        "GET /info" => Some((200, r#"{"SecurityOptions":["name=rootless"]}"#.into())),
+        "GET /events" => None,
+        _ => Some((200, "[]".into())),
+    });
+    let node = TestNode::new();
+    let executor = engine.executor(&node).await;
+    let described = executor.describe().await.unwrap().engine;
+    assert_eq!(described.plugins, []);
+    assert!(described.labels[TROUBLE_LABEL].contains("rootless"));
+
+    if nix::unistd::geteuid().is_root() {
+        let mut run = node.run(|_| {});
+        run.files.push(TaskFile {
+            kind: FileKind::Secret,
+            name: "password".into(),
+            target: FileTarget::named("password"),
+            content: SecretBytes::new(Vec::new()),
+        });
+        let error = executor.prepare(&run).await.unwrap_err().to_string();
+        assert!(error.contains("rootless"), "{error}");
+    }
+}

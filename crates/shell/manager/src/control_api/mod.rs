@@ -1,0 +1,160 @@
+//! The control API: what users and tools ask of the cluster.
+//!
+//! Every call runs on the leader; followers forward. A read first makes sure that the tables
+//! hold every write acknowledged before it began. A write is one transaction: it is checked
+//! against everything in flight and answered when it is committed.
+
+pub mod status;
+
+mod rpc;
+mod streams;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::{ANSWER_BYTES_MAX, ControlError};
+use prost::Message;
+use store::{Draft, State};
+use tonic::{Response, Status};
+use types::cluster::{ClusterSpec, RootCa};
+
+use crate::entropy::SystemEntropy;
+use crate::ledger::{Leadership, Ledger, ProposeFailure, WriteError};
+use crate::load::aside;
+use crate::quorum::Quorum;
+use status::{refusal, write_status};
+
+/// Metadata of the answer to a read: the version of the tables that it was made from.
+pub const VERSION_KEY: &str = "swarm-version";
+
+/// How long a write waits for room on the disk before its caller is told.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+
+/// How long a call waits before it is told of the managers' problems: `swarmctl` gives up at 10 s.
+const HELD_UP_AFTER: Duration = Duration::from_secs(8);
+
+/// Refuses an answer that no client would take.
+fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
+    if answer.encoded_len() <= ANSWER_BYTES_MAX {
+        return Ok(answer);
+    }
+    let text = "the list does not fit into one answer; narrow the filters down";
+    Err(ControlError::TooLarge(text.into()))
+}
+
+/// Serves the control API of a leader.
+#[derive(Clone)]
+pub struct ControlApi {
+    ledger: Arc<Ledger>,
+    quorum: Arc<dyn Quorum>,
+    /// What external authorities are shown when they are tried.
+    pub(crate) credentials: Option<Arc<transport::Credentials>>,
+}
+
+impl ControlApi {
+    /// The control API over a manager's tables.
+    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) -> Self {
+        Self {
+            ledger,
+            quorum,
+            credentials: None,
+        }
+    }
+
+    /// The newest state: everything acknowledged before this call is in it.
+    pub(crate) async fn read(&self) -> Result<Arc<State>, Status> {
+        let read = tokio::select! {
+            read = self.quorum.read_barrier() => read,
+            problems = self.held_up() => Err(problems),
+        };
+        read.map_err(|why| refusal(ControlError::Read(why)))?;
+        Ok(self.ledger.state())
+    }
+
+    /// Reads the newest state.
+    async fn view<R>(
+        &self,
+        read: impl FnOnce(&State) -> Result<R, ControlError>,
+    ) -> Result<Response<R>, Status> {
+        let state = self.read().await?;
+        let answer = aside(state.tasks().len() + state.services().len(), || {
+            read(&state)
+        });
+        let mut answer = Response::new(answer.map_err(refusal)?);
+        answer
+            .metadata_mut()
+            .insert(VERSION_KEY, state.version().into());
+        Ok(answer)
+    }
+
+    /// Writes one transaction.
+    pub(crate) async fn edit<R>(
+        &self,
+        edit: impl FnOnce(&mut Draft) -> Result<R, ControlError>,
+    ) -> Result<Response<R>, Status> {
+        let written = tokio::select! {
+            written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,
+            trouble = self.stuck() => return Err(stuck_status(&trouble)),
+            problems = self.held_up() => return Err(stuck_status(&problems)),
+        };
+        match (written, self.quorum.standing().disk_trouble) {
+            (Ok(done), _) => Ok(Response::new(done)),
+            (Err(WriteError::NotLeader), Some(why)) => {
+                Err(write_status(WriteError::Log(ProposeFailure::Refused(why))))
+            }
+            (Err(error), _) => Err(write_status(error)),
+        }
+    }
+
+    /// The roots that go with new settings of the cluster, if those concern them.
+    async fn roots(&self, change: (u64, &mut ClusterSpec)) -> Result<Option<RootCa>, Status> {
+        let (state, now) = (self.ledger.state(), crate::clock::now());
+        let own = self.credentials.as_ref().map(|own| own.current());
+        let shown = own.as_ref().map(|own| own.node());
+        let roots = Box::pin(authority::prepare(
+            &state,
+            change,
+            shown,
+            now,
+            &mut SystemEntropy,
+        ))
+        .await;
+        roots.map_err(refusal)
+    }
+
+    /// Whether this manager leads now as it did in a leadership: a majority says so, and in no
+    /// later term.
+    async fn still_leads(&self, leadership: Leadership) -> bool {
+        self.quorum.read_barrier().await.is_ok() && self.quorum.standing().term == leadership.term
+    }
+
+    /// Waits until a call has taken long and some manager knows why.
+    async fn held_up(&self) -> String {
+        loop {
+            tokio::time::sleep(HELD_UP_AFTER).await;
+            if let Some(problems) = crate::survey::problems(&self.ledger.state(), &*self.quorum) {
+                return problems;
+            }
+        }
+    }
+
+    /// Waits until the disk has had no room for a while: what is under way then waits for room.
+    async fn stuck(&self) -> String {
+        loop {
+            tokio::time::sleep(STUCK_AFTER / 2).await;
+            if self.quorum.standing().disk_trouble.is_none() {
+                continue;
+            }
+            tokio::time::sleep(STUCK_AFTER / 2).await;
+            if let Some(trouble) = self.quorum.standing().disk_trouble {
+                return trouble;
+            }
+        }
+    }
+}
+
+fn stuck_status(trouble: &str) -> Status {
+    Status::unknown(format!(
+        "{trouble}; the change was under way and may take effect then: look before trying again"
+    ))
+}

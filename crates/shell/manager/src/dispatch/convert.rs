@@ -1,0 +1,207 @@
+//! Between the dispatcher's messages and the wire.
+
+use dispatcher::{
+    AssignmentChange, AssignmentKind, Assignments, CallError, Code, Item, ItemId, SessionMessage,
+};
+use tonic::Status;
+use types::network::NODE_NETWORKS;
+use types::{NetworkId, Task};
+use wire::api;
+use wire::api::assignment::Item as Choice;
+
+/// Label of a network that every engine has by itself (SwarmKit's).
+const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
+
+/// The status that a refused call or an ended stream carries.
+pub(super) fn status(error: &CallError) -> Status {
+    let code = match error.code() {
+        Code::NotFound => tonic::Code::NotFound,
+        Code::InvalidArgument => tonic::Code::InvalidArgument,
+        Code::Aborted => tonic::Code::Aborted,
+        Code::AlreadyExists => tonic::Code::AlreadyExists,
+        Code::PermissionDenied => tonic::Code::PermissionDenied,
+        Code::Unavailable => tonic::Code::Unavailable,
+    };
+    Status::new(code, error.to_string())
+}
+
+pub(super) fn session_message(message: &SessionMessage) -> api::SessionMessage {
+    let manager = |m: &dispatcher::Manager| api::WeightedPeer {
+        peer: Some(api::Peer {
+            node_id: m.node.to_string(),
+            addr: m.addr.clone(),
+        }),
+        weight: m.weight,
+    };
+    api::SessionMessage {
+        session_id: message.session.to_string(),
+        node: Some(message.node.as_ref().into()),
+        managers: message.managers.iter().map(manager).collect(),
+        network_bootstrap_keys: message.keys.iter().map(Into::into).collect(),
+        root_ca: message.root_ca.clone(),
+    }
+}
+
+/// Numbers travel as decimal text; before the first message it is empty.
+fn number(n: u64) -> String {
+    if n == 0 { String::new() } else { n.to_string() }
+}
+
+pub(super) fn assignments(message: &Assignments) -> api::AssignmentsMessage {
+    use api::assignments_message::Type;
+    let kind = match message.kind {
+        AssignmentKind::Complete => Type::Complete,
+        AssignmentKind::Incremental => Type::Incremental,
+    };
+    api::AssignmentsMessage {
+        r#type: kind.into(),
+        applies_to: number(message.applies_to),
+        results_in: number(message.results_in),
+        changes: message.changes.iter().map(change).collect(),
+    }
+}
+
+fn change(change: &AssignmentChange) -> api::AssignmentChange {
+    use api::assignment_change::AssignmentAction as Action;
+    let (choice, action) = match change {
+        AssignmentChange::Update(item) => (given(item), Action::Update),
+        AssignmentChange::Remove(id) => (named(*id), Action::Remove),
+    };
+    api::AssignmentChange {
+        assignment: Some(api::Assignment { item: Some(choice) }),
+        action: action.into(),
+    }
+}
+
+fn given(item: &Item) -> Choice {
+    match item {
+        Item::Task(task) => Choice::Task(order(task)),
+        Item::Secret(secret) => Choice::Secret(secret.as_ref().into()),
+        Item::Config(config) => Choice::Config(config.as_ref().into()),
+    }
+}
+
+/// A task as its node is told of it. Stock engines take log driver and networks from the task
+/// itself and never look for them in its spec.
+fn order(task: &Task) -> api::Task {
+    let (mut order, spec) = (api::Task::from(task), task.spec());
+    if order.log_driver.is_none() {
+        order.log_driver = spec.log_driver.as_ref().map(Into::into);
+    }
+    if order.networks.is_empty() {
+        let wanted = spec.networks.iter().map(|n| n.target.as_str());
+        order.networks = wanted.filter_map(node_network).collect();
+    }
+    order
+}
+
+/// The attachment to a network that every node has by itself; `None` if this is none.
+fn node_network(name: &str) -> Option<api::NetworkAttachment> {
+    // Any id will do that no other network has: engines find these by their names.
+    let (id, _) = (1..).zip(NODE_NETWORKS).find(|(_, known)| *known == name)?;
+    let driver = if name == "none" { "null" } else { name };
+    let driver = api::Driver {
+        name: driver.to_owned(),
+        ..Default::default()
+    };
+    let annotations = api::Annotations {
+        name: name.to_owned(),
+        labels: [(PREDEFINED_LABEL.to_owned(), "true".to_owned())].into(),
+        ..Default::default()
+    };
+    let network = api::Network {
+        id: NetworkId::from_u128(id)?.to_string(),
+        spec: Some(api::NetworkSpec {
+            annotations: Some(annotations),
+            driver_config: Some(driver.clone()),
+            ..Default::default()
+        }),
+        // Engines use both drivers without a look whether they are there, and would panic.
+        driver_state: Some(driver),
+        ipam: Some(api::IpamOptions {
+            driver: Some(api::Driver::default()),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    Some(api::NetworkAttachment {
+        network: Some(network),
+        ..Default::default()
+    })
+}
+
+/// A removal names the object by its id alone.
+fn named(id: ItemId) -> Choice {
+    match id {
+        ItemId::Task(id) => Choice::Task(api::Task {
+            id: id.to_string(),
+            ..Default::default()
+        }),
+        ItemId::Secret(id) => Choice::Secret(api::Secret {
+            id: id.to_string(),
+            ..Default::default()
+        }),
+        ItemId::Config(id) => Choice::Config(api::Config {
+            id: id.to_string(),
+            ..Default::default()
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::network::NetworkAttachmentConfig;
+    use types::{Driver, ServiceSpec, TaskId, TaskSpec};
+
+    use super::*;
+
+    /// What an agent is sent of a task with this spec.
+    fn sent(spec: TaskSpec) -> api::Task {
+        let service_spec = ServiceSpec {
+            task: spec,
+            ..ServiceSpec::default()
+        };
+        let task = Task::new(TaskId::MIN, service_spec);
+        let update = change(&AssignmentChange::Update(Item::Task(task.into())));
+        match update.assignment.and_then(|a| a.item) {
+            Some(Choice::Task(task)) => task,
+            other => panic!("not a task: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_task_is_sent_with_the_log_driver_of_its_spec() {
+        let driver = Driver {
+            name: "json-file".into(),
+            options: [("max-size".to_owned(), "1m".to_owned())].into(),
+        };
+        let task = sent(TaskSpec {
+            log_driver: Some(driver.clone()),
+            ..TaskSpec::default()
+        });
+        assert_eq!(task.log_driver, Some(api::Driver::from(&driver)));
+        assert_eq!(sent(TaskSpec::default()).log_driver, None);
+    }
+
+    #[test]
+    fn a_network_of_the_node_is_sent_as_an_attachment_that_engines_take_for_their_own() {
+        for (name, driver) in [("bridge", "bridge"), ("host", "host"), ("none", "null")] {
+            let wanted = NetworkAttachmentConfig {
+                target: name.to_owned(),
+                ..NetworkAttachmentConfig::default()
+            };
+            let task = sent(TaskSpec {
+                networks: vec![wanted],
+                ..TaskSpec::default()
+            });
+            // Our own agents must be able to read it as well.
+            let task = Task::try_from(task).unwrap();
+            let network = &task.networks[0].network;
+            assert_eq!(network.spec.annotations.name, name);
+            assert_eq!(network.spec.annotations.labels[PREDEFINED_LABEL], "true");
+            assert_eq!(network.driver_state.as_ref().unwrap().name, driver);
+            assert!(network.ipam.as_ref().unwrap().driver.is_some());
+        }
+        assert!(sent(TaskSpec::default()).networks.is_empty());
+    }
+}

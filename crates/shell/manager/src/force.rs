@@ -1,0 +1,165 @@
+//! Before a manager goes on alone: whether its cluster is really lost, and a note of how much of
+//! the log it had, by which the others tell whether joining it would lose anything.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use consensus::{LogPosition, RaftId};
+use futures_util::future::join_all;
+use replica::Storage;
+use replica::net::Forks;
+use tonic::Code;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use transport::Dialer;
+use types::NodeId;
+
+use crate::manager::{ManagerConfig, StartError};
+use crate::survey;
+
+/// In the raft directory: raft id, term and index for each member that was removed by force.
+const FORKS_FILE: &str = "forks";
+const FORKS_METADATA: &str = "swarm-forks-bin";
+
+/// Time in which a leader without a majority steps down, and a majority without a leader elects.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// An operator's order to go on alone.
+#[derive(Debug, Clone, Default)]
+pub struct Force {
+    /// Addresses of managers to ask besides those in the log.
+    pub managers: Vec<String>,
+    /// Whether it holds although the cluster lives.
+    pub allow_second_cluster: bool,
+}
+
+/// Why a cluster is not lost.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Alive {
+    /// It has a leader.
+    #[error("{name:?} at {addr} leads this cluster with a majority")]
+    Led {
+        /// Its host name.
+        name: String,
+        /// Its address.
+        addr: String,
+    },
+    /// It has gone on without this manager.
+    #[error("the manager at {0} says that this node is no manager of its cluster (any more)")]
+    Excluded(String),
+}
+
+/// What the managers at these addresses say against a cluster of node `own` alone.
+pub async fn objection(dialer: &Dialer, addrs: &BTreeSet<String>, own: NodeId) -> Option<Alive> {
+    let round = || join_all(addrs.iter().map(|addr| ask(dialer, addr, own)));
+    if round()
+        .await
+        .iter()
+        .all(|answer| *answer == Answer::Silence)
+    {
+        return None;
+    }
+    // This manager may have been stopped a moment ago: what the others say is about to change.
+    tokio::time::sleep(SETTLE).await;
+    round().await.into_iter().find_map(|answer| match answer {
+        Answer::Objection(alive) => Some(alive),
+        Answer::Silence | Answer::Leaderless => None,
+    })
+}
+
+#[derive(PartialEq)]
+enum Answer {
+    Silence,
+    Leaderless,
+    Objection(Alive),
+}
+
+async fn ask(dialer: &Dialer, addr: &str, own: NodeId) -> Answer {
+    let Ok(channel) = dialer.connect_lazily(addr, None) else {
+        return Answer::Silence;
+    };
+    let excluded = || Answer::Objection(Alive::Excluded(addr.to_owned()));
+    let status = match survey::ask(channel).await {
+        Ok(status) => status,
+        Err(refusal) if refusal.code() == Code::PermissionDenied => return excluded(),
+        Err(_) => return Answer::Silence,
+    };
+    let member = |id: &str| status.members.iter().find(|member| member.node_id == id);
+    match member(&status.leader_node_id).filter(|_| status.has_quorum) {
+        None => Answer::Leaderless,
+        Some(_) if member(&own.to_string()).is_none() => excluded(),
+        Some(leader) => Answer::Objection(Alive::Led {
+            name: leader.hostname.clone(),
+            addr: leader.addr.clone(),
+        }),
+    }
+}
+
+/// Asks the others, then notes where this log parts from theirs. A refusal changes nothing.
+pub(crate) async fn prepare(
+    force: &Force,
+    config: &ManagerConfig,
+    id: RaftId,
+    storage: &mut Storage,
+) -> Result<(), StartError> {
+    let (end, mut membership) = storage.end()?;
+    membership.members.remove(&id);
+    if !force.allow_second_cluster {
+        let logged = membership.members.values().map(|member| &member.addr);
+        let mut addrs: BTreeSet<_> = logged.chain(&force.managers).cloned().collect();
+        addrs.remove(&config.advertise_addr);
+        let dialer = Dialer::member(config.credentials.clone());
+        if let Some(alive) = objection(&dialer, &addrs, config.node_id).await {
+            return Err(StartError::NotLost(alive));
+        }
+    }
+    let mut forks = forks(&config.raft_dir);
+    forks.extend(membership.members.keys().map(|id| (*id, end)));
+    Ok(storage::write_atomic(
+        &config.raft_dir.join(FORKS_FILE),
+        &encode(&forks),
+    )?)
+}
+
+fn encode(forks: &Forks) -> Vec<u8> {
+    let numbers = forks
+        .iter()
+        .flat_map(|(id, at)| [id.get(), at.term, at.index]);
+    numbers.flat_map(u64::to_be_bytes).collect()
+}
+
+/// Gives the note to a manager that joins: those who were removed may ask it first.
+pub(crate) fn hand_on(forks: &Forks, answer: &mut MetadataMap) {
+    if !forks.is_empty() {
+        answer.insert_bin(FORKS_METADATA, MetadataValue::from_bytes(&encode(forks)));
+    }
+}
+
+/// Keeps the note that came with the answer to a join.
+pub(crate) fn take_over(answer: &MetadataMap, raft_dir: &Path) -> std::io::Result<()> {
+    match answer
+        .get_bin(FORKS_METADATA)
+        .and_then(|note| note.to_bytes().ok())
+    {
+        Some(note) => storage::write_atomic(&raft_dir.join(FORKS_FILE), &note),
+        None => Ok(()),
+    }
+}
+
+/// Who was removed by force. Without the note they are told as any removed member.
+pub(crate) fn forks(raft_dir: &Path) -> Forks {
+    let read = storage::read_small_file(&raft_dir.join(FORKS_FILE));
+    let read =
+        read.inspect_err(|error| tracing::warn!(%error, "a note of forced removals is lost"));
+    let bytes = read.ok().flatten().unwrap_or_default();
+    let numbers: Vec<_> = bytes
+        .as_chunks()
+        .0
+        .iter()
+        .copied()
+        .map(u64::from_be_bytes)
+        .collect();
+    let fork =
+        |&[id, term, index]: &[u64; 3]| Some((RaftId::new(id)?, LogPosition { term, index }));
+    numbers.as_chunks().0.iter().filter_map(fork).collect()
+}

@@ -1,0 +1,621 @@
+//! The manager's hold on the tables: committed state for readers, the speculative view for the
+//! leader's writers, and the feeds of both.
+//!
+//! No lock here is held across a wait. A writer drafts on the head of the speculative view,
+//! hands the encoded transaction to the log while it still holds the view, so that the order of
+//! the log is the order of the drafts, and waits for the commit afterwards.
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use leadership::{Encode, HISTORY_CHANGES_MAX, Limits, Proposer, TRANSACTION_BYTES_MAX};
+use store::{Change, Commit, Draft, History, Plan, Resume, State, Transaction};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+use types::Timestamp;
+
+use crate::clock::{self, Steady, Wall};
+use crate::quorum::BoxFuture;
+
+/// A leadership that is further behind the machine's clock than this began with a wrong one.
+const BEHIND_MAX: Duration = Duration::from_secs(60);
+
+/// How often the time of the leadership is compared with the machine's clock.
+const CLOCK_PERIOD: Duration = Duration::from_secs(10);
+
+/// How often in a row it must be behind: the time of the tables never goes back, so a clock that
+/// somebody sets wrong is to be set right before they follow it.
+const BEHIND_LOOKS: u32 = 6;
+
+/// How a proposal ends. Dropping it does not take the proposal back.
+pub type Proposal = BoxFuture<'static, Result<(), ProposeFailure>>;
+
+/// Why a proposal did not commit, as far as anybody knows.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeFailure {
+    /// It is not in the log and never will be.
+    #[error("{0}")]
+    Refused(String),
+    /// Leadership was lost while it was in flight: it may or may not commit.
+    #[error(
+        "leadership was lost before a majority had the write: it may still take effect; look \
+         before you repeat it"
+    )]
+    Unknown,
+}
+
+/// One leadership over the tables: a term, and how often in it the speculative view was begun anew.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Leadership {
+    /// Term of the replicated log.
+    pub term: u64,
+    /// Rises when a refused proposal made the view of this term worthless.
+    pub epoch: u64,
+}
+
+/// Where transactions go to be replicated.
+pub trait Log: Send + Sync + 'static {
+    /// Appends a proposal made in a leadership. Calls of one leadership are appended in their
+    /// order; once one is refused, all later ones of that leadership are, because they build on it.
+    fn propose(&self, leadership: Leadership, data: Bytes) -> Proposal;
+}
+
+/// Why a write did not happen.
+#[derive(Debug, thiserror::Error)]
+pub enum WriteError<E> {
+    /// This manager does not lead.
+    #[error("this manager is not the leader")]
+    NotLeader,
+    /// The draft was refused by its own checks.
+    #[error(transparent)]
+    Refused(E),
+    /// It does not fit into a log entry.
+    #[error(
+        "the change takes {bytes} bytes in the log, at most {TRANSACTION_BYTES_MAX} fit; make it \
+         smaller, or in several steps"
+    )]
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+    },
+    /// The log did not take it, or its fate is unknown.
+    #[error(transparent)]
+    Log(ProposeFailure),
+}
+
+/// What a draft was made on.
+#[derive(Debug, Clone, Copy)]
+struct Judged {
+    leadership: Leadership,
+    /// Version of the head, everything in flight included.
+    version: u64,
+}
+
+/// A draft that was made.
+struct Drafted<R, E> {
+    /// Its result, with the proposal if it changes anything, or why it was refused.
+    outcome: Result<(R, Option<Proposal>), E>,
+    judged: Judged,
+}
+
+/// A proposal that is seen through although whoever made it has gone: a refusal that nobody hears
+/// of would leave in the speculative view what is not in the log.
+struct Followed(Option<Proposal>);
+
+impl Future for Followed {
+    type Output = Result<(), ProposeFailure>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let Some(proposal) = self.0.as_mut() else {
+            return Poll::Ready(Err(ProposeFailure::Unknown));
+        };
+        let outcome = std::task::ready!(proposal.as_mut().poll(cx));
+        self.0 = None;
+        Poll::Ready(outcome)
+    }
+}
+
+impl Drop for Followed {
+    fn drop(&mut self) {
+        // Without a runtime the manager is ending, and its view with it.
+        if let (Some(proposal), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+            runtime.spawn(proposal);
+        }
+    }
+}
+
+struct Leading {
+    leadership: Leadership,
+    /// The time of the leadership: it goes on from that of the one before, or what waits for a
+    /// moment would wait for this machine's clock to catch up as well.
+    clock: Steady,
+    proposer: Proposer,
+}
+
+impl Leading {
+    /// The present moment of the leadership.
+    fn now(&self) -> Timestamp {
+        self.clock.now()
+    }
+}
+
+/// The tables of one manager.
+pub struct Ledger {
+    committed: ArcSwap<State>,
+    committed_version: watch::Sender<u64>,
+    /// Version since which the tables differ from those that the log was made from; 0 for never.
+    differ_since: AtomicU64,
+    feed: Mutex<History>,
+    leading: Mutex<Option<Leading>>,
+    /// The head moved, or a leadership began or ended.
+    moved: Notify,
+    /// Something in flight was committed, or a leadership ended.
+    room: Notify,
+    refused: watch::Sender<Option<(Leadership, String)>>,
+    log: Box<dyn Log>,
+    encode: Encode,
+    wall: Wall,
+}
+
+impl Ledger {
+    /// The ledger of a manager whose tables are at `state`.
+    pub fn new(state: State, log: Box<dyn Log>, encode: Encode) -> Arc<Self> {
+        Self::with_clock(state, log, encode, Box::new(clock::now))
+    }
+
+    /// As [`new`](Self::new), with leaderships that begin at the time of `wall`.
+    pub fn with_clock(state: State, log: Box<dyn Log>, encode: Encode, wall: Wall) -> Arc<Self> {
+        let version = state.version();
+        Arc::new(Self {
+            committed: ArcSwap::from_pointee(state),
+            committed_version: watch::Sender::new(version),
+            differ_since: AtomicU64::new(0),
+            feed: Mutex::new(History::new(version, HISTORY_CHANGES_MAX)),
+            leading: Mutex::new(None),
+            moved: Notify::new(),
+            room: Notify::new(),
+            refused: watch::Sender::new(None),
+            log,
+            encode,
+            wall,
+        })
+    }
+
+    /// The committed state.
+    pub fn state(&self) -> Arc<State> {
+        self.committed.load_full()
+    }
+
+    /// A reader of the committed feed that starts after the returned state.
+    pub fn subscribe(self: &Arc<Self>) -> (Arc<State>, Cursor) {
+        // Held, so that state and version are of one moment.
+        let _feed = lock(&self.feed);
+        let version = self.committed_version.subscribe();
+        let state = self.state();
+        let cursor = Cursor {
+            ledger: self.clone(),
+            seen: state.version(),
+            version,
+        };
+        (state, cursor)
+    }
+
+    /// The commits after version `after` up to version `upto`, if they are still kept.
+    pub fn history(&self, after: u64, upto: u64) -> Resume {
+        match lock(&self.feed).after(after, usize::MAX) {
+            Resume::Commits(mut commits) => {
+                commits.retain(|c| c.version <= upto);
+                Resume::Commits(commits)
+            }
+            Resume::Compacted => Resume::Compacted,
+        }
+    }
+
+    /// The committed feed. Commits wait while it is held.
+    pub(crate) fn feed(&self) -> MutexGuard<'_, History> {
+        lock(&self.feed)
+    }
+
+    /// Begins a leadership; everything in the log before it is applied.
+    pub fn lead(&self, leadership: Leadership) {
+        let mut leading = self.leading();
+        let state = State::clone(&self.state());
+        *leading = Some(Leading {
+            leadership,
+            clock: Steady::at((self.wall)().max(state.time())),
+            proposer: Proposer::new(leadership.term, state, self.encode, Limits::default()),
+        });
+        self.moved.notify_waiters();
+    }
+
+    /// Ends leadership; what is in flight is forgotten here, whether it commits or not.
+    pub fn follow(&self) {
+        *self.leading() = None;
+        self.moved.notify_waiters();
+        self.room.notify_waiters();
+    }
+
+    /// The present leadership of this manager, if it leads.
+    pub fn leadership(&self) -> Option<Leadership> {
+        self.leading().as_ref().map(|l| l.leadership)
+    }
+
+    /// Waits until the time of a leadership has been far behind the machine's clock for a while:
+    /// that was wrong when the leadership began and is right now, or the machine slept. The next
+    /// leadership begins at the time of the clock.
+    pub async fn is_behind(&self, leadership: Leadership) {
+        let mut looks = 0;
+        while looks < BEHIND_LOOKS {
+            tokio::time::sleep(CLOCK_PERIOD).await;
+            let now = self
+                .leading()
+                .as_ref()
+                .filter(|l| l.leadership == leadership)
+                .map(Leading::now);
+            let is_behind = now.is_some_and(|now| (self.wall)().since(now) > BEHIND_MAX);
+            looks = if is_behind { looks + 1 } else { 0 };
+        }
+    }
+
+    /// Drafts a transaction with `edit`, proposes it and waits until it is committed.
+    ///
+    /// # Errors
+    /// If this manager does not lead, `edit` refuses, or the log does.
+    pub async fn write<R, E>(
+        &self,
+        edit: impl FnOnce(&mut Draft) -> Result<R, E>,
+    ) -> Result<R, WriteError<E>> {
+        self.write_confirmed(edit, |_| std::future::ready(true))
+            .await
+    }
+
+    /// As [`write`](Self::write), for callers to whom a refusal is an answer: it was judged by what
+    /// may never be committed, or by what another leader has changed since. So it is given only
+    /// when everything that it was judged by is committed and `confirm` says that the leader of
+    /// that leadership still led after it was judged. The same holds for an edit that changes
+    /// nothing.
+    ///
+    /// # Errors
+    /// As `write`; [`WriteError::NotLeader`] also for what cannot be confirmed.
+    pub async fn write_confirmed<R, E, F: Future<Output = bool>>(
+        &self,
+        edit: impl FnOnce(&mut Draft) -> Result<R, E>,
+        confirm: impl FnOnce(Leadership) -> F,
+    ) -> Result<R, WriteError<E>> {
+        let mut edit = Some(edit);
+        let drafted = loop {
+            let room = self.room.notified();
+            if let Some(drafted) = self.draft(&mut edit)? {
+                break drafted;
+            }
+            room.await;
+        };
+        let answer = match drafted.outcome {
+            Ok((result, Some(proposal))) => {
+                return proposal.await.map(|()| result).map_err(WriteError::Log);
+            }
+            Ok((result, None)) => Ok(result),
+            Err(refusal) => Err(WriteError::Refused(refusal)),
+        };
+        if self.is_settled(drafted.judged).await && confirm(drafted.judged.leadership).await {
+            answer
+        } else {
+            Err(WriteError::NotLeader)
+        }
+    }
+
+    /// Waits until everything that a draft was made on is committed; `false` if the leadership
+    /// ended before.
+    async fn is_settled(&self, judged: Judged) -> bool {
+        loop {
+            let moved = self.room.notified();
+            if self.leadership() != Some(judged.leadership) {
+                return false;
+            }
+            if *self.committed_version.borrow() >= judged.version {
+                return true;
+            }
+            moved.await;
+        }
+    }
+
+    /// Drafts and proposes; `None` while too much is in flight, and then `edit` is untouched.
+    fn draft<R, E>(
+        &self,
+        edit: &mut Option<impl FnOnce(&mut Draft) -> Result<R, E>>,
+    ) -> Result<Option<Drafted<R, E>>, WriteError<E>> {
+        let mut guard = self.leading();
+        let leading = guard.as_mut().ok_or(WriteError::NotLeader)?;
+        if !leading.proposer.has_room_for_writes() {
+            return Ok(None);
+        }
+        let Some(edit) = edit.take() else {
+            return Ok(None);
+        };
+        let judged = Judged {
+            leadership: leading.leadership,
+            version: leading.proposer.head().version(),
+        };
+        let mut draft = Draft::new(leading.proposer.head(), leading.now());
+        let outcome = match edit(&mut draft) {
+            Ok(result) if draft.is_empty() => Ok((result, None)),
+            Ok(result) => {
+                let accepted = leading.proposer.accept(draft);
+                let entry = accepted.map_err(|e| WriteError::TooLarge { bytes: e.bytes })?;
+                Ok((result, Some(self.propose(leading.leadership, entry))))
+            }
+            Err(refusal) => Err(refusal),
+        };
+        Ok(Some(Drafted { outcome, judged }))
+    }
+
+    /// Called under the lock of the head, so that the log gets entries in their order.
+    fn propose(&self, leadership: Leadership, data: Bytes) -> Proposal {
+        let outcome = self.log.propose(leadership, data);
+        self.moved.notify_waiters();
+        let refused = self.refused.clone();
+        Box::pin(Followed(Some(Box::pin(async move {
+            let outcome = outcome.await;
+            if let Err(ProposeFailure::Refused(why)) = &outcome {
+                refused.send_replace(Some((leadership, why.clone())));
+            }
+            outcome
+        }))))
+    }
+
+    /// Waits until the log refused a proposal of a leadership, and says why it did. What was
+    /// drafted in the leadership after it is worthless then.
+    pub async fn refusal(&self, leadership: Leadership) -> String {
+        let mut refused = self.refused.subscribe();
+        let of_leadership =
+            |r: &Option<(Leadership, String)>| r.as_ref().is_some_and(|r| r.0 == leadership);
+        match refused.wait_for(of_leadership).await.map(|r| r.clone()) {
+            Ok(Some((_, why))) => why,
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Proposes what still fits of a plan, and forgets about the rest.
+    ///
+    /// Returns the proposals, oldest first, and how many steps were dropped; `None` if the
+    /// leadership is over.
+    pub fn propose_plan(
+        &self,
+        leadership: Leadership,
+        plan: Plan,
+    ) -> Option<(Vec<Proposal>, usize)> {
+        let mut proposals = Vec::new();
+        let mut dropped = 0;
+        let mut steps = plan.steps.into_iter().peekable();
+        while steps.peek().is_some() {
+            let mut guard = self.leading();
+            let leading = guard.as_mut().filter(|l| l.leadership == leadership)?;
+            let accepted = leading
+                .proposer
+                .accept_steps(&mut steps, leading.clock.now());
+            let entries = accepted.entries.into_iter();
+            proposals.extend(entries.map(|entry| self.propose(leadership, entry)));
+            drop(guard);
+            for reason in &accepted.dropped {
+                tracing::debug!(%reason, "step of a plan dropped");
+            }
+            for bytes in &accepted.too_large {
+                tracing::error!(bytes, "a step is too large for the log and is dropped");
+            }
+            dropped += accepted.dropped.len() + accepted.too_large.len();
+        }
+        Some((proposals, dropped))
+    }
+
+    /// The head of a leadership, and what led to it since version `seen`; `None` if the leadership
+    /// is over. The pipeline alone reads that feed, so what it has seen is forgotten.
+    pub fn head(&self, leadership: Leadership, seen: u64) -> Option<Head> {
+        let mut guard = self.leading();
+        let leading = guard.as_mut().filter(|l| l.leadership == leadership)?;
+        leading.proposer.forget_news(seen);
+        Some(Head {
+            state: leading.proposer.head().clone(),
+            clock: leading.clock,
+            news: leading.proposer.news(seen, usize::MAX),
+        })
+    }
+
+    /// Waits until the head of a leadership is newer than `seen`, or the leadership is over.
+    pub async fn head_moved(&self, leadership: Leadership, seen: u64) {
+        self.wait(&self.moved, leadership, |l| {
+            l.proposer.head().version() > seen
+        })
+        .await;
+    }
+
+    /// Waits until fewer than half the allowed transactions are in flight, or the leadership is
+    /// over.
+    pub async fn is_roomy(&self, leadership: Leadership) {
+        self.wait(&self.room, leadership, |l| l.proposer.has_room_for_plans())
+            .await;
+    }
+
+    /// Waits until something holds that changes only when `news` are told, or a leadership is over.
+    async fn wait(&self, news: &Notify, leadership: Leadership, holds: impl Fn(&Leading) -> bool) {
+        loop {
+            let told = news.notified();
+            let goes_on = |l: &&Leading| l.leadership == leadership;
+            if self.leading().as_ref().filter(goes_on).is_none_or(&holds) {
+                return;
+            }
+            told.await;
+        }
+    }
+
+    /// Applies a committed entry of `term`; `decode` reads its transaction, which the leader that
+    /// made it need not do.
+    ///
+    /// # Panics
+    /// If the entry does not follow from the tables: managers have diverged, and going on would
+    /// spread the damage.
+    pub fn apply(&self, term: u64, decode: impl FnOnce() -> Transaction) {
+        let expected = self.committed_version.borrow().wrapping_add(1);
+        let own = self
+            .leading()
+            .as_mut()
+            .and_then(|l| l.proposer.commit(term, expected));
+        match own {
+            Some(done) => self.publish(Arc::new(done.state), done.commit),
+            None => {
+                let mut state = State::clone(&self.state());
+                let tx = decode();
+                let commit = state
+                    .apply(&tx)
+                    .unwrap_or_else(|e| panic!("a committed entry cannot be applied: {e}"));
+                self.compare(&state, &tx);
+                self.publish(Arc::new(state), Arc::new(commit));
+            }
+        }
+    }
+
+    /// Notes when the tables come to something else than where the transaction was made. That does
+    /// not stop the manager: the tables that are wrong may be those of the leader, and then all
+    /// others would stop.
+    fn compare(&self, state: &State, tx: &Transaction) {
+        if !tx.made(state) && self.differ_since().is_none() {
+            self.differ_since.store(tx.version, Ordering::Relaxed);
+            tracing::error!(
+                version = tx.version,
+                "the tables of this manager differ from those of the leader, one of the two is \
+                 wrong; `swarmctl cluster status` on each manager shows which: demote the odd one \
+                 and promote it again, which gives it the tables of the others"
+            );
+        }
+    }
+
+    /// Version since which the tables of this manager differ from those of whoever led; `None` as
+    /// long as they do not.
+    pub fn differ_since(&self) -> Option<u64> {
+        Some(self.differ_since.load(Ordering::Relaxed)).filter(|version| *version > 0)
+    }
+
+    fn publish(&self, state: Arc<State>, commit: Arc<Commit>) {
+        let version = state.version();
+        let mut feed = lock(&self.feed);
+        feed.push(commit);
+        self.committed.store(state);
+        // Told before the lock is free: whoever reads the feed then knows that this was in it, and
+        // does not look for it again.
+        self.committed_version.send_replace(version);
+        drop(feed);
+        self.room.notify_waiters();
+    }
+
+    /// Replaces everything by a state received from the leader.
+    pub fn restore(&self, state: State) {
+        let version = state.version();
+        let mut feed = lock(&self.feed);
+        *feed = History::new(version, HISTORY_CHANGES_MAX);
+        self.differ_since.store(0, Ordering::Relaxed);
+        self.committed.store(Arc::new(state));
+        self.committed_version.send_replace(version);
+    }
+
+    fn leading(&self) -> MutexGuard<'_, Option<Leading>> {
+        lock(&self.leading)
+    }
+}
+
+/// A poisoned lock means that a holder panicked; the panic stops the manager, and until it has,
+/// readers may go on.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(|e| e.into_inner())
+}
+
+/// The speculative head, and what led to it.
+pub struct Head {
+    /// Committed state plus everything in flight.
+    pub state: State,
+    /// The time of the leadership.
+    pub clock: Steady,
+    /// The commits since the version asked for.
+    pub news: Resume,
+}
+
+/// A reader of the committed feed.
+pub struct Cursor {
+    ledger: Arc<Ledger>,
+    seen: u64,
+    version: watch::Receiver<u64>,
+}
+
+/// What a reader of the committed feed gets.
+pub enum FeedItem {
+    /// The commits since the last call, and the state after them.
+    Commits(Vec<Arc<Commit>>, Arc<State>),
+    /// The reader fell behind, or the tables were replaced: everything may have changed.
+    Afresh(Arc<State>),
+}
+
+/// Commits handed to a reader at once, so that one call stays short.
+const NEWS_COMMITS_MAX: usize = 256;
+
+impl Cursor {
+    /// Waits for what comes after what was last seen. Safe to cancel: nothing is lost.
+    ///
+    /// Returns `None` when the manager is gone.
+    pub async fn next(&mut self) -> Option<FeedItem> {
+        let seen = self.seen;
+        self.version.wait_for(|v| *v != seen).await.ok()?;
+        Some(self.take())
+    }
+
+    /// Waits for a change of interest and returns the state after it. A reader that fell behind is
+    /// not told what changed: any may have. Safe to cancel.
+    ///
+    /// Returns `None` when the manager is gone.
+    pub async fn next_where(&mut self, is_wanted: impl Fn(&Change) -> bool) -> Option<Arc<State>> {
+        loop {
+            match self.next().await? {
+                FeedItem::Afresh(state) => return Some(state),
+                FeedItem::Commits(commits, state) => {
+                    let mut changes = commits.iter().flat_map(|commit| &commit.changes);
+                    if changes.any(&is_wanted) {
+                        return Some(state);
+                    }
+                }
+            }
+        }
+    }
+
+    /// What came after what was last seen, if anything did.
+    pub fn try_next(&mut self) -> Option<FeedItem> {
+        let newest = *self.version.borrow_and_update();
+        (newest != self.seen).then(|| self.take())
+    }
+
+    /// The version last seen.
+    pub fn seen(&self) -> u64 {
+        self.seen
+    }
+
+    fn take(&mut self) -> FeedItem {
+        let (resume, state) = {
+            let feed = lock(&self.ledger.feed);
+            (feed.after(self.seen, NEWS_COMMITS_MAX), self.ledger.state())
+        };
+        match resume {
+            Resume::Commits(commits) if state.version() >= self.seen && !commits.is_empty() => {
+                self.seen = commits.last().map_or(self.seen, |c| c.version);
+                FeedItem::Commits(commits, state)
+            }
+            _ => {
+                self.seen = state.version();
+                FeedItem::Afresh(state)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

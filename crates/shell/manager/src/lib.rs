@@ -1,0 +1,51 @@
+//! Everything a manager does.
+//!
+//! A manager is a raft member with the tables in memory. Every manager serves reads and forwards
+//! what only the leader may do; the leader runs the pipeline, the dispatcher, the certificate
+//! authority and the role manager.
+//!
+//! - [`Manager`]: starts, serves and stops one.
+//! - [`ledger`]: the tables, committed and speculative.
+//! - [`pipeline`]: drives what the leader plans.
+//! - [`leader`]: what begins and ends with leadership.
+//! - [`control_api`], [`dispatch`], [`ca`], [`logs`], [`watch`], [`cluster_api`], [`membership`],
+//!   [`networks`]: the services.
+
+mod addresses;
+pub mod backup;
+pub mod ca;
+mod certificate_life;
+pub mod clock;
+pub mod cluster_api;
+pub mod control_api;
+pub mod dispatch;
+pub mod entropy;
+pub mod exec;
+pub mod force;
+pub mod health;
+mod keys;
+pub mod leader;
+pub mod ledger;
+mod level;
+mod load;
+pub mod logs;
+pub mod machine;
+pub mod membership;
+pub mod networks;
+pub mod offline;
+pub mod pipeline;
+pub mod quorum;
+pub mod raft;
+pub mod roles;
+mod rotation;
+pub mod seed;
+mod settings;
+pub mod survey;
+pub mod view;
+pub mod voter_progress;
+pub mod watch;
+
+mod manager;
+
+pub use manager::{Ended, Manager, ManagerConfig, Origin, StartError};
+pub use replica::{Failure, Handle as Replica};

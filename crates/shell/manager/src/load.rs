@@ -1,0 +1,47 @@
+//! Keeps a manager of large tables responsive, and lets it become small again with them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leadership::HISTORY_CHANGES_MAX;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::time::sleep;
+
+use crate::ledger::Ledger;
+
+/// So many rows are read within a few milliseconds.
+const ROWS_MAX: usize = 2_000;
+
+/// How long the changes of a mass removal stay in the feed, at least; at most twice as long.
+const REMOVALS_KEPT: Duration = Duration::from_secs(10);
+
+/// A feed with so many removals tells of a mass removal: in the life of a task, one change in
+/// eight is its removal.
+const REMOVALS_MANY: usize = HISTORY_CHANGES_MAX / 4;
+
+/// With so few left in the feed, that is over.
+const REMOVALS_FEW: usize = 256;
+
+/// Does work that may read so many rows. The runtime's threads carry raft's messages too, and one
+/// that computes can hold up all sockets, so it hands its other tasks over first.
+pub(crate) fn aside<R>(rows: usize, work: impl FnOnce() -> R) -> R {
+    match rows > ROWS_MAX && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
+        true => tokio::task::block_in_place(work),
+        false => work(),
+    }
+}
+
+/// Takes the changes of mass removals out of the feed, for ever. In a quiet cluster nothing would
+/// push them out, and they keep objects alive that lie scattered over all the memory that was used.
+pub(crate) async fn shed_removals(ledger: Arc<Ledger>) {
+    let mut limit = REMOVALS_MANY;
+    loop {
+        let is_due = ledger.feed().removals() > limit;
+        let version = ledger.feed().version();
+        sleep(REMOVALS_KEPT).await;
+        if is_due {
+            ledger.feed().forget(version);
+        }
+        limit = if is_due { REMOVALS_FEW } else { REMOVALS_MANY };
+    }
+}

@@ -1,0 +1,128 @@
+//! Tells nodes who is on the networks that their tasks are on.
+//!
+//! The leader does so: another manager may not know yet what tasks a node has, and a node that is
+//! told that it is on no network takes itself off. What a node cannot take in time is not kept for
+//! it: it is told how things are when it can.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use overlay::{Registry, Told};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+use transport::Caller;
+use types::NodeId;
+use wire::swarm::v1 as pb;
+
+use crate::ledger::{Cursor, FeedItem, Ledger};
+use crate::load::aside;
+
+/// Messages waiting for a slow node.
+const QUEUE: usize = 4;
+
+/// Changes within this time are told together: kernels take a new rule in milliseconds, but each
+/// node with tasks on the network has to.
+const PACE: Duration = Duration::from_millis(20);
+
+/// Serves `swarm.v1.Networks`.
+#[derive(Clone)]
+pub struct NetworksApi {
+    registry: watch::Receiver<Registry>,
+}
+
+impl NetworksApi {
+    /// Serves what [`follow`] finds out.
+    pub fn new(registry: watch::Receiver<Registry>) -> Self {
+        Self { registry }
+    }
+}
+
+/// Keeps what is known of the networks up to date with a manager's tables, until told to stop.
+pub async fn follow(ledger: Arc<Ledger>, out: watch::Sender<Registry>, stop: CancellationToken) {
+    let (state, mut cursor) = ledger.subscribe();
+    let mut registry = Registry::new(&state);
+    out.send_replace(registry.clone());
+    loop {
+        let news = tokio::select! {
+            news = cursor.next() => news,
+            () = stop.cancelled() => return,
+        };
+        let Some(news) = news else { return };
+        if catch_up(&mut registry, &mut cursor, news) {
+            out.send_replace(registry.clone());
+            tokio::time::sleep(PACE).await;
+        }
+    }
+}
+
+/// Takes in everything that has happened; returns whether any of it mattered.
+fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> bool {
+    let mut mattered = false;
+    let mut next = Some(news);
+    while let Some(news) = next {
+        match news {
+            FeedItem::Afresh(state) => {
+                *registry = aside(state.tasks().len(), || Registry::new(&state));
+                mattered = true;
+            }
+            FeedItem::Commits(commits, state) => {
+                let changes = commits.iter().flat_map(|commit| &commit.changes);
+                aside(changes.clone().count(), || {
+                    changes.for_each(|change| mattered |= registry.observe(change, &state));
+                });
+            }
+        }
+        next = cursor.try_next();
+    }
+    mattered
+}
+
+async fn tell(
+    mut registry: watch::Receiver<Registry>,
+    node: NodeId,
+    out: mpsc::Sender<Result<pb::NetworkNews, Status>>,
+) {
+    let mut told = Told::new(node);
+    let mut is_first = true;
+    loop {
+        let known = registry.borrow_and_update().clone();
+        let news = told.news(&known);
+        let is_new = is_first || !news.is_empty();
+        let more = |news| pb::NetworkNews {
+            more: true,
+            ..pb::NetworkNews::from(&news)
+        };
+        // The last one says only that nothing more follows.
+        let last = is_new.then(pb::NetworkNews::default);
+        for message in news.into_iter().map(more).chain(last) {
+            if out.send(Ok(message)).await.is_err() {
+                return;
+            }
+        }
+        is_first = false;
+        let goes_on = tokio::select! {
+            changed = registry.changed() => changed.is_ok(),
+            () = out.closed() => false,
+        };
+        if !goes_on {
+            return;
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::networks_server::Networks for NetworksApi {
+    type WatchStream = ReceiverStream<Result<pb::NetworkNews, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<pb::WatchNetworksRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let (out, stream) = mpsc::channel(QUEUE);
+        tokio::spawn(tell(self.registry.clone(), node, out));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}

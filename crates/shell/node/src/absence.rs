@@ -1,0 +1,204 @@
+//! What is done for a node while its daemon is stopped: managers hear that its tasks run on, and
+//! the tasks get names resolved. The process that does it is the daemon's stand-in.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dataplane::Names;
+use executor::Executor;
+use overlay::{Attached, News};
+use pki::PrivateKeyPem;
+use pki::files::NodeCredentials;
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+use transport::{Credentials, Dialer};
+use types::node::{ABSENCE_OVER, ABSENCE_TASKS_RUN};
+use types::{NodeId, Task};
+use wire::api::HeartbeatRequest;
+use wire::api::dispatcher_client::DispatcherClient;
+use wire::swarm::v1::NetworkNews;
+
+/// Pause between two calls to a manager: the shortest heartbeat period that a cluster may have.
+const CALL_PAUSE: Duration = types::defaults::HEARTBEAT_PERIOD_MIN;
+
+/// A dial or a call that takes longer is given up: the leader may be another one by now.
+const CALL_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The main process of a task that runs.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct TaskProcess {
+    /// Its id.
+    pub pid: i32,
+    /// Whether it is meant to end.
+    pub is_job: bool,
+}
+
+/// All that a stand-in knows. It holds the node's key, so it is passed through a pipe and never
+/// stored.
+#[derive(Serialize, Deserialize)]
+pub struct Handover {
+    /// The tasks that run.
+    pub processes: Vec<TaskProcess>,
+    roots: Vec<u8>,
+    chain: String,
+    key: String,
+    managers: Vec<String>,
+    /// Encoded news that make the node's networks known.
+    networks: Vec<Vec<u8>>,
+}
+
+impl Handover {
+    pub(crate) fn of(
+        credentials: &Credentials,
+        executor: &dyn Executor,
+        managers: Vec<(Option<NodeId>, String)>,
+        tasks: &[(Arc<Task>, i32)],
+    ) -> Option<Self> {
+        let attached = executor.networks().and_then(|told| told.borrow().clone());
+        let directories = attached.iter().flat_map(|all| all.networks.values());
+        let news = directories.flat_map(|directory| News::of(directory));
+        let networks: Vec<_> = news
+            .map(|news| NetworkNews::from(&news).encode_to_vec())
+            .collect();
+        let own = Some(credentials.identity().node_id);
+        let is_missed = managers.iter().any(|(node, _)| *node != own);
+        if !executor.is_local() || tasks.is_empty() || (!is_missed && networks.is_empty()) {
+            return None;
+        }
+        let process = |(task, pid): &(Arc<Task>, i32)| TaskProcess {
+            pid: *pid,
+            is_job: task.job_iteration.is_some(),
+        };
+        let current = credentials.current();
+        let node = current.node();
+        Some(Self {
+            processes: tasks.iter().map(process).collect(),
+            roots: node.roots.pem().to_vec(),
+            chain: node.chain.pem().to_owned(),
+            key: node.key.expose().to_owned(),
+            managers: managers.into_iter().map(|(_, addr)| addr).collect(),
+            networks,
+        })
+    }
+
+    /// As it is passed on.
+    ///
+    /// # Errors
+    /// If the pipe is broken.
+    pub fn write(&self, to: impl std::io::Write) -> std::io::Result<()> {
+        Ok(serde_json::to_writer(to, self)?)
+    }
+
+    /// What [`Self::write`] wrote.
+    ///
+    /// # Errors
+    /// If it is something else.
+    pub fn read(from: impl std::io::Read) -> std::io::Result<Self> {
+        Ok(serde_json::from_reader(from)?)
+    }
+}
+
+/// What the calls to all managers share.
+#[derive(Debug, Default)]
+struct Shared {
+    is_over: AtomicBool,
+    /// The next daemon has started. Until then a session is that of the one that stops.
+    has_successor: AtomicBool,
+    /// The latest answer was that the next daemon has a session.
+    has_session: AtomicBool,
+}
+
+/// Calls the managers and answers for names until it is dropped.
+#[derive(Debug)]
+pub struct StandIn {
+    shared: Arc<Shared>,
+    calls: JoinSet<()>,
+    _names: Names,
+}
+
+impl StandIn {
+    /// Begins; names are answered when this returns.
+    ///
+    /// # Errors
+    /// If the certificate has expired, or the handover cannot be read.
+    pub async fn start(handover: Handover) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let (key, now) = (PrivateKeyPem::new(handover.key), manager::clock::now());
+        let own = NodeCredentials::check(&handover.roots, &handover.chain, key, now)?;
+        let mut attached = Attached::new(own.identity.node_id);
+        for bytes in &handover.networks {
+            let news = wire::convert::network_news(NetworkNews::decode(bytes.as_slice())?)?;
+            news.into_iter().for_each(|news| attached.learn(news));
+        }
+        let credentials = Credentials::new(own)?;
+        let (shared, mut calls) = (Arc::<Shared>::default(), JoinSet::new());
+        // All at once: one that hangs must not use up the time for which the node is awaited.
+        for addr in handover.managers {
+            let dialer = Dialer::member(credentials.clone());
+            calls.spawn(keep_calling(dialer, addr, shared.clone()));
+        }
+        Ok(Self {
+            shared,
+            calls,
+            _names: Names::answer(attached).await,
+        })
+    }
+
+    /// From now on the managers are told not to await the node.
+    pub fn give_up(&self) {
+        self.shared.is_over.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on they are told nothing.
+    pub fn fall_silent(&mut self) {
+        self.calls.abort_all();
+    }
+
+    /// The next daemon has started; it may be long before it has a session.
+    pub fn expect_session(&self) {
+        self.shared.has_successor.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the managers said last that the next daemon has the node's session.
+    pub fn has_session(&self) -> bool {
+        self.shared.has_session.load(Ordering::Relaxed)
+    }
+}
+
+async fn keep_calling(dialer: Dialer, addr: String, shared: Arc<Shared>) {
+    loop {
+        if let Ok(Ok(channel)) = timeout(CALL_TIME_MAX, dialer.connect(&addr)).await {
+            let mut client = DispatcherClient::new(channel);
+            while call(&mut client, &shared).await {
+                sleep(CALL_PAUSE).await;
+            }
+        }
+        sleep(CALL_PAUSE).await;
+    }
+}
+
+/// Calls once; returns whether the leader answered.
+async fn call(client: &mut DispatcherClient<tonic::transport::Channel>, shared: &Shared) -> bool {
+    let word = match shared.is_over.load(Ordering::Relaxed) {
+        true => ABSENCE_OVER,
+        false => ABSENCE_TASKS_RUN,
+    };
+    let has_successor = shared.has_successor.load(Ordering::Relaxed);
+    let session_id = word.to_owned();
+    let answer = timeout(
+        CALL_TIME_MAX,
+        client.heartbeat(HeartbeatRequest { session_id }),
+    )
+    .await;
+    let has_session = match answer.map(|answer| answer.map_err(|status| status.code())) {
+        Ok(Ok(_) | Err(Code::NotFound)) => false,
+        Ok(Err(Code::InvalidArgument)) => has_successor,
+        Ok(Err(_)) | Err(_) => return false,
+    };
+    shared.has_session.store(has_session, Ordering::Relaxed);
+    true
+}

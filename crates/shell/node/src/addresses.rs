@@ -1,0 +1,350 @@
+//! Where a node's manager listens, and where others reach it.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+
+use tokio::net::TcpSocket;
+
+use crate::config::{Memory, NodeConfig, Start};
+use crate::error::NodeError;
+
+/// Connections that wait to be accepted: all nodes of a cluster may come at once.
+const BACKLOG: u32 = 4_096;
+
+/// A documentation address (RFC 5737): asking the routing table about it sends nothing.
+const SOMEWHERE_ELSE: &str = "198.51.100.1:9";
+
+/// The kernel's table of IPv4 routes.
+const ROUTES: &str = "/proc/net/route";
+
+/// Addresses of this node's manager.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Addresses {
+    /// Where it listens.
+    pub listen: SocketAddr,
+    /// Where others reach it.
+    pub advertise: String,
+    /// Whether that is the machine's address because nobody said otherwise.
+    pub guessed: bool,
+    /// The network interface whose address it is, as `NAME[:PORT]`, if one was named.
+    pub interface: Option<String>,
+}
+
+impl Addresses {
+    /// Settles the addresses from flags, memory and, for the rest, the routing table.
+    ///
+    /// # Errors
+    /// If a flag or the memory holds no address, or this machine's own cannot be told.
+    pub fn settle(config: &NodeConfig, memory: &Memory) -> Result<Self, NodeError> {
+        let default = SocketAddr::from(([0, 0, 0, 0], types::defaults::LISTEN_PORT));
+        let remembered = memory.listen_addr.parse().ok();
+        let listen = config.listen_addr.or(remembered).unwrap_or(default);
+        let given = memory.advertise_addr.as_str();
+        let given = Some(given).filter(|addr| !addr.is_empty() && !memory.advertise_guessed);
+        let given = memory.advertise_interface.as_deref().or(given);
+        if let Some(addr) = config.advertise_addr.as_deref().or(given) {
+            let named = with_port(addr, listen.port())?;
+            let was_interface = memory.advertise_interface.as_deref() == Some(addr);
+            // An interface may get its address after this node has started.
+            let before = was_interface.then(|| memory.advertise_addr.clone());
+            let of_interface = of_interface(&named).or(before);
+            let interface = of_interface.is_some().then(|| addr.to_owned());
+            let advertise = of_interface.unwrap_or(named);
+            // A node that goes on may do so before names can be looked up.
+            let is_new = !matches!(config.start, Start::Run { .. });
+            if is_new && advertise.to_socket_addrs().is_err() {
+                let why = "it is no IP address, no network interface that has one, and no known \
+                           host name";
+                return Err(bad_address(addr, why));
+            }
+            let reached = || reached_at(listen, &advertise);
+            return Ok(Self {
+                listen: config.listen_addr.unwrap_or_else(reached),
+                advertise,
+                guessed: false,
+                interface,
+            });
+        }
+        let advertise = machines_own(listen, config.given_managers().next(), memory)?;
+        Ok(Self {
+            listen: reached_at(listen, &advertise),
+            advertise,
+            guessed: true,
+            interface: None,
+        })
+    }
+
+    /// Notes them for the next start.
+    pub(crate) fn remember(&self, memory: &mut Memory) {
+        memory.listen_addr = self.listen.to_string();
+        memory.advertise_addr.clone_from(&self.advertise);
+        memory.advertise_guessed = self.guessed;
+        memory.advertise_interface.clone_from(&self.interface);
+    }
+
+    /// Whether the advertised address is none of this machine's. Of a name that is not known.
+    pub(crate) fn is_foreign(&self) -> bool {
+        let Ok(mut addr) = self.advertise.parse::<SocketAddr>() else {
+            return false;
+        };
+        addr.set_port(0);
+        UdpSocket::bind(addr).is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable)
+    }
+
+    /// Whether the advertised address follows that of the machine.
+    pub(crate) fn is_dynamic(&self) -> bool {
+        (self.guessed || self.interface.is_some()) && self.listen.ip().is_unspecified()
+    }
+
+    /// Takes the manager's port.
+    ///
+    /// # Errors
+    /// If it cannot be had, saying why.
+    pub fn bind(&self) -> Result<TcpListener, NodeError> {
+        let socket = match self.listen {
+            SocketAddr::V4(_) => TcpSocket::new_v4(),
+            SocketAddr::V6(_) => TcpSocket::new_v6(),
+        };
+        let bound = socket.and_then(|socket| {
+            socket.set_reuseaddr(true)?;
+            socket.bind(self.listen)?;
+            socket.listen(BACKLOG)?.into_std()
+        });
+        Ok(bound.map_err(|e| transport::BindError::new(self.listen.to_string(), e))?)
+    }
+}
+
+/// Where to listen so that others reach the manager at its own address: every IPv4 address is not
+/// enough for one of IPv6, and every IPv6 address includes those of IPv4.
+fn reached_at(listen: SocketAddr, own: &str) -> SocketAddr {
+    let is_v6 = own.parse().is_ok_and(|own: SocketAddr| own.is_ipv6());
+    match listen.ip().is_unspecified() && is_v6 {
+        true => SocketAddr::from((Ipv6Addr::UNSPECIFIED, listen.port())),
+        false => listen,
+    }
+}
+
+fn bad_address(addr: &str, why: &str) -> NodeError {
+    NodeError::Address {
+        flag: "--advertise-addr",
+        value: addr.to_owned(),
+        why: why.to_owned(),
+    }
+}
+
+/// `NAME:PORT` with the first address of the network interface of that name, IPv4 before IPv6.
+fn of_interface(named: &str) -> Option<String> {
+    let (name, port) = named.rsplit_once(':')?;
+    let all = if_addrs::get_if_addrs().ok()?.into_iter();
+    let own = all.filter(|interface| interface.name == name && !interface.is_link_local());
+    let ip = own
+        .map(|interface| interface.ip())
+        .min_by_key(IpAddr::is_ipv6)?;
+    Some(SocketAddr::new(ip, port.parse().ok()?).to_string())
+}
+
+/// An advertised address; without a port it takes the one listened on.
+fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
+    let bad = |why: &str| bad_address(addr, why);
+    if addr.contains('/') {
+        return Err(bad(
+            "expected HOST or HOST:PORT, without a prefix length or a scheme",
+        ));
+    }
+    let ip = addr.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, port));
+    if let Ok(numeric) = ip.or_else(|_| addr.parse::<SocketAddr>()) {
+        return match numeric.ip().is_unspecified() {
+            true => Err(bad(
+                "others cannot reach an unspecified address; give the machine's own",
+            )),
+            false => Ok(numeric.to_string()),
+        };
+    }
+    match addr.rsplit_once(':') {
+        Some((host, digits)) if !host.is_empty() && digits.parse::<u16>().is_ok() => {
+            Ok(addr.to_owned())
+        }
+        Some(_) => Err(bad("expected HOST or HOST:PORT")),
+        None if addr.is_empty() => Err(bad("expected HOST or HOST:PORT")),
+        None => Ok(format!("{addr}:{port}")),
+    }
+}
+
+/// The address that packets towards the others leave from. A machine without routes has the
+/// address that it had before, or the only one there is.
+fn machines_own(
+    listen: SocketAddr,
+    given: Option<&str>,
+    memory: &Memory,
+) -> Result<String, NodeError> {
+    if !listen.ip().is_unspecified() {
+        return Ok(listen.to_string());
+    }
+    // Names would have to be looked up, perhaps before the network is there.
+    let is_other =
+        |addr: &&String| **addr != memory.advertise_addr && addr.parse::<SocketAddr>().is_ok();
+    let mut other = memory.managers.values().filter(is_other);
+    let towards = given
+        .or(other.next().map(String::as_str))
+        .unwrap_or(SOMEWHERE_ELSE);
+    let local = match local_towards(towards) {
+        None if !memory.advertise_addr.is_empty() => return Ok(memory.advertise_addr.clone()),
+        None => local_towards(SOMEWHERE_ELSE).map_or_else(only_address, Ok)?,
+        Some(local) => local,
+    };
+    Ok(SocketAddr::new(local, listen.port()).to_string())
+}
+
+/// The address of this machine that packets to another one leave from, if there is a way to it.
+fn local_towards(addr: impl ToSocketAddrs) -> Option<IpAddr> {
+    addr.to_socket_addrs().ok()?.find_map(|addr| {
+        let any: IpAddr = match addr {
+            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(addr).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    })
+}
+
+/// The address of this machine in the one network that it is in.
+fn only_address() -> Result<IpAddr, NodeError> {
+    let routes = std::fs::read_to_string(ROUTES).unwrap_or_default();
+    let found: BTreeSet<IpAddr> = neighbours(&routes)
+        .filter_map(|neighbour| local_towards((neighbour, 9)))
+        .filter(|addr| !addr.is_loopback())
+        .collect();
+    match found.first() {
+        Some(only) if found.len() == 1 => Ok(*only),
+        _ => Err(NodeError::NoAddress {
+            found: found.iter().map(IpAddr::to_string).collect(),
+        }),
+    }
+}
+
+/// An address in each network that is reached without a gateway, from the kernel's table of routes.
+/// Nobody reaches a node in the network of its own containers.
+fn neighbours(routes: &str) -> impl Iterator<Item = Ipv4Addr> {
+    routes.lines().skip(1).filter_map(|line| {
+        let fields: Vec<_> = line.split_ascii_whitespace().collect();
+        // Octets in the order of the network, printed as a number of this machine.
+        let octets = |field: usize| {
+            let number = u32::from_str_radix(fields.get(field)?, 16).ok()?;
+            Some(number.to_ne_bytes())
+        };
+        let ([a, b, c, d], gateway) = (octets(1)?, octets(2)?);
+        let is_direct = gateway == [0; 4] && !fields.first()?.starts_with("docker");
+        // The first address of a network is no machine's.
+        is_direct.then(|| Ipv4Addr::new(a, b, c, d | 1))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::path::PathBuf;
+    use std::sync::Arc;
+
+    use executor_sim::{SimConfig, SimExecutor};
+    use types::node::Availability;
+
+    use super::*;
+    use crate::config::Runner;
+
+    #[test]
+    fn an_advertised_address_gets_the_port_listened_on() {
+        assert_eq!(with_port("10.0.0.1", 2377).unwrap(), "10.0.0.1:2377");
+        assert_eq!(with_port("10.0.0.1:99", 2377).unwrap(), "10.0.0.1:99");
+        assert_eq!(with_port("fd00::1", 2377).unwrap(), "[fd00::1]:2377");
+        assert_eq!(with_port("manager", 1).unwrap(), "manager:1");
+        assert!(with_port("manager:x", 2377).is_err());
+    }
+
+    #[test]
+    fn an_address_that_is_none_is_not_advertised() {
+        for nowhere in ["0.0.0.0:2377", "0.0.0.0", "[::]:2377", "::"] {
+            let error = with_port(nowhere, 2377).unwrap_err().to_string();
+            assert!(error.contains("unspecified"), "{nowhere}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_advertised_ipv6_address_is_listened_on_unless_somebody_says_where() {
+        let mut config = NodeConfig {
+            state_dir: PathBuf::new(),
+            listen_addr: None,
+            advertise_addr: Some("fd00::1".to_owned()),
+            control_socket: PathBuf::new(),
+            executor: Arc::new(SimExecutor::new(SimConfig::default())),
+            runner: Runner::default(),
+            hostname: None,
+            labels: BTreeMap::new(),
+            availability: Availability::Active,
+            start: Start::Init,
+            unlock_key: None,
+            metrics_addr: None,
+            managers: Vec::new(),
+            address_pool: None,
+        };
+        let settled = Addresses::settle(&config, &Memory::default()).unwrap();
+        assert_eq!(settled.advertise, "[fd00::1]:2377");
+        assert_eq!(settled.listen.to_string(), "[::]:2377");
+        let asked = SocketAddr::from(([0, 0, 0, 0], 99));
+        config.listen_addr = Some(asked);
+        let settled = Addresses::settle(&config, &Memory::default()).unwrap();
+        assert_eq!(settled.listen, asked);
+    }
+
+    #[test]
+    fn a_specified_listen_address_is_advertised() {
+        let listen = "127.0.0.3:2377".parse().unwrap();
+        let own = machines_own(listen, None, &Memory::default());
+        assert_eq!(own.unwrap(), "127.0.0.3:2377");
+    }
+
+    #[test]
+    fn the_machines_address_is_taken_anew_unless_somebody_gave_one() {
+        let everywhere = "0.0.0.0:2377".parse().unwrap();
+        let memory = |other: &str| Memory {
+            advertise_addr: "192.0.2.7:2377".into(),
+            managers: [("n2".to_owned(), other.to_owned())].into(),
+            ..Memory::default()
+        };
+        let now = machines_own(everywhere, None, &memory("127.0.0.9:2377"));
+        assert_eq!(now.unwrap(), "127.0.0.1:2377");
+        // Packets to everybody are refused, as they are where there is no route.
+        let without_route = machines_own(everywhere, None, &memory("255.255.255.255:2377"));
+        assert_eq!(without_route.unwrap(), "192.0.2.7:2377");
+    }
+
+    #[test]
+    fn a_node_that_joins_over_ipv6_is_reached_there() {
+        if UdpSocket::bind("[::1]:0").is_err() {
+            eprintln!("skipped: needs IPv6");
+            return;
+        }
+        let everywhere = "0.0.0.0:2377".parse().unwrap();
+        let own = machines_own(everywhere, Some("[::1]:2377"), &Memory::default()).unwrap();
+        assert_eq!(own, "[::1]:2377");
+        assert_eq!(reached_at(everywhere, &own).to_string(), "[::]:2377");
+        assert_eq!(reached_at(everywhere, "192.0.2.7:2377"), everywhere);
+    }
+
+    #[test]
+    fn networks_without_a_gateway_are_found_but_for_those_of_containers() {
+        let number = |addr: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(addr));
+        let row = |name: &str, to, through| {
+            let (to, through) = (number(to), number(through));
+            format!("{name}\t{to}\t{through}\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n")
+        };
+        let routes = [
+            "Iface\tDestination\tGateway\n".to_owned(),
+            row("eth0", [192, 168, 7, 0], [0; 4]),
+            row("eth0", [10, 0, 0, 0], [192, 168, 7, 1]),
+            row("docker0", [172, 17, 0, 0], [0; 4]),
+        ];
+        let found: Vec<_> = neighbours(&routes.concat()).collect();
+        assert_eq!(found, [Ipv4Addr::new(192, 168, 7, 1)]);
+    }
+}

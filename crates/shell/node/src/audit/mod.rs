@@ -1,0 +1,225 @@
+//! Who did what: one event for each change and each refusal, on the manager that was asked.
+//!
+//! It stands in front of the gate, and so sees what that refuses and what it passes on to the
+//! leader. Of a request only the name of its object is told: the rest may be secret.
+
+mod object;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use executor::BoxFuture;
+use http::{Request, Response};
+use http_body_util::BodyExt;
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::{Code, Status};
+use tower::{Layer, Service};
+use transport::PeerInfo;
+use types::NodeRole;
+
+use object::FirstMessage;
+
+/// Target of the events: changes at level INFO, refusals at WARN.
+pub const AUDIT_TARGET: &str = "audit";
+
+/// Refusals that are told within [`WINDOW`]: anybody who reaches the port can cause one.
+const REFUSALS_MAX: u32 = 20;
+const WINDOW: Duration = Duration::from_secs(10);
+
+/// Bytes of a text that the caller has a say in.
+const TEXT_BYTES_MAX: usize = 256;
+
+/// The calls that let a node in, if they come without a certificate.
+const JOINS: [&str; 2] = [
+    "/docker.swarmkit.v1.NodeCA/IssueNodeCertificate",
+    "/swarm.v1.Authority/ComeBack",
+];
+
+/// Puts an [`Audit`] in front of a server's gate.
+#[derive(Clone, Default)]
+pub(crate) struct AuditLayer(Arc<Mutex<Refusals>>);
+
+/// Tells of the calls of one server.
+#[derive(Clone)]
+pub(crate) struct Audit<S> {
+    inner: S,
+    refusals: Arc<Mutex<Refusals>>,
+}
+
+#[derive(Default)]
+struct Refusals {
+    since: Option<Instant>,
+    told: u32,
+    omitted: u64,
+}
+
+/// A call under way. It is told when this is dropped, so also if its caller goes away.
+struct Call {
+    method: &'static str,
+    peer: PeerInfo,
+    /// Of a change, if changes are told.
+    request: Option<Arc<Mutex<FirstMessage>>>,
+    answer: Option<Status>,
+    refusals: Arc<Mutex<Refusals>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn short(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+}
+
+impl<S> Layer<S> for AuditLayer {
+    type Service = Audit<S>;
+
+    fn layer(&self, inner: S) -> Audit<S> {
+        Audit {
+            inner,
+            refusals: self.0.clone(),
+        }
+    }
+}
+
+impl<S> Audit<S> {
+    /// Follows a call, unless the manager that passed it on does.
+    fn follow(&self, request: &mut Request<Body>) -> Option<Call> {
+        let peer = request.extensions().get::<PeerInfo>()?.clone();
+        let is_manager =
+            matches!(&peer, PeerInfo::Node { identity, .. } if identity.role == NodeRole::Manager);
+        if is_manager && transport::is_forwarded(request.headers()) {
+            return None;
+        }
+        let row = policy::row(request.uri().path())?;
+        let is_told =
+            object::is_change(row) && tracing::enabled!(target: AUDIT_TARGET, tracing::Level::INFO);
+        Some(Call {
+            method: row.method,
+            peer,
+            request: is_told.then(|| tap(request.body_mut())),
+            answer: None,
+            refusals: self.refusals.clone(),
+        })
+    }
+}
+
+/// Copies the first message of a body as it is read.
+fn tap(body: &mut Body) -> Arc<Mutex<FirstMessage>> {
+    let first = Arc::<Mutex<FirstMessage>>::default();
+    let copy = first.clone();
+    *body = Body::new(std::mem::take(body).map_frame(move |frame| {
+        if let Some(data) = frame.data_ref() {
+            locked(&copy).feed(data);
+        }
+        frame
+    }));
+    first
+}
+
+impl<S> Service<Request<Body>> for Audit<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Response<Body>, S::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let call = self.follow(&mut request);
+        let answered = self.inner.call(request);
+        Box::pin(async move {
+            let answer = answered.await?;
+            if let Some(mut call) = call {
+                // An error comes with the headers; success only after the message.
+                call.answer =
+                    Status::from_header_map(answer.headers()).or_else(|| Some(Status::ok("")));
+            }
+            Ok(answer)
+        })
+    }
+}
+
+impl Refusals {
+    /// If a refusal is to be told: how many were not since the last one.
+    fn admit(&mut self) -> Option<u64> {
+        if self.since.is_none_or(|since| since.elapsed() >= WINDOW) {
+            (self.since, self.told) = (Some(Instant::now()), 0);
+        }
+        if self.told == REFUSALS_MAX {
+            self.omitted += 1;
+            return None;
+        }
+        self.told += 1;
+        Some(std::mem::take(&mut self.omitted))
+    }
+}
+
+impl Call {
+    fn who(&self) -> String {
+        match &self.peer {
+            PeerInfo::Anonymous { .. } => "anonymous".to_owned(),
+            PeerInfo::Node { identity, .. } => {
+                format!("{}:{}", identity.role.name(), identity.node_id)
+            }
+            PeerInfo::Local { uid: Some(uid) } => format!("uid:{uid}"),
+            PeerInfo::Local { uid: None } => "local".to_owned(),
+        }
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let is_anonymous = matches!(self.peer, PeerInfo::Anonymous { .. });
+        let joins = is_anonymous && JOINS.contains(&self.method);
+        let code = self.answer.as_ref().map_or(Code::Unknown, Status::code);
+        let is_refused = matches!(code, Code::PermissionDenied | Code::Unauthenticated)
+            || (joins && code != Code::Ok);
+        let may_change = match &self.peer {
+            PeerInfo::Anonymous { .. } => false,
+            PeerInfo::Node { identity, .. } => identity.role == NodeRole::Manager,
+            PeerInfo::Local { .. } => true,
+        };
+        let request = self.request.as_ref().filter(|_| may_change);
+        if !is_refused && !joins && request.is_none() {
+            return;
+        }
+        let from = self
+            .peer
+            .addr()
+            .map_or_else(|| "socket".to_owned(), |addr| addr.to_string());
+        let (who, call) = (self.who(), object::short_name(self.method));
+        let outcome = format!("{code:?}");
+        if !is_refused {
+            let object = request.and_then(|first| locked(first).object(self.method));
+            let object = object.as_deref().map(short);
+            tracing::info!(target: AUDIT_TARGET, who, from, call, object, outcome, "change");
+            return;
+        }
+        let Some(omitted) = locked(&self.refusals).admit() else {
+            return;
+        };
+        let reason = self.answer.as_ref().map(|status| short(status.message()));
+        tracing::warn!(target: AUDIT_TARGET, who, from, call, outcome, reason, omitted, "refusal");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_beyond_the_rate_are_counted_in_the_next_one_that_is_told() {
+        let mut refusals = Refusals::default();
+        assert_eq!((0..100).filter_map(|_| refusals.admit()).count(), 20);
+        refusals.since = Instant::now().checked_sub(WINDOW);
+        assert_eq!([refusals.admit(), refusals.admit()], [Some(80), Some(0)]);
+    }
+}

@@ -1,0 +1,104 @@
+//! Which calls are changes, and which object a request is about.
+
+use policy::{CallerKind, Row, Serve};
+use prost::Message;
+use wire::{api, swarm::v1 as pb};
+
+/// In front of each gRPC message: a flag, and its length in four bytes.
+const PREFIX_BYTES: usize = 5;
+
+/// No manager takes a larger request.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// What only operators may ask and cannot be repeated, but for reading logs. A new method is told
+/// without being listed anywhere. A backup and the unlock key count, which hand out every key, and
+/// so does unlocking.
+pub(super) fn is_change(row: &Row) -> bool {
+    if matches!(
+        short_name(row.method),
+        "Cluster/Backup" | "CA/GetUnlockKey" | "Lock/GetKey" | "Lock/Unlock"
+    ) {
+        return true;
+    }
+    row.serve == Serve::Leader
+        && !row.callers.contains(&CallerKind::Worker)
+        && short_name(row.method) != "Logs/SubscribeLogs"
+}
+
+/// A method without its package.
+pub(super) fn short_name(method: &str) -> &str {
+    method.rsplit('.').next().unwrap_or(method)
+}
+
+/// Any request that begins with the id of its object.
+#[derive(Message)]
+struct ById {
+    #[prost(string, tag = "1")]
+    id: String,
+}
+
+/// Anything that begins with annotations, whose first field is the name.
+#[derive(Message)]
+struct Named {
+    #[prost(message, tag = "1")]
+    annotations: Option<ById>,
+}
+
+/// Any request that begins with a spec.
+#[derive(Message)]
+struct BySpec {
+    #[prost(message, tag = "1")]
+    spec: Option<Named>,
+}
+
+/// The first message of a request, as far as it has come.
+#[derive(Default)]
+pub(super) struct FirstMessage(Vec<u8>);
+
+impl FirstMessage {
+    /// Takes the next bytes of the request.
+    pub(super) fn feed(&mut self, data: &[u8]) {
+        if self.whole().is_none() && self.0.len() < PREFIX_BYTES + MESSAGE_BYTES_MAX {
+            self.0.extend_from_slice(data);
+        }
+    }
+
+    fn whole(&self) -> Option<&[u8]> {
+        let ([_, length @ ..], rest) = self.0.split_first_chunk::<PREFIX_BYTES>()?;
+        rest.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)
+    }
+
+    /// The name of what is created, or the id of what is there.
+    pub(super) fn object(&self, method: &str) -> Option<String> {
+        let bytes = self.whole()?;
+        let object = match short_name(method) {
+            "Control/CreateExtension" | "Control/CreateResource" => {
+                Named::decode(bytes).ok()?.annotations?.id
+            }
+            name if name.starts_with("Control/Create") => {
+                BySpec::decode(bytes).ok()?.spec?.annotations?.id
+            }
+            "Control/RemoveNetwork" => {
+                let request = api::RemoveNetworkRequest::decode(bytes).ok()?;
+                [request.network_id, request.name]
+                    .into_iter()
+                    .find(|text| !text.is_empty())?
+            }
+            name if name.starts_with("Control/") => ById::decode(bytes).ok()?.id,
+            "Cluster/TransferLeadership" | "Cluster/RotateCertificate" => {
+                ById::decode(bytes).ok()?.id
+            }
+            "Authority/Admit" => pb::AdmitRequest::decode(bytes).ok()?.node_ids.join(","),
+            "Cluster/Rebalance" => pb::RebalanceRequest::decode(bytes).ok()?.service_id,
+            "Exec/Run" => match pb::ExecInput::decode(bytes).ok()?.input? {
+                pb::exec_input::Input::Command(command) => command.task_id,
+                pb::exec_input::Input::Request(asked) => {
+                    format!("{} {} {}", asked.task_id, asked.method, asked.operation)
+                }
+                _ => return None,
+            },
+            _ => return None,
+        };
+        Some(object).filter(|object| !object.is_empty())
+    }
+}

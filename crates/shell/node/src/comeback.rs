@@ -1,0 +1,115 @@
+//! A node whose certificate has expired gets a new one: from the leader, by proof of its key, or,
+//! if it is a manager and no leader answers, from the root in its own tables.
+
+use std::time::Duration;
+
+use manager::clock;
+use manager::offline::Replayed;
+use pki::files::NodeCredentials;
+use storage::StateDir;
+use tokio::task::JoinSet;
+use tonic::Code;
+use transport::Dialer;
+use types::NodeRole;
+use wire::swarm::v1::ComeBackRequest;
+use wire::swarm::v1::authority_client::AuthorityClient;
+
+use crate::error::NodeError;
+use crate::{found, skew};
+
+/// How long managers have to answer: one without a leader says so after five seconds.
+const ASK_MAX: Duration = Duration::from_secs(7);
+
+/// Whether this machine's clock is past the end of a certificate.
+pub(crate) fn has_expired(own: &pki::Identity) -> bool {
+    clock::now() > own.not_after
+}
+
+/// New credentials from the leader; `None` if no manager reaches one.
+///
+/// # Errors
+/// If the cluster refuses this node, or the managers' clocks say that this one is wrong.
+pub(crate) async fn ask(
+    own: &NodeCredentials,
+    managers: Vec<String>,
+) -> Result<Option<NodeCredentials>, NodeError> {
+    let (end, now) = (
+        skew::shown(own.identity.not_after),
+        skew::shown(clock::now()),
+    );
+    if skew::check_manager(managers.clone()).await.is_err() {
+        return Err(NodeError::Expired { end, now });
+    }
+    let csr = pki::comeback::request(&own.key).map_err(|e| NodeError::Identity(e.to_string()))?;
+    let request = ComeBackRequest {
+        chain: own.chain.pem().to_owned(),
+        csr: csr.pem().to_owned(),
+    };
+    let dialer = Dialer::first_certificate(own.roots.clone())?;
+    // All at once, since most may be gone. Whichever answer is taken is for the same key.
+    let mut asked = JoinSet::new();
+    for addr in managers {
+        let (dialer, request) = (dialer.clone(), request.clone());
+        asked.spawn(tokio::time::timeout(ASK_MAX, async move {
+            let channel = dialer.connect(&addr).await;
+            let channel = channel.map_err(|e| tonic::Status::unavailable(e.to_string()))?;
+            AuthorityClient::new(channel).come_back(request).await
+        }));
+    }
+    let mut outcome = Ok(None);
+    while let Some(answer) = asked.join_next().await {
+        let Ok(Ok(answer)) = answer else { continue };
+        match answer {
+            Ok(reply) => {
+                let (roots, chain) = (own.roots.pem(), reply.into_inner().chain);
+                let checked = NodeCredentials::check(roots, &chain, own.key.clone(), clock::now());
+                return checked.map(Some).map_err(NodeError::Credentials);
+            }
+            Err(status)
+                if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) =>
+            {
+                let (end, why) = (end.clone(), status.message().to_owned());
+                outcome = Err(NodeError::NotTakenBack { end, why });
+            }
+            Err(status) => tracing::info!(why = status.message(), "no new certificate yet"),
+        }
+    }
+    outcome
+}
+
+/// The credentials with which a node starts whose certificate has expired. A worker that reaches no
+/// leader starts with that one, and asks on: the managers may come up after it.
+///
+/// # Errors
+/// As [`ask`], or if a manager cannot sign for itself.
+pub(crate) async fn at_start(
+    dir: &StateDir,
+    own: NodeCredentials,
+    managers: Vec<String>,
+) -> Result<NodeCredentials, NodeError> {
+    if let Some(renewed) = ask(&own, managers).await? {
+        tracing::warn!("the certificate had expired; the cluster has taken this node back");
+        return Ok(renewed);
+    }
+    match own.identity.role {
+        NodeRole::Manager => from_log(dir, own).await,
+        NodeRole::Worker => Ok(own),
+    }
+}
+
+/// A manager whose certificate has expired signs itself a new one: nobody else may be left to do
+/// so. What it is in the cluster is for the tables to say, as with any certificate.
+///
+/// # Errors
+/// If its log cannot be read or nobody signs.
+pub(crate) async fn from_log(
+    dir: &StateDir,
+    own: NodeCredentials,
+) -> Result<NodeCredentials, NodeError> {
+    if !has_expired(&own.identity) || !dir.raft_log().exists() {
+        return Ok(own);
+    }
+    let log = Replayed::read(dir)?;
+    tracing::warn!("the certificate has expired; this manager signs its own anew");
+    found::recertify(&log.tables, own.identity.node_id).await
+}

@@ -1,0 +1,267 @@
+//! Getting certificates from the cluster: the first one for a token, later ones for the old one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use manager::clock;
+use manager::entropy::SystemEntropy;
+use pki::files::NodeCredentials;
+use pki::{Csr, JoinToken, PrivateKeyPem, RootBundle};
+use tokio::time::Instant;
+use tonic::Code;
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use transport::{DialError, Dialer, Network};
+use types::Entropy;
+use types::node::{Availability, OWN_AGENT_LABEL};
+use wire::api;
+use wire::api::ca_client::CaClient;
+use wire::api::node_ca_client::NodeCaClient;
+
+use crate::error::NodeError;
+use crate::skew::Clocks;
+
+/// One RPC of the enrolment, as in SwarmKit.
+const CALL_MAX: Duration = Duration::from_secs(5);
+
+/// Rounds of asking whether the certificate is signed; it nearly always is at once.
+const STATUS_ROUNDS_MAX: u32 = 6;
+
+/// How long a join is tried while the cluster is busy or has no leader.
+const JOIN_PATIENCE: Duration = Duration::from_secs(120);
+
+/// The same while it is not known that a manager is at the address at all.
+const CONTACT_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Bounds of the pause before the second attempt, and before any. It is random below them, so that
+/// machines that came at once do not come back at once.
+const PAUSE_MS: std::ops::Range<u64> = 500..5_000;
+
+fn identity(error: impl std::fmt::Display) -> NodeError {
+    NodeError::Identity(error.to_string())
+}
+
+fn refused(addr: &str, status: &tonic::Status) -> NodeError {
+    NodeError::Refused {
+        addr: addr.to_owned(),
+        text: status.message().to_owned(),
+        transient: matches!(
+            status.code(),
+            Code::Unavailable
+                | Code::Unknown
+                | Code::DeadlineExceeded
+                | Code::Cancelled
+                | Code::Aborted
+        ) || std::error::Error::source(status).is_some(),
+    }
+}
+
+async fn timely<T>(
+    addr: &str,
+    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<tonic::Response<T>, NodeError> {
+    match tokio::time::timeout(CALL_MAX, call).await {
+        Ok(Ok(reply)) => Ok(reply),
+        Ok(Err(status)) => Err(refused(addr, &status)),
+        Err(_) => Err(NodeError::Refused {
+            addr: addr.to_owned(),
+            text: format!(
+                "no answer within {} s; is it a manager?",
+                CALL_MAX.as_secs()
+            ),
+            transient: true,
+        }),
+    }
+}
+
+/// Repeats an attempt while it fails for a reason that may pass; `passes` says which failures to
+/// connect are such.
+async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
+    patience: Duration,
+    passes: fn(&DialError) -> bool,
+    attempt: impl Fn() -> F,
+) -> Result<T, NodeError> {
+    let (deadline, mut pause_ms) = (Instant::now() + patience, PAUSE_MS.start);
+    let is_transient = |error: &NodeError| match error {
+        NodeError::Refused { transient, .. } => *transient,
+        NodeError::Dial { source, .. } => passes(source),
+        _ => false,
+    };
+    loop {
+        match attempt().await {
+            Err(error) if is_transient(&error) && Instant::now() < deadline => {
+                tracing::warn!(%error, "trying again")
+            }
+            outcome => return outcome,
+        }
+        tokio::time::sleep(Duration::from_millis(SystemEntropy.below(pause_ms))).await;
+        pause_ms = (pause_ms * 2).min(PAUSE_MS.end);
+    }
+}
+
+/// Whether a manager that answered a moment ago is overloaded or being restarted.
+fn is_away(error: &DialError) -> bool {
+    use DialError::{NotAManager, Other, Refused, Slow, Unreachable};
+    matches!(
+        error,
+        Slow { .. } | Refused { .. } | Unreachable { .. } | NotAManager { .. } | Other { .. }
+    )
+}
+
+/// Downloads the cluster's root and checks it against the token before anything trusts it; also
+/// compares the clocks, before anything of this node is in the cluster.
+async fn download_root(
+    addr: &str,
+    token: &JoinToken,
+    network: Option<Arc<dyn Network>>,
+) -> Result<RootBundle, NodeError> {
+    let dialer = Dialer::root_download()?.on(network);
+    let channel = dial(&dialer, addr).await?;
+    let mut client = CaClient::new(channel);
+    let request = api::GetRootCaCertificateRequest {};
+    let reply = timely(addr, client.get_root_ca_certificate(request)).await?;
+    let clocks = Clocks::of(reply.metadata());
+    let root = reply.into_inner().certificate;
+    token
+        .check_root(&root)
+        .map_err(|e| NodeError::Token(e.to_string()))?;
+    if let Some(clocks) = clocks {
+        clocks.check().map_err(NodeError::Clock)?;
+    }
+    RootBundle::parse(&root).map_err(identity)
+}
+
+async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, NodeError> {
+    let failed = |source| NodeError::Dial {
+        addr: addr.to_owned(),
+        source,
+    };
+    dialer.connect(addr).await.map_err(failed)
+}
+
+/// Joins with a token: returns the node's first credentials. The network is the system's unless
+/// another one is given.
+///
+/// # Errors
+/// In one sentence: the token, the address, the clock or the manager's refusal.
+pub async fn first(
+    addr: &str,
+    token: &str,
+    availability: Availability,
+    network: Option<Arc<dyn Network>>,
+) -> Result<NodeCredentials, NodeError> {
+    let parsed: JoinToken = token
+        .parse()
+        .map_err(|e: pki::TokenError| NodeError::Token(e.to_string()))?;
+    let download = || download_root(addr, &parsed, network.clone());
+    let is_slow = |error: &DialError| matches!(error, DialError::Slow { .. });
+    let roots = retry(CONTACT_PATIENCE, is_slow, download).await?;
+    let dialer = Dialer::first_certificate(roots.clone())?.on(network);
+    let availability = api::node_spec::Availability::from(availability).into();
+    let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest {
+        csr,
+        token: token.trim().to_owned(),
+        availability,
+        ..Default::default()
+    };
+    // One for all attempts: managers know a machine that asks again by it.
+    let keys = Csr::generate().map_err(identity)?;
+    let attempt =
+        || async { obtain(addr, dial(&dialer, addr).await?, &roots, &keys, request).await };
+    retry(JOIN_PATIENCE, is_away, attempt).await
+}
+
+/// Renews the certificate through a manager, with a dialer that shows the old one.
+///
+/// # Errors
+/// In one sentence.
+pub(crate) async fn renew(
+    dialer: &Dialer,
+    addr: &str,
+    roots: &RootBundle,
+) -> Result<NodeCredentials, NodeError> {
+    let keys = Csr::generate().map_err(identity)?;
+    let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest {
+        csr,
+        ..Default::default()
+    };
+    let renewed = match dialer.connect(addr).await {
+        Ok(channel) => obtain(addr, channel, roots, &keys, request).await,
+        Err(error) => return Err(not_renewed(addr, error.to_string())),
+    };
+    renewed.map_err(|error| match error {
+        NodeError::Refused { addr, text, .. } => not_renewed(&addr, text),
+        other => other,
+    })
+}
+
+fn not_renewed(addr: &str, why: String) -> NodeError {
+    NodeError::NotRenewed {
+        addr: addr.to_owned(),
+        why,
+    }
+}
+
+async fn obtain(
+    addr: &str,
+    channel: Channel,
+    roots: &RootBundle,
+    (csr, key): &(Csr, PrivateKeyPem),
+    request: impl FnOnce(Vec<u8>) -> api::IssueNodeCertificateRequest,
+) -> Result<NodeCredentials, NodeError> {
+    let csr = csr.pem().as_bytes().to_vec();
+    let mut client = NodeCaClient::new(channel);
+    let mut asked = tonic::Request::new(request(csr.clone()));
+    let version = MetadataValue::from_static(env!("CARGO_PKG_VERSION"));
+    asked.metadata_mut().insert(OWN_AGENT_LABEL, version);
+    let issued = timely(addr, client.issue_node_certificate(asked)).await?;
+    let issued = issued.into_inner();
+    for _ in 0..STATUS_ROUNDS_MAX {
+        let asked = api::NodeCertificateStatusRequest {
+            node_id: issued.node_id.clone(),
+        };
+        let reply = timely(addr, client.node_certificate_status(asked)).await?;
+        if let Some(chain) = signed(addr, reply.into_inner(), &csr)? {
+            return checked(roots, &chain, key.clone());
+        }
+    }
+    let text = "the certificate was not signed in time; try again".to_owned();
+    Err(NodeError::Refused {
+        addr: addr.to_owned(),
+        text,
+        transient: true,
+    })
+}
+
+/// The chain, if the answer is for this request.
+fn signed(
+    addr: &str,
+    reply: api::NodeCertificateStatusResponse,
+    csr: &[u8],
+) -> Result<Option<String>, NodeError> {
+    use api::issuance_status::State;
+    let status = reply.status.unwrap_or_default();
+    let certificate = reply.certificate.unwrap_or_default();
+    match status.state() {
+        State::Issued | State::Rotate if certificate.csr == csr => Ok(Some(
+            String::from_utf8_lossy(&certificate.certificate).into_owned(),
+        )),
+        State::Failed => {
+            let text = format!("the certificate was refused: {}", status.err);
+            Err(NodeError::Refused {
+                addr: addr.to_owned(),
+                text,
+                transient: false,
+            })
+        }
+        _ => Ok(None),
+    }
+}
+
+fn checked(
+    roots: &RootBundle,
+    chain: &str,
+    key: PrivateKeyPem,
+) -> Result<NodeCredentials, NodeError> {
+    NodeCredentials::check(roots.pem(), chain, key, clock::now()).map_err(NodeError::Credentials)
+}

@@ -1,0 +1,173 @@
+//! Founding a cluster: the root, this node's certificate, and what the first leader plants.
+
+use authority::Signing;
+use manager::clock;
+use manager::entropy::SystemEntropy;
+use manager::seed::Seed;
+use pki::csr::CheckedCsr;
+use pki::files::NodeCredentials;
+use pki::rotation::Signer;
+use pki::{CertificateOrder, Csr, PrivateKeyPem, RootCa, Serial};
+use storage::StateDir;
+use types::node::Availability;
+use types::{Cluster, ClusterId, NodeId, NodeRole, SecretBytes, defaults};
+
+use crate::config::AddressPool;
+use crate::error::NodeError;
+use crate::files::{self, ROOT_KEY_FILE};
+use crate::key_files;
+
+/// A founder's credentials and the seed of its cluster.
+pub struct Founded {
+    /// Credentials of this node.
+    pub node: NodeCredentials,
+    /// What the first leader plants.
+    pub seed: Seed,
+}
+
+fn failed(error: impl std::fmt::Display) -> NodeError {
+    NodeError::Identity(error.to_string())
+}
+
+/// Makes a new cluster's root and this node's manager certificate, and stores them.
+///
+/// # Errors
+/// If the system gives no randomness or the file system refuses.
+pub fn found(dir: &StateDir, availability: Availability) -> Result<Founded, NodeError> {
+    let founded = generate(availability)?;
+    key_files::write(dir.vault(), ROOT_KEY_FILE, founded.seed.root_key.expose())?;
+    files::store(dir, &founded.node)?;
+    dir.bind_cluster(&founded.seed.cluster_id.to_string())?;
+    Ok(founded)
+}
+
+/// Makes a new cluster's root and a manager's certificate.
+pub(crate) fn generate(availability: Availability) -> Result<Founded, NodeError> {
+    let now = clock::now();
+    let root = RootCa::generate(now, Serial::draw(&mut SystemEntropy)).map_err(failed)?;
+    let cluster_id = ClusterId::random(&mut SystemEntropy);
+    let node_id = NodeId::random(&mut SystemEntropy);
+    let (chain, key) = certificate(&root, cluster_id, node_id)?;
+    let node = NodeCredentials::check(root.certificate_pem(), &chain, key, now).map_err(failed)?;
+    let root_key = root.key_pem().expose().as_bytes().to_vec();
+    let seed = Seed {
+        cluster_id,
+        root_cert: root.certificate_pem().to_vec(),
+        root_key: SecretBytes::new(root_key),
+        own_chain: chain.into_bytes(),
+        availability,
+        address_pool: Vec::new(),
+        subnet_size: 0,
+        unlock_key: None,
+    };
+    Ok(Founded { node, seed })
+}
+
+/// A manager certificate signed by a root, and its key.
+///
+/// # Errors
+/// If the signing library refuses.
+pub(crate) fn certificate(
+    root: &RootCa,
+    cluster_id: ClusterId,
+    node_id: NodeId,
+) -> Result<(String, PrivateKeyPem), NodeError> {
+    let (csr, key) = Csr::generate().map_err(failed)?;
+    let csr = CheckedCsr::parse(csr.pem().as_bytes()).map_err(failed)?;
+    let order = CertificateOrder {
+        csr: &csr,
+        node_id,
+        role: NodeRole::Manager,
+        cluster_id,
+        now: clock::now(),
+        validity: defaults::NODE_CERT_EXPIRY,
+        serial: Serial::draw(&mut SystemEntropy),
+    };
+    let chain = pki::issue(root, &order).map_err(failed)?;
+    Ok((chain, key))
+}
+
+/// Credentials that a manager signs for itself with the root's key in its tables, or asks the
+/// external authority for where they hold none.
+///
+/// # Errors
+/// If the tables hold no root, or nobody signs.
+pub(crate) async fn recertify(
+    tables: &store::State,
+    node: NodeId,
+) -> Result<NodeCredentials, NodeError> {
+    let cluster = tables
+        .cluster()
+        .ok_or_else(|| failed("the replicated log holds no cluster"))?;
+    let mut cluster = Cluster::clone(cluster);
+    if !Signer::of(&cluster.root_ca).key.is_empty() {
+        cluster.spec.ca.external_cas.clear();
+    }
+    let signing = Signing {
+        cluster: &cluster,
+        shown: None,
+        now: clock::now(),
+        serial: Serial::draw(&mut SystemEntropy),
+    };
+    Box::pin(signing.manager(node)).await.map_err(failed)
+}
+
+/// The seed of a founder, until the cluster's tables hold everything.
+///
+/// # Errors
+/// If a file cannot be read.
+pub(crate) fn unfinished(
+    dir: &StateDir,
+    node: &NodeCredentials,
+    availability: Availability,
+    pool: AddressPool,
+) -> Result<Option<Seed>, NodeError> {
+    let path = dir.certificates().join(ROOT_KEY_FILE);
+    if !path.exists() {
+        return Ok(None);
+    }
+    Ok(Some(Seed {
+        cluster_id: node.identity.cluster_id,
+        root_cert: node.roots.pem().to_vec(),
+        root_key: SecretBytes::new(key_files::read(dir.vault(), ROOT_KEY_FILE)?),
+        own_chain: node.chain.pem().as_bytes().to_vec(),
+        availability,
+        address_pool: pool.ranges,
+        subnet_size: pool.subnet_size,
+        unlock_key: dir.vault().unlock_key(),
+    }))
+}
+
+/// Forgets the root's key: the cluster's tables hold it now.
+///
+/// # Errors
+/// If the file system refuses.
+pub(crate) fn finish(dir: &StateDir) -> Result<(), NodeError> {
+    let path = dir.certificates().join(ROOT_KEY_FILE);
+    // Or it could be sealed anew, and so be back.
+    let _turn = path.exists().then(|| dir.vault().turn());
+    // A disk that cannot be written refuses to remove even what is not there.
+    if !path.exists() {
+        return Ok(());
+    }
+    std::fs::remove_file(&path).map_err(|source| NodeError::File {
+        file: path.display().to_string(),
+        source,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_is_not_there_needs_no_removal() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = StateDir::open(temporary.path()).unwrap();
+        // Like a disk that is read-only, this refuses every removal, for another reason than that
+        // there is no such file.
+        std::fs::remove_dir(dir.certificates()).unwrap();
+        std::fs::write(dir.certificates(), "").unwrap();
+        finish(&dir).unwrap();
+    }
+}

@@ -1,0 +1,110 @@
+//! A running node as other servers of the same process use it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use agent::SessionFacts;
+use http::{Request, Response};
+use manager::Manager;
+use manager::ledger::Ledger;
+use tokio::sync::watch;
+use tonic::body::Body;
+use tower::Layer;
+use tower::util::{BoxCloneSyncService, MapRequest};
+use transport::{Credentials, GateLayer, Leader, PeerInfo};
+use types::NodeId;
+use types::node::NodeDescription;
+
+use crate::audit::AuditLayer;
+use crate::supervisor::Bearing;
+
+/// What generated clients call a manager over without a socket.
+pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
+
+/// The manager of this node.
+#[derive(Clone)]
+pub struct LocalManager {
+    /// Its tables.
+    pub ledger: Arc<Ledger>,
+    services: LocalChannel,
+    leader: watch::Receiver<Leader>,
+}
+
+impl LocalManager {
+    pub(crate) fn new(manager: &Manager, credentials: Arc<Credentials>) -> Self {
+        let gate = (
+            AuditLayer::default(),
+            GateLayer::new(credentials, manager.view()),
+        );
+        Self {
+            ledger: manager.ledger().clone(),
+            services: LocalChannel::new(gate.layer(manager.routes().prepare())),
+            leader: manager.leader(),
+        }
+    }
+
+    /// Its services as `peer` has them: behind the gate, and in the audit log.
+    pub fn channel(&self, peer: PeerInfo) -> LocalChannel {
+        let as_peer = move |mut request: Request<Body>| {
+            request.extensions_mut().insert(peer.clone());
+            request
+        };
+        LocalChannel::new(MapRequest::new(self.services.clone(), as_peer))
+    }
+
+    /// Whether it knows who leads.
+    pub fn knows_leader(&self) -> bool {
+        *self.leader.borrow() != Leader::Unknown
+    }
+}
+
+/// Follows a node through its changes of role.
+#[derive(Clone)]
+pub struct Handle {
+    pub(crate) credentials: Arc<Credentials>,
+    pub(crate) advertise_addr: String,
+    pub(crate) facts: watch::Receiver<Option<SessionFacts>>,
+    pub(crate) bearing: watch::Receiver<Option<Bearing>>,
+}
+
+impl Handle {
+    /// The node's id.
+    pub fn id(&self) -> NodeId {
+        self.credentials.identity().node_id
+    }
+
+    /// Where others reach it, `HOST:PORT`.
+    pub fn advertise_addr(&self) -> &str {
+        &self.advertise_addr
+    }
+
+    /// Its machine, once it has had a session.
+    pub fn description(&self) -> Option<Arc<NodeDescription>> {
+        self.facts.borrow().as_ref()?.node.description.clone()
+    }
+
+    /// Id and address of the managers that its last session named.
+    pub fn managers(&self) -> Vec<(Option<NodeId>, String)> {
+        let facts = self.facts.borrow();
+        let peers = facts.iter().flat_map(|facts| &facts.managers);
+        peers
+            .map(|(peer, _)| (peer.node, peer.addr.clone()))
+            .collect()
+    }
+
+    /// Its manager, while it has one.
+    pub fn manager(&self) -> Option<LocalManager> {
+        Some(self.bearing.borrow().as_ref()?.local.clone())
+    }
+
+    /// Done when the manager that it has now has stopped.
+    pub fn manager_stopped(&self) -> impl Future<Output = ()> + use<> {
+        let mut bearing = self.bearing.clone();
+        let runs = bearing.borrow_and_update().is_some();
+        async move {
+            if runs {
+                let _ended = bearing.changed().await;
+            }
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Tells operators what the registry of an image says, as the engine of this machine hears it.
+//! Never pulls anything.
+
+use std::sync::Arc;
+
+use executor::Executor;
+use tonic::{Request, Response, Status};
+use types::container::PullOptions;
+use wire::api;
+use wire::swarm::v1 as pb;
+
+/// Serves `swarm.v1.Images`.
+pub(crate) struct Images {
+    executor: Arc<dyn Executor>,
+}
+
+impl Images {
+    /// Asks through this executor.
+    pub(crate) fn new(executor: Arc<dyn Executor>) -> Self {
+        Self { executor }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::images_server::Images for Images {
+    async fn resolve(
+        &self,
+        request: Request<pb::ResolveImageRequest>,
+    ) -> Result<Response<pb::ResolveImageResponse>, Status> {
+        let pb::ResolveImageRequest {
+            image,
+            registry_auth,
+        } = request.into_inner();
+        let login = PullOptions { registry_auth };
+        let resolved = self.executor.resolve(&image, &login).await;
+        let resolved = resolved.map_err(|why| Status::failed_precondition(why.to_string()))?;
+        let resolved = resolved.unwrap_or_default();
+        Ok(Response::new(pb::ResolveImageResponse {
+            image: resolved.image,
+            platforms: resolved.platforms.iter().map(api::Platform::from).collect(),
+        }))
+    }
+}

@@ -1,0 +1,45 @@
+//! One supervisor for a machine: the agent always, the manager when the certificate says so.
+//!
+//! [`Node::start`] founds, joins or goes on with a cluster and returns when the node serves. From
+//! then on one task watches what the cluster says of this node: it renews the certificate when it
+//! is due or the role changes, starts and stops the manager as the role demands, and remembers
+//! where the managers are.
+
+mod absence;
+mod addresses;
+mod audit;
+mod comeback;
+mod config;
+mod connect;
+mod discovery;
+mod enroll;
+mod error;
+mod files;
+mod found;
+mod handle;
+mod images;
+mod key_files;
+mod leave;
+mod locked;
+mod metrics;
+mod node;
+mod protect;
+mod renewal;
+mod repair;
+mod restore;
+mod serve;
+mod skew;
+mod supervisor;
+
+pub use absence::{Handover, StandIn, TaskProcess};
+pub use addresses::Addresses;
+pub use audit::AUDIT_TARGET;
+pub use config::{AddressPool, Memory, NodeConfig, Runner, Start};
+pub use enroll::first as enroll;
+pub use error::NodeError;
+pub use found::{Founded, found};
+pub use handle::{Handle, LocalChannel, LocalManager};
+pub use leave::{Left, leave};
+pub use locked::{LOCKED, Locked, Unlocker};
+pub use node::{Node, Ready, Status};
+pub use restore::{Backup, describe_survivor};

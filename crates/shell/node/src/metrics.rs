@@ -1,0 +1,261 @@
+//! Metrics for Prometheus, with SwarmKit's names where it has them.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::Full;
+use hyper::body::Bytes;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use manager::health::Problem;
+use manager::ledger::Ledger;
+use store::State;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use types::state::ALL_STATES;
+use types::{ClusterId, NodeId, NodeState};
+
+use crate::error::NodeError;
+
+/// Who the metrics are of.
+#[derive(Clone, Copy)]
+pub(crate) struct Subject {
+    /// Cluster.
+    pub cluster: ClusterId,
+    /// Node.
+    pub node: NodeId,
+}
+
+type Tables = watch::Receiver<Option<Arc<Ledger>>>;
+type Bearing = watch::Receiver<Option<crate::supervisor::Bearing>>;
+
+/// Pause after the system refuses to accept, for example out of file descriptors.
+const ACCEPT_RETRY: Duration = Duration::from_secs(1);
+
+/// Connections at one time; the oldest makes room. Anybody may open them.
+const READERS_MAX: usize = 16;
+
+/// A connection has one request, and this long for it.
+const READER_LIFE: Duration = Duration::from_secs(10);
+
+/// Takes the address for metrics.
+///
+/// # Errors
+/// If it cannot be listened on.
+pub(crate) async fn bind(addr: SocketAddr) -> Result<TcpListener, NodeError> {
+    let bad = |e: std::io::Error| NodeError::Address {
+        flag: "--metrics-addr",
+        value: addr.to_string(),
+        why: e.to_string(),
+    };
+    TcpListener::bind(addr).await.map_err(bad)
+}
+
+/// Serves `/metrics` until the node ends.
+pub(crate) fn serve(listener: TcpListener, subject: Subject, mut tables: Tables, bearing: Bearing) {
+    tokio::spawn(async move {
+        let mut readers = VecDeque::<JoinHandle<()>>::new();
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                () = async { while tables.changed().await.is_ok() {} } => return,
+            };
+            let stream = match accepted {
+                Ok((stream, _)) => stream,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a reader of metrics");
+                    tokio::time::sleep(ACCEPT_RETRY).await;
+                    continue;
+                }
+            };
+            readers.retain(|reader| !reader.is_finished());
+            if readers.len() >= READERS_MAX
+                && let Some(oldest) = readers.pop_front()
+            {
+                oldest.abort();
+                // Its descriptor is free only then.
+                let _cancelled = oldest.await;
+            }
+            readers.push_back(tokio::spawn(answer(
+                stream,
+                subject,
+                tables.clone(),
+                bearing.clone(),
+            )));
+        }
+    });
+}
+
+async fn answer(stream: TcpStream, subject: Subject, tables: Tables, bearing: Bearing) {
+    let service = service_fn(move |request| {
+        std::future::ready(respond(&request, subject, &tables, &bearing))
+    });
+    let served = hyper::server::conn::http1::Builder::new()
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), service);
+    if let Ok(Err(error)) = tokio::time::timeout(READER_LIFE, served).await {
+        tracing::debug!(%error, "a reader of metrics went away");
+    }
+}
+
+fn respond<B>(
+    request: &Request<B>,
+    subject: Subject,
+    tables: &Tables,
+    bearing: &Bearing,
+) -> Result<Response<Full<Bytes>>, Infallible> {
+    let (status, body) = match request.uri().path() {
+        "/metrics" => {
+            let ledger = tables.borrow().clone();
+            let mut text = render(subject, ledger.as_deref());
+            if let (Some(ledger), Some(bearing)) = (ledger, &*bearing.borrow()) {
+                health(&mut text, &ledger, bearing.voter_progress.problems());
+            }
+            (200, text)
+        }
+        _ => (404, "metrics are at /metrics\n".to_owned()),
+    };
+    let mut response = Response::new(Full::new(Bytes::from(body)));
+    *response.status_mut() = http::StatusCode::from_u16(status).unwrap_or_default();
+    let kind = http::HeaderValue::from_static("text/plain; version=0.0.4");
+    response
+        .headers_mut()
+        .insert(http::header::CONTENT_TYPE, kind);
+    Ok(response)
+}
+
+/// The metrics as text (Prometheus exposition format 0.0.4).
+fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
+    let mut out = String::new();
+    let Subject { cluster, node } = subject;
+    gauge(
+        &mut out,
+        "swarm_node_info",
+        "Constant 1.",
+        [(format!("{{swarm_id=\"{cluster}\",node_id=\"{node}\"}}"), 1)],
+    );
+    let is_manager = usize::from(ledger.is_some());
+    gauge(
+        &mut out,
+        "swarm_node_manager",
+        "1 on managers.",
+        [(String::new(), is_manager)],
+    );
+    let Some(ledger) = ledger else { return out };
+    let leads = usize::from(ledger.leadership().is_some());
+    gauge(
+        &mut out,
+        "swarm_manager_leader",
+        "1 on the leader.",
+        [(String::new(), leads)],
+    );
+    let state = ledger.state();
+    nodes_and_tasks(&mut out, &state);
+    objects(&mut out, &state);
+    let version = usize::try_from(state.version()).unwrap_or(usize::MAX);
+    let help = "Transactions applied to the tables.";
+    gauge(
+        &mut out,
+        "swarm_store_version",
+        help,
+        [(String::new(), version)],
+    );
+    out
+}
+
+fn health(out: &mut String, ledger: &Ledger, mut problems: Vec<Problem>) {
+    problems.extend(ledger.differ_since().map(Problem::TablesDiffer));
+    let kinds = problems
+        .iter()
+        .map(|problem| (format!("{{kind=\"{}\"}}", problem.kind()), 1));
+    let help = "1 for each problem that this manager has; `swarmctl cluster status` explains it.";
+    gauge(out, "swarm_manager_problem", help, kinds);
+    let level = [(String::new(), ledger.state().feature_level() as usize)];
+    gauge(
+        out,
+        "swarm_manager_feature_level",
+        "Feature level of the cluster.",
+        level,
+    );
+}
+
+fn nodes_and_tasks(out: &mut String, state: &State) {
+    let of_state = |wanted: NodeState| {
+        let nodes = state.nodes().iter();
+        let count = nodes.filter(|n| n.status.state == wanted).count();
+        (format!("{{state=\"{}\"}}", wanted.name()), count)
+    };
+    let states = [
+        NodeState::Unknown,
+        NodeState::Down,
+        NodeState::Ready,
+        NodeState::Disconnected,
+    ];
+    let help = "Nodes by state.";
+    gauge(out, "swarm_manager_nodes", help, states.map(of_state));
+    let up = state
+        .nodes()
+        .iter()
+        .filter(|n| n.status.state != NodeState::Down);
+    let troubled = up.filter_map(|n| types::network_status::trouble(n)).count();
+    let help = "Nodes that report a network trouble; `swarmctl node ls` tells which.";
+    gauge(
+        out,
+        "swarm_manager_nodes_network_trouble",
+        help,
+        [(String::new(), troubled)],
+    );
+    let tasks = ALL_STATES.map(|s| (format!("{{state=\"{s}\"}}"), state.tasks().count(s)));
+    let help = "Tasks by observed state.";
+    gauge(out, "swarm_manager_tasks_total", help, tasks);
+}
+
+fn objects(out: &mut String, state: &State) {
+    for (kind, help, count) in [
+        ("services", "Services.", state.services().len()),
+        ("networks", "Networks.", state.networks().len()),
+        ("secrets", "Secrets.", state.secrets().len()),
+        ("configs", "Configs.", state.configs().len()),
+    ] {
+        let name = format!("swarm_manager_{kind}_total");
+        gauge(out, &name, help, [(String::new(), count)]);
+    }
+}
+
+fn gauge(
+    out: &mut String,
+    name: &str,
+    help: &str,
+    values: impl IntoIterator<Item = (String, usize)>,
+) {
+    // Writing to a string cannot fail.
+    let _infallible = writeln!(out, "# HELP {name} {help}\n# TYPE {name} gauge");
+    for (labels, value) in values {
+        let _infallible = writeln!(out, "{name}{labels} {value}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_says_that_it_is_no_manager() {
+        let subject = Subject {
+            cluster: ClusterId::MIN,
+            node: NodeId::MIN,
+        };
+        let text = render(subject, None);
+        assert!(text.contains("swarm_node_manager 0\n"));
+        assert!(
+            text.lines()
+                .all(|l| l.starts_with('#') || l.split(' ').count() == 2)
+        );
+    }
+}

@@ -1,0 +1,634 @@
+//! A node from its start to its end.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent::{Agent, AgentState, Peer, SessionError};
+use manager::Origin;
+use manager::force::Force;
+use pki::files::NodeCredentials;
+use seal::Protection;
+use storage::{LocalDb, LocalDbError, OpenOutcome, StateDir};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use transport::{Credentials, Leader, LocalListener};
+use types::node::{NodeDescription, TlsInfo};
+use types::{ClusterId, NodeId, NodeRole};
+
+use crate::absence::Handover;
+use crate::addresses::Addresses;
+use crate::config::{Memory, NodeConfig, Start};
+use crate::connect::{self, MemberConnect};
+use crate::error::NodeError;
+use crate::handle::Handle;
+use crate::restore::Backup;
+use crate::supervisor::{Bearing, Supervisor};
+use crate::{comeback, enroll, files, found, key_files, locked, metrics, repair, skew};
+
+/// How long a new node may take to serve.
+const READY_MAX: Duration = Duration::from_secs(60);
+
+/// When a node that is not ready first says what it waits for: ten times what is usual.
+const NOTICE_AFTER: Duration = Duration::from_secs(2);
+
+/// How often it says so again.
+const NOTICE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Advice for a node that reaches nobody.
+const IF_MOVED: &str = "if the managers have new addresses, name them with `swarmd run --manager`";
+
+/// A node that serves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ready {
+    /// Its cluster.
+    pub cluster_id: ClusterId,
+    /// Itself.
+    pub node_id: NodeId,
+    /// Its role.
+    pub role: NodeRole,
+    /// Where its manager is reached.
+    pub advertise_addr: String,
+    /// Join tokens (worker, manager), where this node leads a cluster it has just founded.
+    pub join_tokens: Option<(String, String)>,
+    /// The unlock key, where this node has just founded a cluster that locks its managers.
+    pub unlock_key: Option<seal::Key>,
+}
+
+/// What a running node is and does at the moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Status {
+    /// What its certificate says.
+    pub identity: pki::Identity,
+    /// What keeps it from serving, if anything.
+    pub waiting_for: Option<String>,
+}
+
+/// A running node.
+pub struct Node {
+    stop: CancellationToken,
+    task: JoinHandle<Result<(), NodeError>>,
+    state: watch::Receiver<AgentState>,
+    facts: watch::Receiver<Option<agent::SessionFacts>>,
+    bearing: watch::Receiver<Option<Bearing>>,
+    tables: watch::Receiver<Option<Arc<manager::ledger::Ledger>>>,
+    credentials: Arc<Credentials>,
+    addresses: Addresses,
+    vault: storage::Vault,
+    executor: Arc<dyn executor::Executor>,
+    processes: agent::Processes,
+    founded: bool,
+    resumed: bool,
+}
+
+/// What a start mode yields.
+struct Beginning {
+    credentials: NodeCredentials,
+    origin: Option<Origin>,
+    managers: Vec<Peer>,
+    /// The manager's port, taken before anything was made that would have to be undone.
+    port: Option<TcpListener>,
+}
+
+fn already(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
+    match repair::cluster(dir)? {
+        // One that was killed before it had a cluster may have left its keys.
+        None => key_files::discard(dir.vault()),
+        Some(cluster) => Err(NodeError::AlreadyMember {
+            action,
+            dir: dir.root().display().to_string(),
+            cluster,
+        }),
+    }
+}
+
+fn peer(addr: &str) -> Peer {
+    Peer {
+        node: None,
+        addr: addr.to_owned(),
+    }
+}
+
+/// Founds, joins or goes on with a cluster. What the node was told is stored before its directory
+/// belongs to the cluster: one that is killed in between would not find the managers again.
+async fn begin(
+    dir: &StateDir,
+    config: &NodeConfig,
+    addresses: &Addresses,
+    memory: &Memory,
+) -> Result<Beginning, NodeError> {
+    match &config.start {
+        Start::Init => {
+            already(dir, "init")?;
+            let port = Some(addresses.bind()?);
+            memory.store(dir)?;
+            let protection = Protection {
+                unlock_key: config.unlock_key.clone(),
+                version: 0,
+            };
+            let adopted = dir.vault().adopt(&protection);
+            adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
+            let founded = found::found(dir, config.availability)?;
+            let managers = vec![peer(&addresses.advertise)];
+            Ok(Beginning {
+                credentials: founded.node,
+                // The supervisor finds the seed on the disk, as after a crash.
+                origin: None,
+                managers,
+                port,
+            })
+        }
+        Start::Join { token, addr } => {
+            already(dir, "join")?;
+            // A worker needs the port as soon as it is promoted.
+            let port = addresses.bind()?;
+            let credentials = enroll::first(addr, token, config.availability, None).await?;
+            // A founder that was killed may have left its root's key. A manager that has one and is
+            // not let in would found a cluster of its own.
+            found::finish(dir)?;
+            memory.store(dir)?;
+            files::store(dir, &credentials)?;
+            dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
+            let manager = credentials.identity.role == NodeRole::Manager;
+            let origin = manager.then(|| Origin::Join(vec![addr.clone()]));
+            Ok(Beginning {
+                credentials,
+                origin,
+                managers: vec![peer(addr)],
+                port: manager.then_some(port),
+            })
+        }
+        // The supervisor stores what it was told: a node that has no room for that goes on.
+        &Start::Run {
+            force_new_cluster,
+            allow_second_cluster,
+        } => {
+            let managers = config.managers.clone();
+            let force = force_new_cluster.then_some(Force {
+                managers,
+                allow_second_cluster,
+            });
+            resume(dir, config, addresses, memory, force).await
+        }
+        Start::Restore { file, drill } => {
+            already(dir, "restore")?;
+            let port = Some(addresses.bind()?);
+            let backup = Backup::read(file, config.unlock_key.as_ref())?;
+            let credentials = backup.restore(dir, config, memory, *drill).await?;
+            Ok(Beginning {
+                credentials,
+                origin: None,
+                managers: vec![peer(&addresses.advertise)],
+                port,
+            })
+        }
+    }
+}
+
+/// The stored credentials, or new ones where those are lost or have expired.
+async fn credentials(
+    dir: &StateDir,
+    config: &NodeConfig,
+    memory: &Memory,
+    is_forced: bool,
+) -> Result<NodeCredentials, NodeError> {
+    let own = match files::load(dir).and_then(files::StoredFiles::check_but_clock) {
+        Ok(own) if comeback::has_expired(&own.identity) => own,
+        Ok(own) => return Ok(own),
+        Err(error) => return repair::credentials(dir, error).await,
+    };
+    if is_forced {
+        return comeback::from_log(dir, own).await;
+    }
+    let mut managers = memory.others(own.identity.node_id);
+    managers.extend(config.managers.iter().cloned());
+    comeback::at_start(dir, own, managers).await
+}
+
+async fn resume(
+    dir: &StateDir,
+    config: &NodeConfig,
+    addresses: &Addresses,
+    memory: &Memory,
+    mut force: Option<Force>,
+) -> Result<Beginning, NodeError> {
+    let credentials = credentials(dir, config, memory, force.is_some()).await?;
+    // The files may have been taken from another node's directory.
+    dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
+    let own = credentials.identity.node_id;
+    if credentials.identity.role == NodeRole::Manager && force.is_none() {
+        skew::check_manager(memory.others(own)).await?;
+    }
+    let mut managers: Vec<_> = memory.peers().collect();
+    if let Some(known) = managers.iter_mut().find(|peer| peer.node == Some(own)) {
+        known.addr.clone_from(&addresses.advertise);
+    }
+    managers.extend(config.given_managers().map(peer));
+    if managers.is_empty() {
+        if credentials.identity.role == NodeRole::Worker {
+            return Err(NodeError::NoManager);
+        }
+        managers.push(peer(&addresses.advertise));
+    }
+    if let Some(force) = &mut force {
+        force.managers.extend(memory.others(own));
+        if credentials.identity.role == NodeRole::Worker {
+            tracing::warn!("this node is a worker: --force-new-cluster has no effect");
+        }
+    }
+    let origin = force.map(Origin::ForceNewCluster);
+    Ok(Beginning {
+        credentials,
+        origin,
+        managers,
+        port: None,
+    })
+}
+
+/// The agent's database. Like a running agent, one that starts goes on without it where it cannot
+/// be used, for want of room most likely. What it holds is then soon out of date, and could start
+/// again what is long gone: it is removed.
+fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
+    let path = dir.worker().join("tasks.db");
+    let error = match LocalDb::open(&path) {
+        Ok((db, outcome)) => {
+            if let OpenOutcome::Replaced { .. } = &outcome {
+                tracing::error!(
+                    ?outcome,
+                    "the task database was damaged; it is rebuilt from the managers"
+                );
+            }
+            return Ok(Some(db));
+        }
+        Err(error @ LocalDbError::Locked { .. }) => {
+            return Err(NodeError::Agent(error.to_string()));
+        }
+        Err(error) => error,
+    };
+    tracing::error!(%error, "the node's tasks are kept in no database until it is started again");
+    let removed = std::fs::remove_dir_all(&path).and_then(|()| storage::sync_dir(&dir.worker()));
+    if let Err(error) = removed
+        && path.exists()
+    {
+        tracing::error!(%error, "what the task database holds is out of date and stays");
+    }
+    Ok(None)
+}
+
+/// The state directory, and what a node that goes on remembers.
+fn open(config: &NodeConfig) -> Result<(StateDir, Memory), NodeError> {
+    if !matches!(config.start, Start::Run { .. }) {
+        return Ok((StateDir::open(&config.state_dir)?, Memory::default()));
+    }
+    files::must_exist(&config.state_dir)?;
+    let dir = StateDir::open(&config.state_dir)?;
+    locked::unlock(&dir, config.unlock_key.as_ref())?;
+    let memory = repair::memory(&dir)?;
+    Ok((dir, memory))
+}
+
+/// Adds what a node is told with this start to what it remembers.
+fn note(memory: &mut Memory, config: &NodeConfig, addresses: &Addresses) {
+    if let Some(addr) = config
+        .given_managers()
+        .find(|addr| *addr != addresses.advertise)
+    {
+        memory.joined_through = addr.to_owned();
+    }
+    if config.address_pool.is_some() {
+        memory.address_pool.clone_from(&config.address_pool);
+    }
+    memory.runner.clone_from(&config.runner);
+    addresses.remember(memory);
+}
+
+/// Adds what the executor cannot know to the node's description.
+fn amend(
+    config: &Arc<NodeConfig>,
+    stored_tls: watch::Receiver<Option<TlsInfo>>,
+) -> Arc<dyn Fn(&mut NodeDescription) + Send + Sync> {
+    let config = config.clone();
+    Arc::new(move |description| {
+        if let Some(hostname) = &config.hostname {
+            description.hostname.clone_from(hostname);
+        }
+        let labels = &mut description.engine.labels;
+        labels.extend(config.labels.iter().map(|(k, v)| (k.clone(), v.clone())));
+        description.tls_info = stored_tls.borrow().clone();
+    })
+}
+
+impl Node {
+    /// Starts a node; it serves once [`Node::ready`] returns.
+    ///
+    /// # Errors
+    /// In one sentence: what was attempted, what is wrong, what to do.
+    pub async fn start(mut config: NodeConfig) -> Result<Self, NodeError> {
+        let resumed = matches!(config.start, Start::Run { .. });
+        let (dir, mut memory) = open(&config)?;
+        let addresses = Addresses::settle(&config, &memory)?;
+        let metrics = match config.metrics_addr {
+            Some(addr) => Some(metrics::bind(addr).await?),
+            None => None,
+        };
+        drop(LocalListener::bind(&config.control_socket).await?);
+        note(&mut memory, &config, &addresses);
+        // Boxed, for the sake of those who wait for a whole node.
+        let beginning = Box::pin(begin(&dir, &config, &addresses, &memory)).await?;
+        let credentials = Credentials::new(beginning.credentials)?;
+        memory.node_id = credentials.identity().node_id.to_string();
+        if let Start::Join { token, .. } = &mut config.start {
+            *token = String::new();
+        }
+        let config = Arc::new(config);
+        let machine = connect::machine(dir.root());
+        let connect = MemberConnect::new(credentials.clone(), addresses.listen, machine);
+        let (database, vault) = (database(&dir)?, dir.vault().clone());
+        let (shared, creds, addrs) = (config.clone(), credentials.clone(), addresses.clone());
+        let mut supervisor = Supervisor::new(dir, shared, creds, addrs, memory);
+        Box::pin(supervisor.begin(beginning.origin, beginning.port)).await?;
+        let identity = credentials.identity();
+        let agent = Agent::start(agent::Config {
+            node: identity.node_id,
+            executor: config.executor.clone(),
+            database,
+            connect: Arc::new(connect),
+            managers: beginning.managers,
+            amend: amend(&config, supervisor.stored_tls()),
+        });
+        let agent = match agent {
+            Ok(agent) => agent,
+            Err(error) => {
+                supervisor.stop_manager().await;
+                return Err(NodeError::Agent(error.to_string()));
+            }
+        };
+        if let Some(listener) = metrics {
+            let (cluster, node) = (identity.cluster_id, identity.node_id);
+            let subject = metrics::Subject { cluster, node };
+            metrics::serve(listener, subject, supervisor.tables(), supervisor.bearing());
+        }
+        let stop = CancellationToken::new();
+        let (state, bearing) = (agent.state(), supervisor.bearing());
+        let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
+        let task = tokio::spawn(supervisor.run(agent, stop.clone()));
+        Ok(Self {
+            stop,
+            task,
+            state,
+            facts,
+            bearing,
+            tables,
+            credentials,
+            addresses,
+            vault,
+            executor: config.executor.clone(),
+            processes,
+            founded: matches!(config.start, Start::Init),
+            resumed,
+        })
+    }
+
+    /// Waits until the node serves: its agent has a session, its manager knows a leader and votes.
+    /// While that takes its time, it tells what it waits for, in the log and through `tell`. A node
+    /// that resumes waits as long as it takes: the others may be down, and its tasks go on. So does
+    /// a new manager as long as the log keeps coming.
+    ///
+    /// # Errors
+    /// If a new node takes too long, or the node ends before.
+    pub async fn ready(&mut self, mut tell: impl FnMut(&Status)) -> Result<Ready, NodeError> {
+        let (bearing, state) = (self.bearing.clone(), self.state.clone());
+        let served = served(bearing, state, self.credentials.clone());
+        tokio::pin!(served);
+        let mut patience = Patience::new();
+        loop {
+            tokio::select! {
+                () = &mut served => break,
+                () = tokio::time::sleep_until(patience.next) => {
+                    let Some(waiting_for) = self.waiting_for() else { break };
+                    patience.pass(self.bearing.borrow().as_ref());
+                    if patience.is_over() && !self.resumed {
+                        return Err(NodeError::NotReady { secs: READY_MAX.as_secs(), waiting_for });
+                    }
+                    tracing::warn!(waiting_for, "not ready yet");
+                    tell(&self.status());
+                }
+                ended = &mut self.task => return Err(flatten(ended).err().unwrap_or_else(|| {
+                    NodeError::ManagerFailed("it ended before it was ready".into())
+                })),
+            }
+        }
+        let identity = self.credentials.identity();
+        Ok(Ready {
+            cluster_id: identity.cluster_id,
+            node_id: identity.node_id,
+            role: identity.role,
+            advertise_addr: self.addresses.advertise.clone(),
+            join_tokens: self.join_tokens(),
+            unlock_key: self.vault.unlock_key().filter(|_| self.founded),
+        })
+    }
+
+    fn join_tokens(&self) -> Option<(String, String)> {
+        let tables = self.tables.borrow().clone().filter(|_| self.founded)?;
+        let state = tables.state();
+        let tokens = &state.cluster()?.root_ca.join_tokens;
+        Some((tokens.worker.clone(), tokens.manager.clone()))
+    }
+
+    /// What the node is and does now.
+    pub fn status(&self) -> Status {
+        Status {
+            identity: pki::Identity::clone(&self.credentials.identity()),
+            waiting_for: self.waiting_for(),
+        }
+    }
+
+    /// What keeps the node from being ready.
+    fn waiting_for(&self) -> Option<String> {
+        if comeback::has_expired(&self.credentials.identity()) {
+            return Some(format!(
+                "this node's certificate has expired, and no leader has given it another yet; \
+                 {IF_MOVED}"
+            ));
+        }
+        let bearing = self.bearing.borrow().clone();
+        if let Some(Bearing {
+            leader,
+            voter_progress,
+            ..
+        }) = &bearing
+        {
+            if let Some(why) = voter_progress.waits_for(&self.addresses.advertise) {
+                return Some(why);
+            }
+            if *leader.borrow() == Leader::Unknown {
+                return Some(format!(
+                    "no leader is known: a majority of the managers must run and reach each \
+                     other; {IF_MOVED}"
+                ));
+            }
+        }
+        let is_manager = self.credentials.identity().role == NodeRole::Manager;
+        Some(match &*self.state.borrow() {
+            AgentState::WaitsForExecutor {
+                reason: Some(reason),
+            } => reason.clone(),
+            AgentState::Connecting { last: Some(why) } => match **why {
+                SessionError::Connect { .. } => format!("{why}; {IF_MOVED}"),
+                _ => why.to_string(),
+            },
+            AgentState::Connected { .. } if is_manager == bearing.is_some() => return None,
+            AgentState::Connected { .. } => {
+                "the node does not have the role yet that the cluster gave it".to_owned()
+            }
+            _ => "the agent has no session with a manager".to_owned(),
+        })
+    }
+
+    /// The tables of this node's manager, while it has one.
+    pub fn tables(&self) -> watch::Receiver<Option<Arc<manager::ledger::Ledger>>> {
+        self.tables.clone()
+    }
+
+    /// The keys of its state directory, by which this process can start it again.
+    pub fn vault(&self) -> &storage::Vault {
+        &self.vault
+    }
+
+    /// The node for other servers of this process.
+    pub fn handle(&self) -> Handle {
+        Handle {
+            credentials: self.credentials.clone(),
+            advertise_addr: self.addresses.advertise.clone(),
+            facts: self.facts.clone(),
+            bearing: self.bearing.clone(),
+        }
+    }
+
+    /// What a stand-in needs while this node is stopped; `None` if it would have nothing to do.
+    pub async fn handover(&self) -> Option<Handover> {
+        let (executor, managers) = (self.executor.as_ref(), self.handle().managers());
+        let tasks = self.processes.list().await;
+        Handover::of(&self.credentials, executor, managers, &tasks)
+    }
+
+    /// Waits until the node ends by itself.
+    ///
+    /// # Errors
+    /// Why it cannot go on.
+    pub async fn ended(&mut self) -> Result<(), NodeError> {
+        flatten((&mut self.task).await)
+    }
+
+    /// Stops the node; its tasks keep running.
+    ///
+    /// # Errors
+    /// Why it could not go on, if it had ended before.
+    pub async fn stop(self) -> Result<(), NodeError> {
+        self.stop.cancel();
+        flatten(self.task.await)
+    }
+}
+
+/// Done once the node serves, as what it is by then: its manager may end or begin meanwhile. Never
+/// if the node ends before, which its task tells.
+async fn served(
+    mut bearing: watch::Receiver<Option<Bearing>>,
+    state: watch::Receiver<AgentState>,
+    credentials: Arc<Credentials>,
+) {
+    let mut renewed = credentials.changes();
+    loop {
+        renewed.mark_unchanged();
+        let manager = bearing.borrow_and_update().clone();
+        let is_settled = manager.is_some() == (credentials.identity().role == NodeRole::Manager);
+        let changed = tokio::select! {
+            () = serves(manager, state.clone()), if is_settled => return,
+            changed = bearing.changed() => changed,
+            changed = renewed.changed() => changed,
+        };
+        if changed.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Done once the manager, if there is one, and the agent serve.
+async fn serves(manager: Option<Bearing>, mut state: watch::Receiver<AgentState>) {
+    let mut known = true;
+    if let Some(Bearing {
+        mut leader,
+        mut voter_progress,
+        ..
+    }) = manager
+    {
+        voter_progress.taken().await;
+        // What `wait_for` returns locks the value: it must not live on across the next wait.
+        known = leader.wait_for(|l| *l != Leader::Unknown).await.is_ok();
+    }
+    let connected = |s: &AgentState| matches!(s, AgentState::Connected { .. });
+    let session = state.wait_for(connected).await.is_ok();
+    if !known || !session {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// How long a node has been getting ready, and when it says so next.
+struct Patience {
+    next: Instant,
+    give_up: Instant,
+    applied: u64,
+}
+
+impl Patience {
+    fn new() -> Self {
+        let now = Instant::now();
+        Self {
+            next: now + NOTICE_AFTER,
+            give_up: now + READY_MAX,
+            applied: 0,
+        }
+    }
+
+    /// A moment for a notice has come. A log that keeps coming renews the patience.
+    fn pass(&mut self, manager: Option<&Bearing>) {
+        self.next = Instant::now() + NOTICE_PERIOD;
+        let applied = manager.map_or(0, |manager| manager.voter_progress.applied());
+        if applied > self.applied {
+            self.applied = applied;
+            self.give_up = self.give_up.max(Instant::now() + READY_MAX);
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        Instant::now() >= self.give_up
+    }
+}
+
+fn flatten(ended: Result<Result<(), NodeError>, tokio::task::JoinError>) -> Result<(), NodeError> {
+    ended.unwrap_or_else(|e| {
+        Err(NodeError::ManagerFailed(format!(
+            "its supervisor failed: {e}"
+        )))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_starts_without_a_database_that_cannot_be_opened_and_has_a_fresh_one_the_next_time() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = StateDir::open(temporary.path()).unwrap();
+        // A folder in the place of the file refuses to be opened, as a disk without room does.
+        let path = dir.worker().join("tasks.db");
+        std::fs::create_dir_all(path.join("db")).unwrap();
+        assert!(database(&dir).unwrap().is_none());
+        assert!(!path.exists());
+        assert!(database(&dir).unwrap().is_some());
+    }
+}

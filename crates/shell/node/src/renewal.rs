@@ -1,0 +1,128 @@
+//! When this node asks for its next certificate.
+
+use std::time::Duration;
+
+use manager::clock;
+use manager::entropy::SystemEntropy;
+use pki::Identity;
+use tokio::time::Instant;
+use types::Entropy;
+
+/// What the cluster wants is asked for again as after so many failures at most: 80 s. Each attempt
+/// may cost the cluster a certificate that this node cannot use.
+const FAILURES_IF_WANTED_MAX: u32 = 5;
+
+/// The plan of the next renewal.
+#[derive(Debug)]
+pub(crate) struct Renewal {
+    at: Instant,
+    /// The same after a failure, if the cluster wants another certificate than the one at hand.
+    at_if_wanted: Instant,
+    /// Attempts that failed, one after the other.
+    failures: u32,
+}
+
+impl Renewal {
+    /// The plan for a certificate that is good.
+    pub(crate) fn plan(identity: &Identity) -> Self {
+        let random = SystemEntropy.next_u64();
+        let at = pki::renew_at(identity.not_before, identity.not_after, random);
+        let at = Instant::now() + at.since(clock::now());
+        Self {
+            at,
+            at_if_wanted: at,
+            failures: 0,
+        }
+    }
+
+    /// When it is time. `wanted` says whether the cluster wants another certificate than the one
+    /// at hand: that waits for 80 s after a failure at most, not until a long pause is over.
+    pub(crate) fn at(&self, wanted: bool) -> Instant {
+        match wanted {
+            true => self.at.min(self.at_if_wanted),
+            false => self.at,
+        }
+    }
+
+    /// Whether a certificate is to be asked for now: it is time, or the cluster wants another than
+    /// the one at hand and no attempt has failed yet.
+    pub(crate) fn is_due(&self, wanted: bool) -> bool {
+        Instant::now() >= self.at(wanted) || (wanted && self.failures == 0)
+    }
+
+    /// Plans the next attempt after one that failed, and returns the pause until then.
+    pub(crate) fn failed(&mut self, identity: &Identity) -> Duration {
+        self.failures = self.failures.saturating_add(1);
+        let left = identity.not_after.since(clock::now());
+        let pause_after = |failures| pki::retry_delay(failures, left, SystemEntropy.next_u64());
+        let pause = pause_after(self.failures);
+        let shorter = pause_after(self.failures.min(FAILURES_IF_WANTED_MAX));
+        let now = Instant::now();
+        (self.at, self.at_if_wanted) = (now + pause, now + shorter);
+        pause
+    }
+
+    /// Plans anew by a clock that was turned. What failed may have failed because of it, and is
+    /// tried again at once.
+    pub(crate) fn clock_turned(&mut self, identity: &Identity) {
+        *self = match self.failures {
+            0 => Self::plan(identity),
+            _ => Self {
+                at: Instant::now(),
+                at_if_wanted: Instant::now(),
+                failures: 0,
+            },
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{ClusterId, NodeId, NodeRole};
+
+    use super::*;
+
+    fn fresh() -> Identity {
+        Identity {
+            node_id: NodeId::MIN,
+            role: NodeRole::Worker,
+            cluster_id: ClusterId::MIN,
+            not_before: clock::now(),
+            not_after: clock::now().plus(Duration::from_secs(90 * 86_400)),
+            serial: Vec::new(),
+            issuer_subject: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_renewal_that_failed_is_tried_at_once_when_the_clock_was_turned() {
+        let identity = fresh();
+        let mut renewal = Renewal::plan(&identity);
+        assert!(renewal.is_due(true) && !renewal.is_due(false));
+        renewal.failed(&identity);
+        assert!(!renewal.is_due(true), "there is a pause after a failure");
+        renewal.clock_turned(&identity);
+        assert!(renewal.is_due(false));
+    }
+
+    #[test]
+    fn what_the_cluster_wants_waits_for_a_minute_after_failures_and_not_for_the_long_pause() {
+        let identity = fresh();
+        let mut renewal = Renewal::plan(&identity);
+        for _ in 0..12 {
+            renewal.failed(&identity);
+        }
+        assert!(!renewal.is_due(true), "there is a pause all the same");
+        let soon = Instant::now() + Duration::from_secs(80);
+        assert!(renewal.at(true) <= soon);
+        assert!(renewal.at(false) > soon + Duration::from_secs(600));
+    }
+
+    #[test]
+    fn a_good_certificate_is_not_renewed_because_the_clock_was_turned() {
+        let identity = fresh();
+        let mut renewal = Renewal::plan(&identity);
+        renewal.clock_turned(&identity);
+        assert!(renewal.is_due(true) && !renewal.is_due(false));
+    }
+}

@@ -1,0 +1,178 @@
+//! A state directory that has lost a file: what the rest knows is rebuilt, and what is advised
+//! otherwise follows from what is still there.
+//!
+//! | lost | rebuilt from |
+//! |---|---|
+//! | `cluster` | the certificate, or the log |
+//! | `raft/member` | the log's members and the certificate |
+//! | a manager's certificates | the root's key in the log |
+//! | a manager's `state.json` | the log's members |
+
+use std::net::SocketAddr;
+
+use manager::offline::{MEMBER_FILE, Replayed, member_of};
+use pki::files::{KEY_FILE, NodeCredentials};
+use storage::{StateDir, StateDirError};
+use types::NodeId;
+
+use crate::config::{MEMORY_FILE, Memory};
+use crate::error::NodeError;
+use crate::{files, found};
+
+fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
+    dir.raft_log()
+        .exists()
+        .then(|| Replayed::read(dir))
+        .transpose()
+}
+
+/// The cluster that a directory belongs to, by whatever says so.
+///
+/// # Errors
+/// If something of a cluster is there and nothing says of which.
+pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
+    let stated = match dir.cluster_id() {
+        lost @ (Ok(None) | Err(StateDirError::Damaged { .. })) => lost,
+        read => return Ok(read?),
+    };
+    let of_log = || Some(replay(dir).ok()??.tables.cluster()?.id);
+    if let Some(id) = files::claimed(dir)
+        .map(|own| own.cluster_id)
+        .or_else(of_log)
+    {
+        dir.unbind_cluster()?;
+        dir.bind_cluster(&id.to_string())?;
+        tracing::warn!(cluster = %id, "the file `cluster` was missing or damaged and is rebuilt");
+        return Ok(Some(id.to_string()));
+    }
+    let knows_managers = !Memory::load(dir)?.managers.is_empty();
+    if knows_managers || files::has_raft_state(dir) || dir.certificates().join(KEY_FILE).exists() {
+        return Err(NodeError::Remains {
+            dir: dir.root().display().to_string(),
+        });
+    }
+    Ok(stated?)
+}
+
+/// Which node a directory is of, without asking the log.
+pub(crate) fn node(dir: &StateDir) -> Option<NodeId> {
+    let remembered = || Memory::load(dir).ok()?.node_id.parse().ok();
+    files::claimed(dir)
+        .map(|own| own.node_id)
+        .or_else(remembered)
+}
+
+/// What a node that goes on remembers; where that is lost, what its log knows of it.
+///
+/// # Errors
+/// If the directory belongs to no cluster, or the file system refuses.
+pub(crate) fn memory(dir: &StateDir) -> Result<Memory, NodeError> {
+    if cluster(dir)?.is_none() {
+        return Err(NodeError::NotMember {
+            dir: dir.root().display().to_string(),
+        });
+    }
+    let mut memory = Memory::load(dir)?;
+    if memory != Memory::default() {
+        return Ok(memory);
+    }
+    tracing::warn!(
+        "{MEMORY_FILE} is missing or damaged: addresses and executor that were given to this node \
+         before count only if they are given again"
+    );
+    // A log that cannot be read is reported when the manager starts.
+    if let Ok(Some(log)) = replay(dir) {
+        memory.managers = log.managers().collect();
+    }
+    let own = node(dir).and_then(|own| memory.managers.get(&own.to_string()));
+    if let Some(port) = own.and_then(|addr| addr.rsplit_once(':')?.1.parse().ok()) {
+        memory.listen_addr = SocketAddr::from(([0, 0, 0, 0], port)).to_string();
+    }
+    Ok(memory)
+}
+
+/// New credentials for a manager whose files failed with `error`.
+///
+/// # Errors
+/// That error, if it is not about a lost file or there is no log of which this node is a member.
+pub(crate) async fn credentials(
+    dir: &StateDir,
+    error: NodeError,
+) -> Result<NodeCredentials, NodeError> {
+    let lost = match &error {
+        NodeError::MissingFile { file } => format!("{file} is missing"),
+        NodeError::Credentials(why) => why.to_string(),
+        _ => return Err(error),
+    };
+    let Ok(Some(log)) = replay(dir) else {
+        return Err(error);
+    };
+    let is_member = |own: &NodeId| log.managers().any(|(id, _)| id == own.to_string());
+    let own = log
+        .node_of(&dir.raft())
+        .or_else(|| node(dir).filter(is_member));
+    let credentials = found::recertify(&log.tables, own.ok_or(error)?).await?;
+    tracing::warn!("{lost}; this manager has made new certificate files from its log");
+    Ok(credentials)
+}
+
+/// Makes the raft directory name its member again. If the log does not know this node, it names
+/// none, and the manager joins anew.
+///
+/// # Errors
+/// If the log cannot be read or the file system refuses.
+pub(crate) fn member(dir: &StateDir, own: NodeId) -> Result<(), NodeError> {
+    let raft = dir.raft();
+    if member_of(&raft).is_some() {
+        return Ok(());
+    }
+    let path = raft.join(MEMBER_FILE);
+    let failed = |source| NodeError::File {
+        file: path.display().to_string(),
+        source,
+    };
+    if let Some(log) = replay(dir)?
+        && log.name_member(&raft, own).map_err(failed)?
+    {
+        tracing::warn!("{} was missing or damaged and is rebuilt", path.display());
+    } else if path.exists() {
+        std::fs::remove_file(&path).map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Adds the way out to an error that says that the log has lost data.
+pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> NodeError {
+    let source = match error {
+        NodeError::Manager(source) if source.is_data_loss() || source.lacks_key() => source,
+        other => return other,
+    };
+    let (mut damage, mut remedy) = (source.to_string(), String::new());
+    if source.lacks_key() {
+        let file = dir.root().join(storage::KEYS_FILE);
+        damage += &format!(": {} is lost, damaged or of another time", file.display());
+    }
+    if has_peers {
+        let aside = storage::unused_name(&dir.raft(), "retired");
+        remedy = format!(
+            "while a majority of the managers runs, `mv {} {}` and `swarmd run` make this one \
+             join again, with its tasks; where no other manager is left, ",
+            dir.raft().display(),
+            aside.display()
+        );
+    }
+    remedy += "restore the state directory from a backup, or ";
+    remedy += &match source.end_mark() {
+        Some(mark) => format!(
+            "go on without what is missing: `rm {}` and `swarmd run{}`",
+            mark.display(),
+            if has_peers {
+                " --force-new-cluster"
+            } else {
+                ""
+            }
+        ),
+        None => "give the cluster up: `swarmd leave --force` and `swarmd init`".to_owned(),
+    };
+    NodeError::DamagedLog { damage, remedy }
+}

@@ -1,0 +1,220 @@
+//! Serving: the control socket always, the manager's port while there is a manager.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use executor::BoxFuture;
+use http::{Request, Response};
+use manager::Manager;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tonic::transport::Server;
+use tower::{Layer, Service, ServiceExt};
+use transport::{Closer, Credentials, GateLayer, Incoming, Listener, LocalListener};
+use wire::swarm::v1::images_server::ImagesServer;
+use wire::swarm::v1::lock_server::LockServer;
+
+use crate::audit::AuditLayer;
+use crate::error::NodeError;
+use crate::images::Images;
+use crate::locked::{LOCKED, LockApi, Unlocker};
+
+/// How long open calls may take to end when a server stops.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// A server that runs until it is stopped.
+pub(crate) struct Serving {
+    stop: CancellationToken,
+    closer: Closer,
+    task: JoinHandle<()>,
+}
+
+impl Serving {
+    fn start<L>(server: Server, incoming: Incoming, layer: L, routes: Routes) -> Self
+    where
+        L: Layer<Routes> + Clone + Send + Sync + 'static,
+        L::Service: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
+            + Clone
+            + Send
+            + Sync
+            + 'static,
+        <L::Service as Service<Request<Body>>>::Future: Send,
+    {
+        let stop = CancellationToken::new();
+        let closer = incoming.closer();
+        let signal = stop.clone().cancelled_owned();
+        let mut server = server.layer(layer);
+        let server = server.add_routes(routes);
+        let served = server.serve_with_incoming_shutdown(incoming, signal);
+        let task = tokio::spawn(async move {
+            if let Err(error) = served.await {
+                tracing::error!(%error, "a server ended");
+            }
+        });
+        Self { stop, closer, task }
+    }
+
+    /// Stops accepting, lets open calls end for a moment, then closes every connection. Afterwards
+    /// another server can have the address.
+    pub(crate) async fn stop(mut self) {
+        self.stop.cancel();
+        if tokio::time::timeout(GRACE, &mut self.task).await.is_err() {
+            self.closer.close();
+            // What does not end now ends with the process.
+            let _late = tokio::time::timeout(GRACE, self.task).await;
+        }
+        self.closer.freed().await;
+    }
+}
+
+/// Serves a manager on its port.
+///
+/// # Errors
+/// If the port cannot be gone on with.
+pub(crate) fn manager(
+    manager: &Manager,
+    credentials: Arc<Credentials>,
+    port: std::net::TcpListener,
+) -> Result<Serving, NodeError> {
+    let listener = Listener::over(port, credentials.clone())?;
+    let gate = (
+        AuditLayer::default(),
+        GateLayer::new(credentials, manager.view()),
+    );
+    let server = transport::server_builder();
+    Ok(Serving::start(
+        server,
+        listener.incoming(),
+        gate,
+        manager.routes(),
+    ))
+}
+
+/// Serves a manager on the control socket, and what operators ask of its machine.
+///
+/// # Errors
+/// If the socket cannot be made.
+pub(crate) async fn control(
+    manager: &Manager,
+    credentials: Arc<Credentials>,
+    path: &Path,
+    images: Images,
+    vault: storage::Vault,
+) -> Result<Serving, NodeError> {
+    let listener = LocalListener::bind(path).await?;
+    let gate = (
+        AuditLayer::default(),
+        GateLayer::new(credentials, manager.view()),
+    );
+    let routes = manager.routes().add_service(ImagesServer::new(images));
+    let routes = routes.add_service(LockServer::new(LockApi::Running(vault)));
+    Ok(Serving::start(
+        transport::local_server_builder(),
+        listener.incoming(),
+        gate,
+        routes,
+    ))
+}
+
+/// Answers on the control socket of a node that is no manager, with where the managers are.
+///
+/// # Errors
+/// If the socket cannot be made.
+pub(crate) async fn no_control(path: &Path, managers: &[String]) -> Result<Serving, NodeError> {
+    let listener = LocalListener::bind(path).await?;
+    let whereabouts = match managers {
+        [] => "run this command on a manager".to_owned(),
+        known => format!("run this command on a manager: {}", known.join(", ")),
+    };
+    let text = format!("this node is not a manager; {whereabouts}");
+    let layer = RefuseLayer {
+        text: text.into(),
+        except: None,
+    };
+    Ok(Serving::start(
+        transport::local_server_builder(),
+        listener.incoming(),
+        layer,
+        Routes::default(),
+    ))
+}
+
+/// Answers on the control socket of a locked manager: it takes the key, and refuses all else.
+///
+/// # Errors
+/// If the socket cannot be made.
+pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, NodeError> {
+    let listener = LocalListener::bind(path).await?;
+    let refuse = RefuseLayer {
+        text: LOCKED.into(),
+        except: Some("/swarm.v1.Lock/Unlock"),
+    };
+    Ok(Serving::start(
+        transport::local_server_builder(),
+        listener.incoming(),
+        (AuditLayer::default(), refuse),
+        Routes::new(LockServer::new(LockApi::Locked(unlocker))),
+    ))
+}
+
+/// Answers every call, but those of one method, with one refusal.
+#[derive(Clone)]
+struct RefuseLayer {
+    text: Arc<str>,
+    except: Option<&'static str>,
+}
+
+#[derive(Clone)]
+struct Refuse {
+    refusal: RefuseLayer,
+    routes: Routes,
+}
+
+impl Layer<Routes> for RefuseLayer {
+    type Service = Refuse;
+
+    fn layer(&self, routes: Routes) -> Refuse {
+        let refusal = self.clone();
+        Refuse { refusal, routes }
+    }
+}
+
+impl Service<Request<Body>> for Refuse {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Self::Error>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        if self.refusal.except == Some(request.uri().path()) {
+            return Box::pin(self.routes.clone().oneshot(request));
+        }
+        let status = Status::failed_precondition(self.refusal.text.to_string());
+        Box::pin(std::future::ready(Ok(status.into_http())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn the_socket_of_a_server_that_was_stopped_can_be_had_at_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("control.sock");
+        for round in 0..200 {
+            let serving = no_control(&path, &[]).await;
+            let serving = serving.unwrap_or_else(|e| panic!("round {round}: {e}"));
+            serving.stop().await;
+        }
+    }
+}

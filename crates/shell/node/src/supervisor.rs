@@ -1,0 +1,604 @@
+//! The supervisor: one task that makes the node follow what the cluster says of it.
+
+mod lapse;
+mod moving;
+
+use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent::{Agent, AgentState, SessionFacts};
+use manager::voter_progress::VoterProgress;
+use manager::{Ended, Manager, ManagerConfig, Origin};
+use pki::RootBundle;
+use pki::files::NodeCredentials;
+use storage::StateDir;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use transport::{Credentials, Dialer};
+use types::NodeRole;
+use types::node::{IssuanceState, TlsInfo};
+
+use crate::addresses::Addresses;
+use crate::config::{Memory, NodeConfig};
+use crate::discovery::Discovery;
+use crate::error::NodeError;
+use crate::handle::LocalManager;
+use crate::images::Images;
+use crate::protect::Protector;
+use crate::renewal::Renewal;
+use crate::serve::{self, Serving};
+use crate::{connect, enroll, files, found, repair, skew};
+
+/// Pause before something that failed is tried again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Budget of a manager's end: the process has ten seconds in all.
+const MANAGER_STOP_MAX: Duration = Duration::from_secs(4);
+
+/// How long the tasks of a removed node may take to end: most have ended after their grace period
+/// of seconds, and an executor that does not answer is not waited for.
+const VACATE_MAX: Duration = Duration::from_secs(120);
+
+/// A manager with its servers.
+struct Managing {
+    manager: Manager,
+    port: Serving,
+}
+
+/// What tells whether a manager serves.
+#[derive(Clone)]
+pub(crate) struct Bearing {
+    /// The leader as far as it knows.
+    pub leader: watch::Receiver<transport::Leader>,
+    /// Its place among the voters.
+    pub voter_progress: VoterProgress,
+    /// The way to it from this process.
+    pub local: LocalManager,
+}
+
+/// Everything the supervisor owns.
+pub(crate) struct Supervisor {
+    pub(crate) dir: StateDir,
+    pub(crate) config: Arc<NodeConfig>,
+    pub(crate) credentials: Arc<Credentials>,
+    pub(crate) addresses: Addresses,
+    pub(crate) memory: Memory,
+    managing: Option<Managing>,
+    control: Option<Serving>,
+    renewal: Renewal,
+    /// Whether the last attempt to follow the cluster failed.
+    is_behind: bool,
+    /// Whether the last attempt to store what the node knows succeeded.
+    is_kept: bool,
+    manager_out: watch::Sender<Option<Arc<manager::ledger::Ledger>>>,
+    bearing_out: watch::Sender<Option<Bearing>>,
+    stored_tls: watch::Sender<Option<TlsInfo>>,
+    clock: skew::Watch,
+    discovery: Discovery,
+    /// Whether the machine had the advertised address at the last look.
+    has_address: bool,
+    /// When clock and address are looked at next.
+    look_at: Instant,
+    /// When what does not match the cluster's word is tried again.
+    retry_at: Instant,
+}
+
+/// What woke the supervisor.
+enum Woken {
+    Facts,
+    RenewalDue,
+    AgentEnded,
+    Removed,
+    Duplicate(String),
+    ManagerEnded(Ended),
+    Retry,
+    LookDue,
+    Discovery(Option<(String, String)>),
+    Stop,
+}
+
+impl Supervisor {
+    /// A supervisor without a manager yet.
+    pub(crate) fn new(
+        dir: StateDir,
+        config: Arc<NodeConfig>,
+        credentials: Arc<Credentials>,
+        addresses: Addresses,
+        memory: Memory,
+    ) -> Self {
+        Self {
+            renewal: Renewal::plan(&credentials.identity()),
+            discovery: Discovery::new(),
+            has_address: !addresses.is_foreign(),
+            look_at: Instant::now() + skew::LOOK_PERIOD,
+            retry_at: Instant::now() + RETRY,
+            dir,
+            config,
+            credentials,
+            addresses,
+            memory,
+            managing: None,
+            control: None,
+            is_behind: false,
+            is_kept: true,
+            manager_out: watch::Sender::new(None),
+            bearing_out: watch::Sender::new(None),
+            stored_tls: watch::Sender::new(None),
+            clock: skew::Watch::start(),
+        }
+    }
+
+    /// The tables of this node's manager, while it has one.
+    pub(crate) fn tables(&self) -> watch::Receiver<Option<Arc<manager::ledger::Ledger>>> {
+        self.manager_out.subscribe()
+    }
+
+    /// How this node's manager stands, while it has one.
+    pub(crate) fn bearing(&self) -> watch::Receiver<Option<Bearing>> {
+        self.bearing_out.subscribe()
+    }
+
+    /// Whom this node would trust and who would have signed its certificate after a restart. It
+    /// reports that: a rotation must not go on with what a full disk did not take.
+    pub(crate) fn stored_tls(&self) -> watch::Receiver<Option<TlsInfo>> {
+        self.stored_tls.subscribe()
+    }
+
+    /// Runs until `stop`, or until the node cannot go on.
+    ///
+    /// # Errors
+    /// Why the node cannot go on.
+    pub(crate) async fn run(
+        mut self,
+        agent: Agent,
+        stop: CancellationToken,
+    ) -> Result<(), NodeError> {
+        let (mut facts, mut state) = (agent.facts(), agent.state());
+        let result = loop {
+            match self.next(&mut facts, &mut state, &stop).await {
+                Woken::Stop => break Ok(()),
+                Woken::Removed => break Err(self.vacate(&agent, &stop).await),
+                Woken::Duplicate(words) => break Err(NodeError::Duplicate(words)),
+                Woken::AgentEnded => {
+                    break Err(NodeError::Agent("it ended by itself".to_owned()));
+                }
+                Woken::ManagerEnded(Ended::Failed(failure)) => break Err(failure.into()),
+                Woken::ManagerEnded(Ended::Stopped) => self.stop_manager().await,
+                Woken::ManagerEnded(Ended::Removed) => {
+                    self.stop_manager().await;
+                    if let Err(error) = self.dir.retire_raft() {
+                        break Err(error.into());
+                    }
+                }
+                Woken::Discovery(found) => {
+                    match (found, &self.managing) {
+                        (Some((node, addr)), Some(own)) => {
+                            own.manager.hear_of([(&node, &addr)].into_iter())
+                        }
+                        _ => self.look_for_managers(),
+                    }
+                    continue;
+                }
+                Woken::LookDue => {
+                    self.look_at = Instant::now() + skew::LOOK_PERIOD;
+                    if !self.is_kept {
+                        self.keep();
+                    }
+                    self.look_at_clock().await;
+                    if !self.follow_address().await {
+                        continue;
+                    }
+                }
+                Woken::RenewalDue | Woken::Facts | Woken::Retry => {}
+            }
+            let newest = facts.borrow().clone();
+            // Managers that do not answer must not hold up the end of the process.
+            let followed = tokio::select! {
+                followed = self.follow(newest.as_ref(), &agent) => followed,
+                () = stop.cancelled() => break Ok(()),
+            };
+            self.is_behind = followed.is_err();
+            self.retry_at = Instant::now() + RETRY;
+            if let Err(error) = followed {
+                tracing::warn!(%error, "the node does not match what the cluster says yet");
+            }
+        };
+        agent.stop().await;
+        self.stop_manager().await;
+        if let Some(control) = self.control.take() {
+            control.stop().await;
+        }
+        result
+    }
+
+    /// The cluster has no such node any more and runs its tasks elsewhere, so they end here.
+    async fn vacate(&self, agent: &Agent, stop: &CancellationToken) -> NodeError {
+        tracing::warn!("this node was removed from its cluster; its tasks are stopped");
+        let tasks_left = tokio::select! {
+            left = agent.vacate(VACATE_MAX) => left,
+            () = stop.cancelled() => agent.vacate(Duration::ZERO).await,
+        };
+        NodeError::Removed { tasks_left }
+    }
+
+    /// Says so when the machine's clock was turned, and when that made it wrong. Nothing waits by
+    /// it, but certificates that this manager signs are dated by it.
+    async fn look_at_clock(&mut self) {
+        let Some((expected, found)) = self.clock.look() else {
+            return;
+        };
+        let (expected, found) = (skew::shown(expected), skew::shown(found));
+        tracing::warn!("the clock of this machine was turned from {expected} to {found}");
+        self.renewal.clock_turned(&self.credentials.identity());
+        if self.managing.is_some()
+            && let Err(error) = skew::check_manager(self.other_managers()).await
+        {
+            tracing::error!(%error, "certificates that this manager signs may be refused");
+        }
+    }
+
+    async fn next(
+        &mut self,
+        facts: &mut watch::Receiver<Option<SessionFacts>>,
+        state: &mut watch::Receiver<AgentState>,
+        stop: &CancellationToken,
+    ) -> Woken {
+        let ended = async {
+            match &self.managing {
+                Some(managing) => managing.manager.ended().await,
+                None => std::future::pending().await,
+            }
+        };
+        let wanted = self.wants_certificate(facts.borrow().as_ref());
+        // What fails before a renewal that is due must not be tried again without a pause.
+        let (renew_at, is_behind) = (self.renewal.at(wanted), self.is_behind);
+        let is_astray = self.wants_manager(facts.borrow().as_ref()) != self.managing.is_some();
+        tokio::select! {
+            () = stop.cancelled() => Woken::Stop,
+            ended = ended => Woken::ManagerEnded(ended),
+            dismissed = dismissed(state) => dismissed,
+            found = self.discovery.next(), if self.managing.is_some() => Woken::Discovery(found),
+            changed = facts.changed() => match changed {
+                Ok(()) => Woken::Facts,
+                Err(_) => Woken::AgentEnded,
+            },
+            () = sleep_until(renew_at), if !is_behind => Woken::RenewalDue,
+            () = sleep_until(self.look_at) => Woken::LookDue,
+            () = sleep_until(self.retry_at), if is_behind || is_astray => Woken::Retry,
+        }
+    }
+
+    fn role(&self) -> NodeRole {
+        self.credentials.identity().role
+    }
+
+    /// Whether a manager should run: the certificate allows it and nobody asked for its end.
+    fn wants_manager(&self, facts: Option<&SessionFacts>) -> bool {
+        let demoted = facts.is_some_and(|f| f.node.spec.desired_role == NodeRole::Worker);
+        self.role() == NodeRole::Manager && !demoted
+    }
+
+    /// Makes role, trust and memory follow the facts.
+    async fn follow(
+        &mut self,
+        facts: Option<&SessionFacts>,
+        agent: &Agent,
+    ) -> Result<(), NodeError> {
+        if let Some(facts) = facts {
+            // A session means that the cluster's tables hold this node, and with it the root's key.
+            found::finish(&self.dir)?;
+            self.remember(facts);
+            if let Some(managing) = &self.managing {
+                managing.manager.hear_of(self.memory.managers.iter());
+            }
+            self.trust(facts, agent)?;
+        }
+        if self.renewal.is_due(self.wants_certificate(facts)) {
+            self.renew(agent).await;
+        }
+        // A demotion may have been cut short before the log was gone. The certificate alone does
+        // not tell: a manager that has an old one needs its log.
+        let is_worker = facts.is_some_and(|f| f.node.role == NodeRole::Worker);
+        if is_worker && self.role() == NodeRole::Worker && self.managing.is_none() {
+            files::remove_logs(&self.dir)?;
+        }
+        match (self.role(), self.managing.is_some()) {
+            (NodeRole::Manager, false) if self.wants_manager(facts) => {
+                self.start_manager(None, None).await
+            }
+            (NodeRole::Worker, true) => {
+                self.stop_manager().await;
+                files::remove_logs(&self.dir)?;
+                self.serve_no_control().await
+            }
+            (_, false) if self.control.is_none() => self.serve_no_control().await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the cluster wants this node to have another certificate than the one at hand.
+    fn wants_certificate(&self, facts: Option<&SessionFacts>) -> bool {
+        let is_asked = |f: &SessionFacts| {
+            f.node.certificate.state == IssuanceState::Rotate || f.node.role != self.role()
+        };
+        facts.is_some_and(is_asked) || self.has_lapsed()
+    }
+
+    /// Stores credentials and memory as far as the disk does not hold them. The node serves without
+    /// that, so a full disk does not keep it from anything; it is tried again until it succeeds.
+    fn keep(&mut self) {
+        let current = self.credentials.current();
+        let node = current.node();
+        let stored = files::store(&self.dir, node);
+        if stored.is_ok() {
+            self.stored_tls
+                .send_replace(node.chain.tls_info(&node.roots).ok());
+        }
+        let stored = stored.and(self.memory.store(&self.dir));
+        let was_kept = std::mem::replace(&mut self.is_kept, stored.is_ok());
+        if let Err(error) = stored
+            && was_kept
+        {
+            tracing::warn!(%error, "this node goes on with what it cannot store, and tries again");
+        }
+    }
+
+    fn remember(&mut self, facts: &SessionFacts) {
+        let named = facts
+            .managers
+            .iter()
+            .filter_map(|(peer, _)| Some((peer.node?, peer)));
+        let managers: BTreeMap<_, _> = named
+            .map(|(node, peer)| (node.to_string(), peer.addr.clone()))
+            .collect();
+        if managers != self.memory.managers && !managers.is_empty() {
+            self.memory.managers = managers;
+            self.keep();
+        }
+    }
+
+    fn trust(&mut self, facts: &SessionFacts, agent: &Agent) -> Result<(), NodeError> {
+        let current = self.credentials.current();
+        let NodeCredentials { roots, chain, .. } = current.node();
+        if facts.root_ca.is_empty() || roots.pem() == facts.root_ca {
+            return Ok(());
+        }
+        let is_stale = |offered| pki::rotation::is_step_back(chain, roots, &offered);
+        if RootBundle::parse(&facts.root_ca).is_ok_and(is_stale) {
+            return Ok(());
+        }
+        self.credentials.replace_roots(&facts.root_ca)?;
+        self.keep();
+        tracing::info!("this node trusts the cluster's new root");
+        // The next session reports it.
+        agent.reconnect();
+        Ok(())
+    }
+
+    fn other_managers(&self) -> Vec<String> {
+        let known = self.memory.others(self.credentials.identity().node_id);
+        let mut given = self.config.managers.clone();
+        given.retain(|addr| *addr != self.addresses.advertise && !known.contains(addr));
+        [given, known].concat()
+    }
+
+    /// The managers to ask for a certificate, one after the other.
+    ///
+    /// This node's own is the first, and asked where it listens: the address that others reach it
+    /// at may be out of reach from here, and there may be no other manager. While it knows no
+    /// leader it could only keep the node waiting, and is the last.
+    fn issuers(&self) -> Vec<String> {
+        let mut issuers = self.other_managers();
+        if let Some(managing) = &self.managing {
+            let led = *managing.manager.leader().borrow() != transport::Leader::Unknown;
+            let place = if led { 0 } else { issuers.len() };
+            issuers.insert(place, connect::reachable(self.addresses.listen).to_string());
+        }
+        issuers
+    }
+
+    async fn renew(&mut self, agent: &Agent) {
+        match self.try_renew().await {
+            Ok(()) => {
+                self.keep();
+                self.plan_renewal();
+                tracing::info!(role = self.role().name(), "certificate renewed");
+                agent.reconnect();
+            }
+            Err(error) => {
+                let pause = self.renewal.failed(&self.credentials.identity());
+                tracing::warn!(%error, ?pause, "the certificate could not be renewed");
+            }
+        }
+    }
+
+    async fn try_renew(&self) -> Result<(), NodeError> {
+        let node = match self.has_lapsed() {
+            true => Box::pin(self.come_back()).await?,
+            false => self.next_certificate().await?,
+        };
+        if node.identity.role == NodeRole::Worker {
+            files::remove_retired_logs(&self.dir)?;
+        }
+        Ok(self.credentials.replace(node)?)
+    }
+
+    async fn next_certificate(&self) -> Result<NodeCredentials, NodeError> {
+        let dialer = Dialer::member(self.credentials.clone());
+        let roots = self.credentials.current().node().roots.clone();
+        let mut last = NodeError::NotRenewed {
+            addr: "any manager".to_owned(),
+            why: "none is known".to_owned(),
+        };
+        for manager in self.issuers() {
+            match enroll::renew(&dialer, &manager, &roots).await {
+                Ok(node) => return Ok(node),
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    fn plan_renewal(&mut self) {
+        self.renewal = Renewal::plan(&self.credentials.identity());
+    }
+
+    /// Starts the manager and its servers. The origin of the log follows from the disk where the
+    /// caller does not say.
+    ///
+    /// The port is taken first: without it nothing is begun, and whoever calls meanwhile waits for
+    /// the manager instead of being refused.
+    pub(crate) async fn start_manager(
+        &mut self,
+        origin: Option<Origin>,
+        port: Option<TcpListener>,
+    ) -> Result<(), NodeError> {
+        let port = match port {
+            Some(port) => port,
+            None => self.addresses.bind()?,
+        };
+        let identity = self.credentials.identity();
+        let raft_dir = self.dir.raft();
+        repair::member(&self.dir, identity.node_id)?;
+        let origin = match origin {
+            Some(origin) => origin,
+            None => self.origin()?,
+        };
+        let mut manager = Manager::start(ManagerConfig {
+            node_id: identity.node_id,
+            cluster_id: identity.cluster_id,
+            advertise_addr: self.addresses.advertise.clone(),
+            credentials: self.credentials.clone(),
+            raft_dir,
+            vault: self.dir.vault().clone(),
+            origin,
+            root_pem: self.credentials.current().node().roots.pem().to_vec(),
+        })
+        .await?;
+        manager.spawn(Protector::new(self.dir.vault().clone(), &manager).run());
+        let port = match serve::manager(&manager, self.credentials.clone(), port) {
+            Ok(port) => port,
+            Err(error) => {
+                manager.stop(MANAGER_STOP_MAX).await;
+                return Err(error);
+            }
+        };
+        if let Some(control) = self.control.take() {
+            control.stop().await;
+        }
+        let path = &self.config.control_socket;
+        let images = Images::new(self.config.executor.clone());
+        let (credentials, vault) = (self.credentials.clone(), self.dir.vault().clone());
+        let control = serve::control(&manager, credentials, path, images, vault).await;
+        self.manager_out
+            .send_replace(Some(manager.ledger().clone()));
+        self.bearing_out.send_replace(Some(Bearing {
+            leader: manager.leader(),
+            voter_progress: manager.voter_progress(),
+            local: LocalManager::new(&manager, self.credentials.clone()),
+        }));
+        self.managing = Some(Managing { manager, port });
+        match control {
+            Ok(control) => self.control = Some(control),
+            Err(error) => {
+                self.stop_manager().await;
+                return Err(error);
+            }
+        }
+        tracing::info!(addr = %self.addresses.advertise, "this node is a manager");
+        Ok(())
+    }
+
+    /// What the disk says of the log: whether it goes on, and whether the cluster was founded to
+    /// the end. A founder that never had a session founds again; nobody else was there.
+    fn origin(&self) -> Result<Origin, NodeError> {
+        let current = self.credentials.current();
+        let pool = self.memory.address_pool.clone().unwrap_or_default();
+        let seed = found::unfinished(&self.dir, current.node(), self.config.availability, pool)?;
+        let known = manager::offline::member_of(&self.dir.raft()).is_some();
+        Ok(match seed {
+            None if !known => match self.other_managers() {
+                none if none.is_empty() => {
+                    return Err(NodeError::LostLog {
+                        dir: self.dir.raft().display().to_string(),
+                    });
+                }
+                others => Origin::Join(others),
+            },
+            seed => Origin::Resume(seed),
+        })
+    }
+
+    /// Starts what the certificate at hand asks for, before there is a session. A manager that has
+    /// to join and is not let in is tried again when there is one, if it is still wanted.
+    ///
+    /// # Errors
+    /// Why the manager cannot start.
+    pub(crate) async fn begin(
+        &mut self,
+        origin: Option<Origin>,
+        port: Option<TcpListener>,
+    ) -> Result<(), NodeError> {
+        self.keep();
+        if self.role() == NodeRole::Manager {
+            match self.start_manager(origin, port).await {
+                // Demoted while it was down, or the others are down or busy: the agent finds out.
+                Err(NodeError::Manager(manager::StartError::Join(why))) => {
+                    tracing::warn!(
+                        why,
+                        "the managers did not let this node's in; it asks again"
+                    );
+                    return Ok(());
+                }
+                Err(error) => {
+                    let has_peers = !self.other_managers().is_empty();
+                    return Err(repair::with_remedy(error, &self.dir, has_peers));
+                }
+                Ok(()) => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn stop_manager(&mut self) {
+        if let Some(Managing { manager, port }) = self.managing.take() {
+            self.manager_out.send_replace(None);
+            self.bearing_out.send_replace(None);
+            manager.stop(MANAGER_STOP_MAX).await;
+            port.stop().await;
+            if let Some(control) = self.control.take() {
+                control.stop().await;
+            }
+            tracing::info!("the manager of this node has stopped");
+        }
+    }
+
+    async fn serve_no_control(&mut self) -> Result<(), NodeError> {
+        if let Some(control) = self.control.take() {
+            control.stop().await;
+        }
+        let managers: Vec<_> = self.memory.managers.values().cloned().collect();
+        self.control = Some(serve::no_control(&self.config.control_socket, &managers).await?);
+        Ok(())
+    }
+}
+
+/// Waits until a manager says that this node was removed, or that another machine is this node.
+async fn dismissed(state: &mut watch::Receiver<AgentState>) -> Woken {
+    loop {
+        if let AgentState::Connecting { last: Some(why) } = &*state.borrow_and_update() {
+            if why.says_removed() {
+                return Woken::Removed;
+            }
+            if let Some(words) = why.says_duplicate() {
+                return Woken::Duplicate(words.to_owned());
+            }
+        }
+        if state.changed().await.is_err() {
+            return Woken::AgentEnded;
+        }
+    }
+}

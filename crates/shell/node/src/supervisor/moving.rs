@@ -1,0 +1,62 @@
+//! A manager whose machine, or whose peers, have other addresses than the log says.
+
+use std::collections::BTreeSet;
+
+use transport::{Dialer, Leader};
+
+use super::Supervisor;
+use crate::addresses::Addresses;
+
+impl Supervisor {
+    /// Begins a round of discovery, if this node's manager knows no leader.
+    pub(super) fn look_for_managers(&mut self) {
+        let leader = self.managing.as_ref().map(|m| m.manager.leader());
+        if leader.is_none_or(|leader| *leader.borrow() != Leader::Unknown) {
+            return;
+        }
+        let own = self.credentials.identity().node_id;
+        let addrs: BTreeSet<_> = self
+            .config
+            .managers
+            .iter()
+            .chain(self.memory.managers.values())
+            .collect();
+        for addr in addrs {
+            self.discovery
+                .ask(Dialer::member(self.credentials.clone()), own, addr.clone());
+        }
+    }
+
+    /// Follows a machine that has lost the advertised address and has another. Returns whether it
+    /// did; the manager is stopped then, and tells the others when it is started again.
+    pub(super) async fn follow_address(&mut self) -> bool {
+        let had_address = std::mem::replace(&mut self.has_address, !self.addresses.is_foreign());
+        if self.has_address {
+            return false;
+        }
+        let old = &self.addresses.advertise;
+        if !self.addresses.is_dynamic() {
+            if had_address {
+                tracing::warn!(
+                    "this machine no longer has the address of {old}; restart swarmd with another \
+                     --advertise-addr, or with the name of a network interface to follow"
+                );
+            }
+            return false;
+        }
+        let settled = Addresses::settle(&self.config, &self.memory).ok();
+        let Some(new) = settled.filter(|new| new.advertise != *old) else {
+            return false;
+        };
+        tracing::warn!(
+            old,
+            new = new.advertise,
+            "the address of this machine has changed"
+        );
+        new.remember(&mut self.memory);
+        self.addresses = new;
+        self.keep();
+        self.stop_manager().await;
+        true
+    }
+}

@@ -1,0 +1,589 @@
+//! The raft thread: the one owner of consensus.
+//!
+//! It waits for anything to happen, takes in everything that has happened, and then carries out
+//! what consensus wants done. Inputs taken in together share one write. It never waits for a disk,
+//! a peer or the state machine: those have threads and tasks of their own.
+//!
+//! # A full disk
+//!
+//! While the log's disk has no room for entries, this member
+//! - rejects proposals, and as leader gives leadership to another voter: the cluster goes on;
+//! - ignores entries from a leader as if they were lost; the leader sends them again later;
+//! - receives a snapshot only if the reserve stays free, and removes the ones before it;
+//! - writes a snapshot of its own only if half of the reserve stays free;
+//! - goes on voting, answering heartbeats and recording both: hard state is small and has a reserve
+//!   on the disk. A member that stopped voting could cost a cluster its quorum for nothing: its
+//!   vote promises nothing about entries that it has not acknowledged.
+//!
+//! When there is room again, it goes on by itself.
+
+use std::collections::BTreeMap;
+use std::mem::{Discriminant, discriminant};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use consensus::{
+    Apply, Consensus, Effects, Input, Message, MessageKind, MessageRefused, Persist, RaftId, Role,
+    SnapshotMeta,
+};
+use storage::{SnapshotError, SnapshotInfo, SnapshotMark, SnapshotStore};
+use tokio::sync::{mpsc, watch};
+use tokio::time::MissedTickBehavior;
+
+use crate::api::{Config, Disk, Failure, ProposeError, Status, Stopped};
+use crate::apply_thread::ApplyTask;
+use crate::events::{Event, EventSender};
+use crate::handle::{Control, Proposal, ReadReply};
+use crate::log_thread::{DiskGauge, LogTask};
+use crate::peers::Peers;
+use crate::requests::{Requests, Waiter};
+use crate::snapshotter::{self, SnapshotPolicy};
+
+/// Inputs of one kind taken in at once, so that a flood of one kind does not starve the others.
+const TAKE: usize = 1_024;
+/// Entries handed out and not yet applied, above which proposals are refused: the state machine
+/// cannot keep up, and waiting entries take memory.
+const APPLY_LAG_ENTRIES_MAX: u64 = 65_536;
+/// Ticks between two attempts of a leader with a full disk to give leadership away.
+const HAND_OVER_TICKS: u64 = 20;
+
+/// What comes in from other threads and tasks.
+pub(crate) struct Inbox {
+    pub(crate) events: mpsc::UnboundedReceiver<Event>,
+    pub(crate) messages: mpsc::Receiver<Message>,
+    pub(crate) controls: mpsc::Receiver<Control>,
+    pub(crate) proposals: mpsc::Receiver<Proposal>,
+    pub(crate) reads: mpsc::Receiver<ReadReply>,
+}
+
+/// The state of the raft thread.
+pub(crate) struct Driver {
+    pub(crate) config: Config,
+    pub(crate) consensus: Consensus,
+    pub(crate) peers: Arc<dyn Peers>,
+    pub(crate) snapshots: SnapshotStore,
+    pub(crate) log: Sender<LogTask>,
+    pub(crate) apply: Sender<ApplyTask>,
+    pub(crate) events: EventSender,
+    pub(crate) gauge: DiskGauge,
+    pub(crate) status: watch::Sender<Arc<Status>>,
+    pub(crate) requests: Requests,
+    /// The chain of proposals whose beginning is missing from the log. Chains are used one after
+    /// the other, so the latest broken one is all there is to know.
+    pub(crate) broken_chain: Option<u64>,
+    pub(crate) policy: SnapshotPolicy,
+    /// The newest snapshot that is durable.
+    pub(crate) newest: Option<SnapshotInfo>,
+    pub(crate) applied: u64,
+    pub(crate) handed_out: u64,
+    pub(crate) ticks: u64,
+    /// Why a message of each member was refused last.
+    pub(crate) refusals: BTreeMap<RaftId, Discriminant<MessageRefused>>,
+    /// Does what waits for the log and the state machine, where they have no threads.
+    pub(crate) inline: Option<Box<dyn FnMut() + Send>>,
+}
+
+/// Why the loop ended.
+pub(crate) type Ended = Result<(), Failure>;
+
+enum Woken {
+    Tick,
+    Event(Event),
+    Message(Message),
+    Control(Control),
+    Proposal(Proposal),
+    Read(ReadReply),
+    Closed,
+}
+
+// === impl Driver ===
+
+impl Driver {
+    /// Runs until asked to stop, until every handle is gone, or until something fails.
+    pub(crate) async fn run(&mut self, inbox: &mut Inbox) -> Ended {
+        let mut ticker = tokio::time::interval(self.config.tick);
+        // After a pause of this process time has passed for the others too; catching up on ticks
+        // would only make it campaign at once.
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.carry_out()?;
+        self.greet();
+        loop {
+            let woken = tokio::select! {
+                biased;
+                _ = ticker.tick() => Woken::Tick,
+                Some(event) = inbox.events.recv() => Woken::Event(event),
+                Some(message) = inbox.messages.recv() => Woken::Message(message),
+                control = inbox.controls.recv() => control.map_or(Woken::Closed, Woken::Control),
+                Some(proposal) = inbox.proposals.recv() => Woken::Proposal(proposal),
+                Some(read) = inbox.reads.recv() => Woken::Read(read),
+            };
+            if self.take_in(woken, inbox)?.is_break() {
+                return Ok(());
+            }
+            self.carry_out()?;
+        }
+    }
+
+    /// Opens the links before there is anything to say: a member that was removed while it was off
+    /// hears of that before it can take part in an election.
+    fn greet(&self) {
+        let membership = self.consensus.status().membership;
+        for member in membership.voters.iter().filter(|id| **id != self.config.id) {
+            self.peers.greet(*member);
+        }
+    }
+
+    /// Takes in what woke the thread and whatever else is waiting.
+    fn take_in(&mut self, woken: Woken, inbox: &mut Inbox) -> Result<ControlFlow<()>, Failure> {
+        let mut readers = Vec::new();
+        match woken {
+            Woken::Tick => self.tick(),
+            Woken::Event(event) => self.event(event)?,
+            Woken::Message(message) => self.message(message),
+            Woken::Control(control) => {
+                if self.control(control).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            Woken::Proposal(proposal) => self.propose(proposal),
+            Woken::Read(read) => readers.push(read),
+            Woken::Closed => return Ok(ControlFlow::Break(())),
+        }
+        while let Ok(event) = inbox.events.try_recv() {
+            self.event(event)?;
+        }
+        for message in take(&mut inbox.messages) {
+            self.message(message);
+        }
+        for proposal in take(&mut inbox.proposals) {
+            self.propose(proposal);
+        }
+        readers.extend(take(&mut inbox.reads));
+        if !readers.is_empty() {
+            let id = self.requests.add_reads(readers);
+            self.consensus.handle(Input::ReadIndex { id });
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn tick(&mut self) {
+        self.ticks += 1;
+        self.consensus.handle(Input::Tick);
+        self.requests.forget_abandoned();
+        if self.gauge.is_full()
+            && self.consensus.status().role == Role::Leader
+            && self.ticks.is_multiple_of(HAND_OVER_TICKS)
+        {
+            // Nobody waits for the outcome: without a successor this member goes on leading.
+            let id = self.requests.anonymous();
+            self.consensus
+                .handle(Input::TransferLeader { id, to: None });
+        }
+        self.maybe_snapshot();
+    }
+
+    fn message(&mut self, message: Message) {
+        if self.gauge.is_full() && !message.entries.is_empty() {
+            return;
+        }
+        self.consensus.handle(Input::Step(message));
+    }
+
+    fn propose(&mut self, proposal: Proposal) {
+        let Proposal {
+            term,
+            chain,
+            data,
+            reply,
+        } = proposal;
+        let refused = if chain.is_some() && chain == self.broken_chain {
+            Some(ProposeError::ChainBroken)
+        } else if self.gauge.is_full() {
+            Some(ProposeError::DiskFull)
+        } else if self.handed_out - self.applied > APPLY_LAG_ENTRIES_MAX {
+            Some(ProposeError::Overloaded)
+        } else {
+            None
+        };
+        if let Some(why) = refused {
+            self.broken_chain = chain.or(self.broken_chain);
+            // A caller that gave up does not want the answer.
+            let _gone = reply.send(Err(why));
+            return;
+        }
+        let id = self.requests.add(Waiter::Proposal(reply));
+        self.consensus.handle(Input::Propose { id, term, data });
+        if self.consensus.has_refused(id) {
+            self.broken_chain = chain.or(self.broken_chain);
+        }
+    }
+
+    fn control(&mut self, control: Control) -> ControlFlow<()> {
+        match control {
+            Control::Change(change, reply) => {
+                let id = self.requests.add(Waiter::Change(reply));
+                self.consensus.handle(Input::Change { id, change });
+            }
+            Control::Transfer(to, reply) => {
+                let id = self.requests.add(Waiter::Change(reply));
+                self.consensus.handle(Input::TransferLeader { id, to });
+            }
+            Control::Retain(retention) => {
+                self.policy.set_entries_max(retention.snapshot_entries);
+                self.config.retention = retention;
+            }
+            // When the log thread is gone, its failure is on its way here.
+            Control::Reseal(reply) => drop(self.log.send(LogTask::Reseal(reply))),
+            Control::Shutdown => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn event(&mut self, event: Event) -> Ended {
+        match event {
+            Event::Persisted { number } => self.consensus.handle(Input::Persisted { number }),
+            Event::Applied {
+                index,
+                entries,
+                bytes,
+            } => {
+                self.applied = index;
+                self.policy.applied(entries, bytes);
+                self.consensus.handle(Input::Applied { index });
+                self.requests.applied(index);
+                self.maybe_snapshot();
+            }
+            Event::Restored(info) => {
+                let (store, keep) = (self.snapshots.clone(), self.config.retention.keep_snapshots);
+                snapshotter::prune(store, info.id.index, keep, self.config.threads);
+                self.newest = Some(info);
+                self.policy.restored();
+            }
+            Event::Captured { index, source } => match self.consensus.snapshot_meta() {
+                // Nothing but this very event stands between the applied index and the capture.
+                Some(meta) if meta.index == index => {
+                    let (store, keep) =
+                        (self.snapshots.clone(), self.config.retention.keep_snapshots);
+                    let (events, threads) = (self.events.clone(), self.config.threads);
+                    snapshotter::write((store, keep), meta, source, events, threads);
+                }
+                _ => self.policy.missed(Instant::now()),
+            },
+            Event::Written { meta, result } => self.snapshot_written(meta, result),
+            // The status below shows it.
+            Event::DiskChanged => self.make_room(),
+            Event::Failed(failure) => return Err(failure),
+            Event::Unreachable(member) => self.consensus.handle(Input::Unreachable(member)),
+            Event::SnapshotSent { to, ok } => {
+                self.consensus.handle(Input::SnapshotSent { to, ok });
+            }
+            Event::ToldRemoved { by, fork } => {
+                self.consensus.handle(Input::ToldRemoved { by, fork });
+            }
+            Event::Gone(member) => self.consensus.handle(Input::Gone(member)),
+            Event::ToldDuplicate { original } => {
+                // Two that start at once may both be refused. The log knows which one stays.
+                let membership = self.consensus.status().membership;
+                let own = membership.members.get(&self.config.id);
+                if own.is_some_and(|own| own.addr == original) {
+                    return Err(Failure::Duplicate { original });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn maybe_snapshot(&mut self) {
+        if self.policy.begin(Instant::now()) {
+            // When the apply thread is gone, its failure is on its way here.
+            let _gone = self.apply.send(ApplyTask::Capture);
+        }
+    }
+
+    fn snapshot_written(
+        &mut self,
+        meta: SnapshotMeta,
+        result: Result<SnapshotInfo, SnapshotError>,
+    ) {
+        let info = match result {
+            Ok(info) => info,
+            Err(e) => {
+                if self.policy.failed(Instant::now()) {
+                    tracing::warn!(index = meta.index, error = %e, "snapshot could not be written");
+                }
+                return;
+            }
+        };
+        self.policy.finished();
+        // One that was received meanwhile has taken its place in the log. The state machine may
+        // still be restoring it, so that it is not the newest yet.
+        let replaced = self.consensus.first_index() > meta.index + 1;
+        let newest = self.newest.as_ref();
+        if replaced || newest.is_some_and(|newest| newest.id.index >= meta.index) {
+            return;
+        }
+        let keep_entries = self.entries_to_keep(meta.index);
+        self.newest = Some(info);
+        let mark = SnapshotMark {
+            index: meta.index,
+            term: meta.term,
+        };
+        self.consensus.handle(Input::Compact {
+            snapshot: meta,
+            keep_entries,
+        });
+        let keep_from = self.consensus.first_index();
+        // When the log thread is gone, its failure is on its way here.
+        let _gone = self.log.send(LogTask::Truncate { mark, keep_from });
+    }
+
+    /// How many entries before the end of a new snapshot, `index`, stay in the log: those for slow
+    /// followers, and all after the snapshot before it, which serves should the new one turn out
+    /// damaged. Before the first one that is the empty state.
+    fn entries_to_keep(&self, index: u64) -> u64 {
+        let for_followers = self.config.retention.keep_entries;
+        if self.gauge.is_full() {
+            // The log has to shrink before it can take entries again.
+            return for_followers;
+        }
+        let before = self.newest.as_ref().map_or(0, |newest| newest.id.index);
+        for_followers.max(index.saturating_sub(before))
+    }
+
+    /// Shortens the log on a full disk to what slow followers need. The next snapshot would do so,
+    /// and may never come: without room nothing is proposed.
+    fn make_room(&self) {
+        let newest = self.newest.as_ref().filter(|_| self.gauge.is_full());
+        let Some(SnapshotInfo { id, .. }) = newest else {
+            return;
+        };
+        let mark = SnapshotMark {
+            index: id.index,
+            term: id.term,
+        };
+        let keep_from = id.index.saturating_sub(self.config.retention.keep_entries) + 1;
+        // When the log thread is gone, its failure is on its way here.
+        let _gone = self.log.send(LogTask::Truncate { mark, keep_from });
+    }
+
+    /// Does what consensus wants, in the order that it demands.
+    fn carry_out(&mut self) -> Ended {
+        while let Some(effects) = self.consensus.ready() {
+            let Effects {
+                persist,
+                send,
+                apply,
+                reads,
+                rejected,
+                refused,
+                tell_removed,
+                want_snapshot,
+                status,
+            } = effects;
+            self.persist(persist);
+            self.send(send);
+            if let Some(status) = status {
+                self.peers.membership(&status.membership);
+                // Before the callers of what follows are answered: a change that is acknowledged
+                // shows in the status.
+                self.publish();
+            }
+            self.hand_out(apply);
+            if !reads.is_empty() {
+                // A reader finds in the status what it was promised.
+                self.publish();
+            }
+            for read in reads {
+                self.requests.read_ready(read.id, read.index);
+            }
+            for (id, why) in rejected {
+                self.requests.reject(id, why);
+            }
+            for member in tell_removed {
+                self.peers.tell_removed(member);
+            }
+            for (peer, why) in refused {
+                self.refused(peer, why)?;
+            }
+            if want_snapshot {
+                self.policy.want();
+                self.maybe_snapshot();
+            }
+        }
+        if let Some(work) = &mut self.inline {
+            work();
+        }
+        self.publish();
+        Ok(())
+    }
+
+    fn refused(&mut self, peer: RaftId, why: MessageRefused) -> Ended {
+        if let MessageRefused::LogLost(index) = why {
+            return Err(Failure::OldCopy {
+                leader: peer,
+                index,
+            });
+        }
+        // A leader repeats itself with every heartbeat.
+        if self.refusals.insert(peer, discriminant(&why)) != Some(discriminant(&why)) {
+            tracing::warn!(%peer, %why, "refused a raft message");
+        }
+        Ok(())
+    }
+
+    fn persist(&mut self, persist: Option<Persist>) {
+        if let Some(persist) = persist {
+            // When the log thread is gone, its failure is on its way here.
+            let _gone = self.log.send(LogTask::Persist(persist));
+        }
+    }
+
+    fn hand_out(&mut self, apply: Vec<Apply>) {
+        if apply.is_empty() {
+            return;
+        }
+        let mut work = Vec::with_capacity(apply.len());
+        for apply in apply {
+            let done = match &apply {
+                Apply::Entry(entry) => {
+                    self.handed_out = entry.index;
+                    entry
+                        .id
+                        .and_then(|id| self.requests.handed_out(id, entry.index))
+                }
+                Apply::Snapshot(meta) => {
+                    self.handed_out = meta.index;
+                    None
+                }
+            };
+            work.push((apply, done));
+        }
+        // When the apply thread is gone, its failure is on its way here.
+        let _gone = self.apply.send(ApplyTask::Apply(work));
+    }
+
+    fn send(&mut self, messages: Vec<Message>) {
+        let mut by_receiver: BTreeMap<RaftId, Vec<Message>> = BTreeMap::new();
+        for message in messages {
+            if message.kind == MessageKind::Snapshot {
+                self.send_snapshot(message);
+            } else {
+                by_receiver.entry(message.to).or_default().push(message);
+            }
+        }
+        for (to, messages) in by_receiver {
+            self.peers.send(to, messages);
+        }
+    }
+
+    fn send_snapshot(&mut self, message: Message) {
+        let to = message.to;
+        match self.snapshot_file(&message) {
+            Some(file) => self.peers.send_snapshot(to, message, file),
+            None => {
+                self.policy.want();
+                self.consensus.handle(Input::SnapshotSent { to, ok: false });
+            }
+        }
+    }
+
+    fn snapshot_file(&self, message: &Message) -> Option<storage::SnapshotFile> {
+        let meta = message.snapshot.as_ref()?;
+        let info = self
+            .newest
+            .as_ref()
+            .filter(|info| info.id.index == meta.index)?;
+        match self.snapshots.file(info) {
+            Ok(file) => Some(file),
+            Err(e) => {
+                tracing::warn!(index = meta.index, error = %e, "snapshot cannot be sent");
+                None
+            }
+        }
+    }
+
+    fn publish(&self) {
+        let status = self.status_now();
+        self.status.send_if_modified(|known| {
+            let changed = **known != status;
+            if changed {
+                *known = Arc::new(status);
+            }
+            changed
+        });
+    }
+
+    fn status_now(&self) -> Status {
+        let raft = self.consensus.status();
+        let others = raft
+            .membership
+            .members
+            .keys()
+            .filter(|id| **id != self.config.id);
+        let progress = others
+            .filter_map(|id| Some((*id, self.consensus.progress(*id)?)))
+            .collect();
+        let leader = raft
+            .leader
+            .and_then(|id| raft.membership.members.get(&id))
+            .cloned();
+        Status {
+            id: self.config.id,
+            role: raft.role,
+            term: raft.term,
+            leader_id: raft.leader,
+            leader,
+            ready_term: raft.ready_term,
+            applied: self.applied,
+            committed: self.consensus.commit_index(),
+            last: self.consensus.last_index(),
+            progress,
+            removal: raft.removal,
+            health: raft.health,
+            disk: if self.gauge.is_full() {
+                Disk::Full
+            } else {
+                Disk::Ok
+            },
+            stopped: None,
+            membership: raft.membership,
+        }
+    }
+
+    /// Ends the other threads, closes the links, and says that the replica has stopped.
+    pub(crate) fn finish(self, ended: Ended, threads: Vec<JoinHandle<()>>) {
+        // After a panic consensus may be half-way through something; it is not asked again.
+        let mut status = Status::clone(&self.status.borrow());
+        status.stopped = Some(match ended {
+            Ok(()) => Stopped::Asked,
+            Err(failure) => {
+                tracing::error!(detail = %failure, "the raft replica has stopped");
+                if !matches!(failure, Failure::Program(_)) {
+                    status.disk = Disk::Failed(failure.to_string());
+                }
+                Stopped::Failed(failure)
+            }
+        });
+        // A stopped member leads nothing.
+        status.role = Role::Follower;
+        status.ready_term = None;
+        self.peers.close();
+        let published = self.status.clone();
+        // The threads end when their queues do; what was given to the log is still written.
+        drop(self);
+        for thread in threads {
+            if thread.join().is_err() {
+                tracing::error!("a thread of the raft replica panicked at its end");
+            }
+        }
+        published.send_replace(Arc::new(status));
+    }
+}
+
+/// Up to [`TAKE`] of what is waiting.
+fn take<T>(queue: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> + '_ {
+    std::iter::from_fn(|| queue.try_recv().ok()).take(TAKE)
+}

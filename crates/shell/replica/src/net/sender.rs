@@ -1,0 +1,300 @@
+//! Sending a snapshot file to one peer, in chunks, continuing after a broken stream.
+//!
+//! Never reads the payload: the file travels as it is.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::Message;
+use storage::SnapshotFile;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use wire::swarm::v1::raft_transport_client::RaftTransportClient;
+use wire::swarm::v1::{RaftMessage, RaftSnapshotChunk};
+
+use super::backoff::Backoff;
+use super::convert;
+use super::guard;
+use super::link::LinkContext;
+
+/// Bytes of one chunk on the wire, well below the message limit. A chunk of the file fits into it
+/// with its framing: a stream that breaks after one has brought the peer further.
+const CHUNK_BYTES: usize = 260 << 10;
+const CHUNKS_AHEAD: usize = 4;
+/// Broken streams in a row, without a byte of progress, before the transfer counts as failed and
+/// consensus decides anew (it may have a newer snapshot by then).
+const ATTEMPTS_WITHOUT_PROGRESS: u32 = 8;
+/// A peer that takes no chunk for this long is stuck.
+const STALL: Duration = Duration::from_secs(10);
+/// Checking and installing a complete file may take the peer this long after the last chunk.
+const INSTALL: Duration = Duration::from_secs(120);
+
+/// Sends the file and reports the outcome.
+pub(super) async fn run(context: LinkContext, message: Message, file: SnapshotFile) {
+    let peer = context.ends.to;
+    let installed = transfer(&context, convert::to_wire(message), Arc::new(file)).await;
+    if !installed {
+        tracing::warn!(%peer, addr = %context.addr, "snapshot could not be sent");
+    }
+    context.reports.snapshot(peer, installed);
+}
+
+/// How a transfer goes over all its streams.
+struct Course {
+    backoff: Backoff,
+    /// How much of the file the peer had at most.
+    furthest: Option<u64>,
+    /// Broken streams since then.
+    failures: u32,
+}
+
+impl Course {
+    /// The peer has this much of the file.
+    fn reached(&mut self, offset: u64) {
+        if Some(offset) > self.furthest {
+            self.furthest = Some(offset);
+            self.failures = 0;
+            self.backoff.reset();
+        }
+    }
+}
+
+async fn transfer(context: &LinkContext, message: RaftMessage, file: Arc<SnapshotFile>) -> bool {
+    let mut course = Course {
+        backoff: Backoff::new(),
+        furthest: None,
+        failures: 0,
+    };
+    while course.failures < ATTEMPTS_WITHOUT_PROGRESS {
+        match attempt(context, &message, &file, &mut course).await {
+            Ok(true) => return true,
+            Ok(false) => {}
+            Err(status) => {
+                if let Some(verdict) = guard::verdict(&status, context.ends.to) {
+                    context.reports.events.send(verdict);
+                    return false;
+                }
+                tracing::debug!(peer = %context.ends.to, %status, "snapshot stream ended");
+            }
+        }
+        course.failures += 1;
+        tokio::time::sleep(course.backoff.next_delay()).await;
+    }
+    false
+}
+
+/// One stream, from where the peer is. Returns whether the peer has installed the file.
+async fn attempt(
+    context: &LinkContext,
+    message: &RaftMessage,
+    file: &Arc<SnapshotFile>,
+    course: &mut Course,
+) -> Result<bool, tonic::Status> {
+    let unavailable = |e: super::DialError| tonic::Status::unavailable(e.to_string());
+    let channel = context
+        .dial
+        .dial(&context.addr)
+        .await
+        .map_err(unavailable)?;
+    let mut client = RaftTransportClient::new(channel);
+    let id = convert::snapshot_id_to_wire(file.id());
+    let status = client
+        .snapshot_status(context.ends.mark(id))
+        .await?
+        .into_inner();
+    course.reached(status.offset);
+    let (chunks, stream) = mpsc::channel(CHUNKS_AHEAD);
+    let reader = read_chunks(file.clone(), message.clone(), status.offset, chunks);
+    let mut call = pin!(client.snapshot(context.ends.mark(ReceiverStream::new(stream))));
+    let answer = tokio::select! {
+        answer = &mut call => answer,
+        read = reader => {
+            read?;
+            let late = |_| tonic::Status::deadline_exceeded("the peer did not install in time");
+            tokio::time::timeout(INSTALL, call).await.map_err(late)?
+        }
+    };
+    let progress = answer?.into_inner();
+    course.reached(progress.offset);
+    Ok(progress.installed)
+}
+
+/// Feeds the stream. The reads are short and come from the page cache most of the time, yet they
+/// are moved off the async threads.
+async fn read_chunks(
+    file: Arc<SnapshotFile>,
+    message: RaftMessage,
+    mut offset: u64,
+    chunks: mpsc::Sender<RaftSnapshotChunk>,
+) -> Result<(), tonic::Status> {
+    let mut head = Some((convert::snapshot_id_to_wire(file.id()), message));
+    loop {
+        let source = file.clone();
+        let read = tokio::task::spawn_blocking(move || source.read_at(offset, CHUNK_BYTES)).await;
+        let data = match read {
+            Ok(Ok(data)) => data,
+            Ok(Err(e)) => return Err(tonic::Status::aborted(format!("reading the file: {e}"))),
+            Err(e) => return Err(tonic::Status::aborted(e.to_string())),
+        };
+        if data.is_empty() && head.is_none() {
+            return Ok(());
+        }
+        let (id, message) = head.take().unzip();
+        let length = data.len() as u64;
+        let chunk = RaftSnapshotChunk {
+            id,
+            message,
+            offset,
+            data: data.into(),
+        };
+        match tokio::time::timeout(STALL, chunks.send(chunk)).await {
+            Ok(Ok(())) => offset += length,
+            // The call has ended; its answer says why.
+            Ok(Err(_)) => return Ok(()),
+            Err(_) => return Err(tonic::Status::deadline_exceeded("the peer takes no chunk")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::pin::Pin;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use consensus::{Membership, MessageKind, RaftId, SnapshotMeta};
+    use storage::SnapshotStore;
+    use tokio_stream::wrappers::TcpListenerStream;
+    use tonic::transport::{Channel, Endpoint, Server};
+    use tonic::{Request, Response, Status, Streaming};
+    use wire::swarm::v1::raft_transport_server::{RaftTransport, RaftTransportServer};
+    use wire::swarm::v1::{
+        RaftMessageBatch, RaftMessagesEnd, RaftSnapshotId, RaftSnapshotProgress,
+    };
+
+    use super::*;
+    use crate::events;
+    use crate::handle::PeerReports;
+    use crate::net::{Dial, DialError, Identity};
+
+    /// More than may break in a row without progress.
+    const BREAKS: u32 = 10;
+
+    /// A peer whose first streams break after one chunk each.
+    struct Fragile {
+        store: SnapshotStore,
+        streams: AtomicU32,
+    }
+
+    #[tonic::async_trait]
+    impl RaftTransport for Fragile {
+        async fn identify(
+            &self,
+            _request: Request<wire::swarm::v1::RaftIdentifyRequest>,
+        ) -> Result<Response<wire::swarm::v1::RaftIdentity>, Status> {
+            Err(Status::unimplemented("only snapshots are sent"))
+        }
+
+        async fn messages(
+            &self,
+            _request: Request<Streaming<RaftMessageBatch>>,
+        ) -> Result<Response<RaftMessagesEnd>, Status> {
+            Err(Status::unimplemented("only snapshots are sent"))
+        }
+
+        async fn snapshot(
+            &self,
+            request: Request<Streaming<RaftSnapshotChunk>>,
+        ) -> Result<Response<RaftSnapshotProgress>, Status> {
+            let mut chunks = request.into_inner();
+            let first = chunks.message().await?.unwrap();
+            let id = convert::snapshot_id_from_wire(&first.id.unwrap());
+            let mut receiver = self.store.receive(id).unwrap();
+            receiver.write_at(first.offset, &first.data).unwrap();
+            if self.streams.fetch_add(1, Ordering::Relaxed) < BREAKS {
+                return Err(Status::unavailable("the connection broke"));
+            }
+            while let Some(chunk) = chunks.message().await? {
+                receiver.write_at(chunk.offset, &chunk.data).unwrap();
+            }
+            let offset = receiver.offset();
+            receiver.finish().unwrap();
+            Ok(Response::new(RaftSnapshotProgress {
+                offset,
+                installed: true,
+            }))
+        }
+
+        async fn snapshot_status(
+            &self,
+            request: Request<RaftSnapshotId>,
+        ) -> Result<Response<RaftSnapshotProgress>, Status> {
+            let id = convert::snapshot_id_from_wire(request.get_ref());
+            Ok(Response::new(RaftSnapshotProgress {
+                offset: self.store.receive(id).unwrap().offset(),
+                installed: false,
+            }))
+        }
+    }
+
+    struct PlainDial;
+
+    impl Dial for PlainDial {
+        fn dial(
+            &self,
+            addr: &str,
+        ) -> Pin<Box<dyn Future<Output = Result<Channel, DialError>> + Send>> {
+            let endpoint = Endpoint::from_shared(format!("http://{addr}"));
+            Box::pin(async move { Ok(endpoint?.connect().await?) })
+        }
+    }
+
+    async fn serve(peer: Fragile) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let serving = Server::builder()
+            .add_service(RaftTransportServer::new(peer))
+            .serve_with_incoming(TcpListenerStream::new(listener));
+        tokio::spawn(serving);
+        addr
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_arrives_in_one_transfer_however_often_its_stream_breaks() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = |name: &str| SnapshotStore::open(&dir.path().join(name)).unwrap();
+        let (from, to) = (store("from"), store("to"));
+        let mut writer = from
+            .create(SnapshotMeta {
+                index: 7,
+                term: 1,
+                membership: Membership::default(),
+            })
+            .unwrap();
+        writer.write_all(&vec![7; 4 << 20]).unwrap();
+        let info = writer.finish().unwrap();
+
+        let id = |n| RaftId::new(n).unwrap();
+        let identity = Identity {
+            cluster_id: "c".to_owned(),
+            raft_id: id(1),
+            addr: "a".to_owned(),
+        };
+        let (events, _reported) = events::channel();
+        let context = LinkContext {
+            ends: guard::Ends::new(&identity, id(2)).unwrap(),
+            addr: serve(Fragile {
+                store: to.clone(),
+                streams: AtomicU32::new(0),
+            })
+            .await,
+            dial: Arc::new(PlainDial),
+            reports: PeerReports { events },
+        };
+        let message = Message::empty(MessageKind::Snapshot, id(1), id(2), 1);
+        let file = Arc::new(from.file(&info).unwrap());
+        assert!(transfer(&context, convert::to_wire(message), file).await);
+        assert_eq!(to.list().unwrap()[0].id, info.id);
+    }
+}

@@ -1,0 +1,342 @@
+//! The receiving side: messages are stepped in order, snapshot files are received, checked and
+//! handed to consensus.
+//!
+//! Never accepts a message whose sender, receiver or cluster differs from what its call claims, nor
+//! a call for a member of the log by another node than that member's. Never tells a removed member
+//! of its removal before consensus says so.
+
+use std::sync::Arc;
+
+use consensus::{Message, MessageKind, RaftId};
+use storage::{SnapshotError, SnapshotReceiver, SnapshotStore};
+use tokio::sync::Mutex;
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Response, Status, Streaming};
+use wire::swarm::v1::raft_transport_server::{RaftTransport, RaftTransportServer};
+use wire::swarm::v1::{
+    RaftIdentifyRequest, RaftIdentity, RaftMessageBatch, RaftMessagesEnd, RaftSnapshotChunk,
+    RaftSnapshotId, RaftSnapshotProgress,
+};
+
+use super::{GrpcPeers, convert, guard};
+use crate::handle::Handle;
+
+/// Largest message on the wire. A batch holds a mebibyte of entries and at most one message more,
+/// which is no larger than an entry of two mebibytes; the rest is room.
+const MESSAGE_BYTES_MAX: usize = 8 << 20;
+
+/// The node whose certificate a call came with, if it came with one.
+pub type NodeOf = fn(&Extensions) -> Option<String>;
+
+/// Members that this one removed by force, each with the last entry that it had then.
+pub type Forks = std::collections::BTreeMap<RaftId, consensus::LogPosition>;
+
+/// The stream from a member. It may end by being dropped with its connection.
+struct Incoming<'a>(&'a RaftService, RaftId);
+
+impl Drop for Incoming<'_> {
+    fn drop(&mut self) {
+        let Self(service, from) = *self;
+        if service.handle.status_now().leader_id == Some(from) {
+            service.peers.look_for(from);
+        }
+    }
+}
+
+/// The gRPC service of one replica.
+#[derive(Clone)]
+pub struct RaftService {
+    handle: Handle,
+    cluster_id: Arc<str>,
+    peers: Arc<GrpcPeers>,
+    node_of: NodeOf,
+    forks: Arc<Forks>,
+    snapshots: SnapshotStore,
+    /// One transfer at a time: there is one leader, and a newer transfer replaces an older one.
+    receiving: Arc<Mutex<()>>,
+}
+
+impl std::fmt::Debug for RaftService {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RaftService")
+            .field("cluster_id", &self.cluster_id)
+            .finish_non_exhaustive()
+    }
+}
+
+impl RaftService {
+    /// The service of `handle`, for members of `cluster_id` only. `peers` are told where callers
+    /// are. Only its own node speaks for a member of the log; which one calls, `node_of` tells.
+    pub fn new(handle: Handle, cluster_id: &str, peers: Arc<GrpcPeers>, node_of: NodeOf) -> Self {
+        let snapshots = handle.snapshots();
+        let cluster_id = cluster_id.into();
+        Self {
+            handle,
+            cluster_id,
+            peers,
+            node_of,
+            forks: Arc::default(),
+            snapshots,
+            receiving: Arc::default(),
+        }
+    }
+
+    /// Tells these members, with their removal, how much of the log this one had.
+    #[must_use]
+    pub fn with_forks(self, forks: Forks) -> Self {
+        Self {
+            forks: Arc::new(forks),
+            ..self
+        }
+    }
+
+    /// The service with the message limit that peers rely on.
+    pub fn into_server(self) -> RaftTransportServer<Self> {
+        RaftTransportServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Others say where the member of a node is. For a replica that nobody answers because what it
+    /// knows of the others is outdated, as theirs of it: it tells them where it is by calling them.
+    pub fn heard(&self, node_id: &str, addr: &str) {
+        let status = self.handle.status_now();
+        let own = status.id;
+        let member = status.membership.member_of_node(node_id);
+        if let Some(member) = member.filter(|m| m.raft_id != own) {
+            self.peers.heard(member.raft_id, addr);
+        }
+    }
+
+    /// Checks who calls whom; returns the caller.
+    async fn check(&self, metadata: &MetadataMap, call: &Extensions) -> Result<RaftId, Status> {
+        let status = self.handle.status_now();
+        let (own, membership) = (status.id, &status.membership);
+        let from = guard::caller(metadata, &self.cluster_id)?;
+        if self.peers.dismissed().borrow().contains(&from) {
+            return Err(guard::removed(self.forks.get(&from)));
+        }
+        let is_removed = membership.removed.contains(&from);
+        if is_removed {
+            // Consensus knows whether the caller may be told, and says so when it hears of it. It
+            // might not otherwise: what the caller sends may be meant for a member that was here.
+            let word = Message::empty(MessageKind::HeartbeatResponse, from, own, 0);
+            self.step(word).await?;
+        }
+        guard::check_receiver(metadata, own)?;
+        let addr = guard::addr(metadata);
+        match membership.members.get(&from) {
+            Some(member) if (self.node_of)(call).as_ref() != Some(&member.node_id) => {
+                let text = format!("raft member {from} is another node than the caller");
+                return Err(Status::permission_denied(text));
+            }
+            _ if addr.is_empty() || is_removed => {}
+            Some(_) => match self.peers.original(from, addr).await {
+                Some(original) => return Err(guard::duplicate(&original)),
+                None => self.peers.told(from, addr),
+            },
+            // The leader may be one that this member has not heard of yet.
+            None => self.peers.learn(from, addr),
+        }
+        Ok(from)
+    }
+
+    /// The same for calls that nobody needs from a removed member.
+    async fn check_member(
+        &self,
+        metadata: &MetadataMap,
+        call: &Extensions,
+    ) -> Result<RaftId, Status> {
+        let from = self.check(metadata, call).await?;
+        match self.handle.status_now().membership.removed.contains(&from) {
+            true => Err(guard::leaving()),
+            false => Ok(from),
+        }
+    }
+
+    fn accept(
+        &self,
+        message: wire::swarm::v1::RaftMessage,
+        from: RaftId,
+    ) -> Result<Message, Status> {
+        let message =
+            convert::from_wire(message).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        if message.from != from || message.to != self.handle.id() {
+            return Err(Status::invalid_argument(
+                "the message names other members than its call",
+            ));
+        }
+        Ok(message)
+    }
+
+    async fn step(&self, message: Message) -> Result<(), Status> {
+        let stopped = |_| Status::unavailable("this manager is stopping");
+        self.handle.step(message).await.map_err(stopped)
+    }
+}
+
+#[tonic::async_trait]
+impl RaftTransport for RaftService {
+    async fn identify(
+        &self,
+        _: Request<RaftIdentifyRequest>,
+    ) -> Result<Response<RaftIdentity>, Status> {
+        let own = self.peers.identity();
+        Ok(Response::new(RaftIdentity {
+            raft_id: own.raft_id.get(),
+            addr: own.addr.clone(),
+        }))
+    }
+
+    async fn messages(
+        &self,
+        request: Request<Streaming<RaftMessageBatch>>,
+    ) -> Result<Response<RaftMessagesEnd>, Status> {
+        let from = self.check(request.metadata(), request.extensions());
+        let from = from.await?;
+        let _incoming = Incoming(self, from);
+        let mut dismissed = self.peers.dismissed();
+        let mut batches = request.into_inner();
+        loop {
+            let batch = tokio::select! {
+                biased;
+                _ = dismissed.wait_for(|all| all.contains(&from)) => {
+                    return Err(guard::removed(self.forks.get(&from)));
+                }
+                batch = batches.message() => batch?,
+            };
+            let Some(batch) = batch else {
+                return Ok(Response::new(RaftMessagesEnd {}));
+            };
+            for message in batch.messages {
+                let message = self.accept(message, from)?;
+                if message.kind == MessageKind::Snapshot {
+                    let text = "a snapshot travels by the Snapshot call";
+                    return Err(Status::invalid_argument(text));
+                }
+                self.step(message).await?;
+            }
+        }
+    }
+
+    async fn snapshot(
+        &self,
+        request: Request<Streaming<RaftSnapshotChunk>>,
+    ) -> Result<Response<RaftSnapshotProgress>, Status> {
+        let from = self.check_member(request.metadata(), request.extensions());
+        let from = from.await?;
+        let mut chunks = request.into_inner();
+        let head = chunks.message().await?;
+        let Some(RaftSnapshotChunk {
+            id: Some(id),
+            message: Some(message),
+            offset,
+            data,
+        }) = head
+        else {
+            return Err(Status::invalid_argument(
+                "the first chunk lacks the snapshot's identity",
+            ));
+        };
+        let id = convert::snapshot_id_from_wire(&id);
+        let message = self.accept(message, from)?;
+        let announced = message
+            .snapshot
+            .as_ref()
+            .map(|meta| (meta.term, meta.index));
+        if announced != Some((id.term, id.index)) {
+            return Err(Status::invalid_argument(
+                "the message announces another snapshot",
+            ));
+        }
+        let Ok(_turn) = self.receiving.try_lock() else {
+            return Err(Status::unavailable("another snapshot is being received"));
+        };
+        if self.find(id)?.is_none() {
+            let snapshots = self.snapshots.clone();
+            let receiver = blocking(move || snapshots.receive(id)).await?;
+            let receiver = receive(receiver, offset, data, &mut chunks).await?;
+            if !receiver.is_complete() {
+                let offset = receiver.offset();
+                return Ok(Response::new(RaftSnapshotProgress {
+                    offset,
+                    installed: false,
+                }));
+            }
+            blocking(move || receiver.finish()).await?;
+        }
+        self.step(message).await?;
+        Ok(Response::new(RaftSnapshotProgress {
+            offset: id.file_bytes,
+            installed: true,
+        }))
+    }
+
+    async fn snapshot_status(
+        &self,
+        request: Request<RaftSnapshotId>,
+    ) -> Result<Response<RaftSnapshotProgress>, Status> {
+        self.check_member(request.metadata(), request.extensions())
+            .await?;
+        let id = convert::snapshot_id_from_wire(request.get_ref());
+        if self.find(id)?.is_some() {
+            let offset = id.file_bytes;
+            return Ok(Response::new(RaftSnapshotProgress {
+                offset,
+                installed: false,
+            }));
+        }
+        let Ok(_turn) = self.receiving.try_lock() else {
+            return Err(Status::unavailable("another snapshot is being received"));
+        };
+        let snapshots = self.snapshots.clone();
+        let offset = blocking(move || snapshots.receive(id).map(|r| r.offset())).await?;
+        Ok(Response::new(RaftSnapshotProgress {
+            offset,
+            installed: false,
+        }))
+    }
+}
+
+impl RaftService {
+    /// Whether the whole file is here already.
+    fn find(&self, id: storage::SnapshotId) -> Result<Option<storage::SnapshotInfo>, Status> {
+        let list = self.snapshots.list().map_err(refuse)?;
+        Ok(list.into_iter().find(|info| info.id == id))
+    }
+}
+
+/// Writes chunks until the stream ends.
+async fn receive(
+    mut receiver: SnapshotReceiver,
+    mut offset: u64,
+    mut data: bytes::Bytes,
+    chunks: &mut Streaming<RaftSnapshotChunk>,
+) -> Result<SnapshotReceiver, Status> {
+    loop {
+        receiver = blocking(move || receiver.write_at(offset, &data).map(|()| receiver)).await?;
+        match chunks.message().await? {
+            Some(chunk) => (offset, data) = (chunk.offset, chunk.data),
+            None => return Ok(receiver),
+        }
+    }
+}
+
+/// Runs disk work off the async threads.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
+) -> Result<T, Status> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result.map_err(refuse),
+        Err(e) => Err(Status::internal(e.to_string())),
+    }
+}
+
+fn refuse(error: SnapshotError) -> Status {
+    match error {
+        SnapshotError::Full { .. } => Status::resource_exhausted(error.to_string()),
+        SnapshotError::WrongOffset { .. } => Status::out_of_range(error.to_string()),
+        SnapshotError::Damaged { .. } => Status::data_loss(error.to_string()),
+        SnapshotError::Io { .. } | SnapshotError::NoKey { .. } => {
+            Status::internal(error.to_string())
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Calls of peers without a certificate: anybody who reaches the port may make them.
+//!
+//! They are few at a time, short and soon over. Request and answer are kept here until they are
+//! whole: a follower has one connection to the leader for all its agents, and nobody may hold a
+//! place on it by not ending the one, or room by not reading the other.
+
+use std::time::Duration;
+
+use http::{Request, Response};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Body as _;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::body::Body;
+
+/// Calls under way at one time; others wait for their turn. One that is lawful takes milliseconds.
+const CALLS_MAX: usize = 64;
+/// A call is over by then, its turn included. Nodes that join, stock engines as well, ask for 5 s
+/// and then again.
+const CALL_MS_MAX: u64 = 10_000;
+/// Longest request, and longest answer. A request for a certificate and its answer have some 2 KiB.
+const BODY_BYTES_MAX: usize = 64 * 1024;
+
+/// Answers calls of peers without a certificate.
+#[derive(Debug)]
+pub(crate) struct AnonymousCalls {
+    places: Semaphore,
+}
+
+// === impl AnonymousCalls ===
+
+impl Default for AnonymousCalls {
+    fn default() -> Self {
+        let places = Semaphore::new(CALLS_MAX);
+        Self { places }
+    }
+}
+
+impl AnonymousCalls {
+    /// Has a call answered once all of it is here, and hands the answer on once all of that is.
+    pub(crate) async fn answer<F, E>(
+        &self,
+        request: Request<Body>,
+        answer: impl FnOnce(Request<Body>) -> F,
+    ) -> Result<Response<Body>, E>
+    where
+        F: Future<Output = Result<Response<Body>, E>>,
+    {
+        let answered = async {
+            // Nobody closes the semaphore.
+            let _place = self.places.acquire().await;
+            let (head, body) = request.into_parts();
+            let body = match whole(body).await {
+                Ok(body) => body,
+                Err(status) => return Ok(status.into_http()),
+            };
+            let answer = answer(Request::from_parts(head, body)).await?;
+            let (head, body) = answer.into_parts();
+            Ok(match whole(body).await {
+                Ok(body) => Response::from_parts(head, body),
+                Err(status) => status.into_http(),
+            })
+        };
+        let limit = Duration::from_millis(CALL_MS_MAX);
+        match timeout(limit, answered).await {
+            Ok(answered) => answered,
+            Err(_) => Ok(late().into_http()),
+        }
+    }
+}
+
+fn late() -> Status {
+    let limit = CALL_MS_MAX / 1_000;
+    Status::deadline_exceeded(format!(
+        "a call without a certificate was not over within {limit} s; try again"
+    ))
+}
+
+async fn whole(body: Body) -> Result<Body, Status> {
+    // An answer of headers alone must stay one: that is how errors are told.
+    if body.is_end_stream() {
+        return Ok(body);
+    }
+    match Limited::new(body, BODY_BYTES_MAX).collect().await {
+        Ok(whole) => Ok(Body::new(whole)),
+        Err(error) if error.is::<LengthLimitError>() => Err(Status::resource_exhausted(format!(
+            "a call without a certificate may carry {BODY_BYTES_MAX} bytes, and this one \
+                 carries more"
+        ))),
+        Err(error) => Err(Status::from_error(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use bytes::Bytes;
+    use http::HeaderMap;
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
+    use tokio_stream::StreamExt;
+    use tonic::Code;
+
+    use super::*;
+
+    type Answer = Result<Response<Body>, Infallible>;
+
+    /// A body that sends this and then nothing, without an end.
+    fn unfinished(data: &'static [u8]) -> Body {
+        let frames = tokio_stream::once(Ok::<_, Status>(Frame::data(Bytes::from_static(data))));
+        Body::new(StreamBody::new(frames.chain(tokio_stream::pending())))
+    }
+
+    async fn code_of(request: Body, answer: Body) -> Option<Code> {
+        let answer = |_| async { Answer::Ok(Response::new(answer)) };
+        let strangers = AnonymousCalls::default();
+        let answered = strangers.answer(Request::new(request), answer);
+        let answered = answered.await.expect("infallible");
+        Status::from_header_map(answered.headers()).map(|status| status.code())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_a_stranger_does_not_end_or_makes_too_long_is_ended() {
+        let late = Some(Code::DeadlineExceeded);
+        assert_eq!(code_of(unfinished(b"a"), Body::empty()).await, late);
+        assert_eq!(code_of(Body::empty(), unfinished(b"a")).await, late);
+        let long = unfinished(&[0; BODY_BYTES_MAX + 1]);
+        let refused = Some(Code::ResourceExhausted);
+        assert_eq!(code_of(long, Body::empty()).await, refused);
+        assert_eq!(code_of(Body::empty(), Body::empty()).await, None);
+    }
+
+    #[tokio::test]
+    async fn a_stranger_is_handed_its_answer_as_it_was() {
+        let strangers = AnonymousCalls::default();
+        let status = Status::not_found("no such node");
+        let refused = |_| async { Answer::Ok(status.into_http()) };
+        let answered = strangers.answer(Request::new(Body::empty()), refused);
+        let answer = answered.await.expect("infallible");
+        let told = Status::from_header_map(answer.headers()).expect("a status");
+        assert_eq!(told.message(), "no such node");
+        assert!(answer.body().is_end_stream(), "more than headers");
+
+        let mut trailers = HeaderMap::new();
+        trailers.insert("grpc-status", http::HeaderValue::from_static("0"));
+        let frames = [
+            Frame::data(Bytes::from("to")),
+            Frame::data(Bytes::from("ken")),
+            Frame::trailers(trailers.clone()),
+        ];
+        let frames = tokio_stream::iter(frames.map(Ok::<_, Status>));
+        let body = Body::new(StreamBody::new(frames));
+        let granted = |_| async { Answer::Ok(Response::new(body)) };
+        let answered = strangers.answer(Request::new(Body::empty()), granted);
+        let body = answered.await.expect("infallible").into_body();
+        let body = body.collect().await.expect("whole");
+        assert_eq!(body.trailers(), Some(&trailers));
+        assert_eq!(body.to_bytes(), "token");
+    }
+}

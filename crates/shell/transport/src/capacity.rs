@@ -1,0 +1,183 @@
+//! How many connections a listener keeps, so that the network never takes the descriptors that the
+//! raft log and the control socket need.
+//!
+//! Peers without a certificate make room for everybody else. Workers are turned away when there is
+//! none, and go to another manager. Managers are always let in: the quorum depends on them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use nix::sys::resource::{Resource, getrlimit};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use types::NodeRole;
+
+/// Descriptors that stay free of connections at least: what an idle manager has open, and a few.
+const RESERVE_MIN: usize = 32;
+/// Connections without a certificate at most, however many descriptors there are.
+const ANONYMOUS_MAX: usize = 1_024;
+/// Least time between two warnings of a shortage that lasts.
+const WARNING_PERIOD: Duration = Duration::from_secs(60);
+
+/// The connections of one listener. Clones count together.
+#[derive(Clone, Debug)]
+pub(crate) struct Capacity {
+    descriptors: usize,
+    open: Arc<Mutex<Open>>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    nodes: usize,
+    /// By serial number: the oldest first.
+    anonymous: BTreeMap<u64, (IpAddr, CancellationToken)>,
+    serial: u64,
+    warnings: Throttle,
+}
+
+/// Counts a connection until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    capacity: Capacity,
+    /// Of a connection without a certificate.
+    serial: Option<u64>,
+}
+
+/// Keeps a shortage that lasts from filling the log.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle(Option<Instant>);
+
+impl Throttle {
+    /// Whether to warn now.
+    pub(crate) fn passes(&mut self) -> bool {
+        let passes = self.0.is_none_or(|last| last.elapsed() >= WARNING_PERIOD);
+        if passes {
+            self.0 = Some(Instant::now());
+        }
+        passes
+    }
+}
+
+impl Capacity {
+    /// By this process's limit of open files.
+    pub(crate) fn of_process() -> Self {
+        let soft = getrlimit(Resource::RLIMIT_NOFILE)
+            .ok()
+            .and_then(|(soft, _)| soft.try_into().ok());
+        Self::new(soft.unwrap_or(usize::MAX))
+    }
+
+    fn new(descriptors: usize) -> Self {
+        Self {
+            descriptors,
+            open: Arc::default(),
+        }
+    }
+
+    /// Descriptors for handshakes: half of the quarter that connections leave.
+    pub(crate) fn handshakes(&self) -> usize {
+        self.descriptors / 8
+    }
+
+    fn connections(&self) -> usize {
+        let reserve = (self.descriptors / 4).max(RESERVE_MIN);
+        self.descriptors.saturating_sub(reserve)
+    }
+
+    /// Counts the connection of a node with this role, or of a peer without one, if there is room.
+    /// `close` is cancelled when it has to make room for another.
+    pub(crate) fn admit(
+        &self,
+        role: Option<NodeRole>,
+        from: IpAddr,
+        close: &CancellationToken,
+    ) -> Option<Permit> {
+        let mut open = self.open();
+        let is_full = open.nodes + open.anonymous.len() >= self.connections();
+        let is_crowded =
+            role.is_none() && open.anonymous.len() >= ANONYMOUS_MAX.min(self.descriptors / 4);
+        if (is_full || is_crowded) && !open.evict() && role != Some(NodeRole::Manager) {
+            if open.warnings.passes() {
+                tracing::warn!(
+                    limit = self.descriptors,
+                    "nodes are turned away for lack of descriptors; raise the hard limit of open \
+                     files and restart this manager"
+                );
+            }
+            return None;
+        }
+        open.serial += 1;
+        let serial = role.is_none().then_some(open.serial);
+        match serial {
+            Some(serial) => drop(open.anonymous.insert(serial, (from, close.clone()))),
+            None => open.nodes += 1,
+        }
+        Some(Permit {
+            capacity: self.clone(),
+            serial,
+        })
+    }
+
+    fn open(&self) -> MutexGuard<'_, Open> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Open {
+    /// Closes a connection without a certificate, if there is one.
+    fn evict(&mut self) -> bool {
+        let position = first_of_busiest(self.anonymous.values().map(|(from, _)| *from));
+        let serial = position.and_then(|at| self.anonymous.keys().nth(at).copied());
+        let evicted = serial.and_then(|serial| self.anonymous.remove(&serial));
+        evicted.inspect(|(_, close)| close.cancel()).is_some()
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut open = self.capacity.open();
+        match self.serial {
+            Some(serial) => drop(open.anonymous.remove(&serial)),
+            None => open.nodes -= 1,
+        }
+    }
+}
+
+/// Which has to make room: the first of the address that has most, so that no address pushes out
+/// the others.
+pub(crate) fn first_of_busiest(mut peers: impl Iterator<Item = IpAddr> + Clone) -> Option<usize> {
+    let mut counts = BTreeMap::<IpAddr, usize>::new();
+    for peer in peers.clone() {
+        *counts.entry(peer).or_default() += 1;
+    }
+    let most = counts.values().max();
+    peers.position(|peer| counts.get(&peer) == most)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strangers_make_room_workers_are_turned_away_and_managers_get_in() {
+        let capacity = Capacity::new(64);
+        let admit = |role, host| {
+            let close = CancellationToken::new();
+            let permit = capacity.admit(role, [10, 0, 0, host].into(), &close)?;
+            Some((permit, close))
+        };
+        let joiner = admit(None, 1).unwrap();
+        let crowd: Vec<_> = (0..100).map(|_| admit(None, 2).unwrap()).collect();
+        assert_eq!(crowd.iter().filter(|c| !c.1.is_cancelled()).count(), 15);
+        assert!(!joiner.1.is_cancelled());
+        let worker = || admit(Some(NodeRole::Worker), 3);
+        let mut workers: Vec<_> = (0..100).filter_map(|_| worker()).collect();
+        assert_eq!(workers.len(), 32);
+        assert!(crowd.iter().all(|c| c.1.is_cancelled()));
+        assert!(admit(Some(NodeRole::Manager), 4).is_some());
+        workers.pop();
+        assert!(worker().is_some());
+    }
+}

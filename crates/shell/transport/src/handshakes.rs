@@ -1,0 +1,139 @@
+//! TLS handshakes under way: a peer that does not finish its own keeps nobody else out.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+
+use crate::capacity::first_of_busiest;
+
+/// Handshakes under way at one time. Each holds a socket and some 50 KiB; a thousand nodes that
+/// reconnect at once pass in a few rounds, and silent peers cannot take more than this.
+const HANDSHAKES_MAX: usize = 256;
+/// A handshake is given this long before it has to make room for another one: several times what
+/// all of them take two busy cores, or a slow manager would begin them all and finish none. Our own
+/// dialers wait for 3 s.
+const UNDISTURBED_MS: u64 = 1_500;
+
+/// All of a listener; they end with it.
+#[derive(Debug)]
+pub(crate) struct Handshakes {
+    max: usize,
+    tasks: JoinSet<()>,
+    /// The oldest first.
+    under_way: VecDeque<Handshake>,
+}
+
+#[derive(Debug)]
+struct Handshake {
+    from: IpAddr,
+    since: Instant,
+    task: AbortHandle,
+}
+
+// === impl Handshakes ===
+
+impl Handshakes {
+    /// Handshakes that may hold so many descriptors.
+    pub(crate) fn new(descriptors: usize) -> Self {
+        Self {
+            max: descriptors.clamp(1, HANDSHAKES_MAX),
+            tasks: JoinSet::new(),
+            under_way: VecDeque::new(),
+        }
+    }
+
+    /// Begins the handshake of a peer, after [`Handshakes::make_room`].
+    pub(crate) fn begin(
+        &mut self,
+        from: IpAddr,
+        handshake: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let task = self.tasks.spawn(handshake);
+        let since = Instant::now();
+        self.under_way.push_back(Handshake { from, since, task });
+    }
+
+    /// Waits until one more may begin: for one to end, or for one that has had its time.
+    pub(crate) async fn make_room(&mut self) {
+        loop {
+            while self.tasks.try_join_next().is_some() {}
+            self.under_way.retain(|one| !one.task.is_finished());
+            if self.under_way.len() < self.max {
+                return;
+            }
+            let (next, due) = self.next_to_go();
+            if due > Instant::now() {
+                drop(timeout_at(due, self.tasks.join_next()).await);
+            } else if let Some(gone) = self.under_way.remove(next) {
+                gone.task.abort();
+                debug!(peer = %gone.from, "TLS handshake ended to make room for another");
+            }
+        }
+    }
+
+    /// Which has to make room, and from when on.
+    fn next_to_go(&self) -> (usize, Instant) {
+        let next = first_of_busiest(self.under_way.iter().map(|one| one.from)).unwrap_or_default();
+        let undisturbed = Duration::from_millis(UNDISTURBED_MS);
+        (next, self.under_way[next].since + undisturbed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::net::Ipv4Addr;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::time::sleep;
+
+    use super::*;
+
+    fn address(number: usize) -> IpAddr {
+        Ipv4Addr::from(u32::try_from(number).expect("small")).into()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_that_connects_without_end_pushes_nobody_else_out() {
+        let mut handshakes = Handshakes::new(usize::MAX);
+        handshakes.begin(address(1), pending());
+        for _ in 0..4 * HANDSHAKES_MAX {
+            handshakes.make_room().await;
+            handshakes.begin(address(2), pending());
+        }
+        assert_eq!(handshakes.under_way[0].from, address(1));
+        assert_eq!(handshakes.under_way.len(), HANDSHAKES_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_peers_from_everywhere_keep_nobody_waiting_for_long() {
+        let start = Instant::now();
+        let mut handshakes = Handshakes::new(usize::MAX);
+        for number in 0..2 * HANDSHAKES_MAX {
+            handshakes.make_room().await;
+            handshakes.begin(address(number), pending());
+        }
+        assert!(start.elapsed() < Duration::from_millis(2 * UNDISTURBED_MS));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_thousand_nodes_that_connect_at_once_all_finish() {
+        let finished = Arc::new(AtomicUsize::new(0));
+        let mut handshakes = Handshakes::new(usize::MAX);
+        for number in 0..1_000 {
+            handshakes.make_room().await;
+            let finished = finished.clone();
+            handshakes.begin(address(number), async move {
+                sleep(Duration::from_millis(UNDISTURBED_MS / 2)).await;
+                finished.fetch_add(1, Ordering::Relaxed);
+            });
+        }
+        while handshakes.tasks.join_next().await.is_some() {}
+        assert_eq!(finished.load(Ordering::Relaxed), 1_000);
+    }
+}

@@ -1,0 +1,177 @@
+//! The work that is counted. Each case checks that its work was done.
+
+use std::hint::black_box;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use control::service;
+use control::task::TaskFilter;
+use types::network::NetworkAttachmentConfig;
+use types::service::{EndpointSpec, PortConfig, UpdateConfig};
+use types::{Annotations, ServiceId, ServiceMode, ServiceSpec, TaskState};
+use wire::api;
+
+use crate::world::{NETWORK, World};
+
+/// How often what is small is done in a case.
+const TIMES: u64 = 20;
+
+/// Sizes at which the cases work, also when taken ten times: ports and addresses suffice.
+pub(crate) const SIZES: RangeInclusive<u64> = 50..=2_500;
+
+/// Runs all cases, and prints a line for each: the number of its units, and its name.
+pub(crate) fn run(size: u64) -> Result<()> {
+    one_large_service(size)?;
+    many_services(size)
+}
+
+/// Callgrind counts from here ...
+#[inline(never)]
+fn begin() {
+    black_box("begin");
+}
+
+/// ... to here.
+#[inline(never)]
+fn end() {
+    black_box("end");
+}
+
+fn counted<T>(name: &str, units: u64, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    begin();
+    let done = work().with_context(|| name.to_owned())?;
+    end();
+    println!("{units} {name}");
+    Ok(done)
+}
+
+fn one_large_service(size: u64) -> Result<()> {
+    let world = &mut World::new()?;
+    let large = counted("a task of a new service", size, || {
+        let id = world.create(spec("large", ServiceMode::Replicated { replicas: size }))?;
+        world.until(|w| w.running() == size)?;
+        Ok(id)
+    })?;
+    counted("a task that fails and is replaced", TIMES, || {
+        (1..=TIMES).try_for_each(|slot| {
+            world.fail(large, slot)?;
+            world.until(|w| w.running() == size)
+        })
+    })?;
+    counted("a task that is found by its slot", TIMES, || {
+        (1..=TIMES).try_for_each(|slot| find_slot(world, large, slot))
+    })?;
+    counted("a global service beside it, made and removed", 1, || {
+        let tasks = world.state().tasks().len();
+        let id = world.create(spec("everywhere", ServiceMode::Global))?;
+        world.until(|w| w.running() > size)?;
+        world.write(|draft, _| service::remove(draft, &id.to_string()))?;
+        world.until(|w| w.state().tasks().len() == tasks)
+    })?;
+    let stopped = |w: &World| w.state().tasks().count(TaskState::Shutdown) as u64;
+    update(world, large)?;
+    world.until(|w| stopped(w) == 1)?;
+    counted("a step of a rolling update", TIMES, || {
+        world.until(|w| stopped(w) == 1 + TIMES)
+    })?;
+    counted("a task of a service that is removed", size, || {
+        world.write(|draft, _| service::remove(draft, &large.to_string()))?;
+        world.until(|w| w.state().tasks().is_empty())
+    })
+}
+
+fn many_services(size: u64) -> Result<()> {
+    let world = &mut World::new()?;
+    for number in 0..size {
+        world.create(published(number))?;
+    }
+    world.until(|w| w.running() == size)?;
+    let made: Vec<ServiceId> = counted("a service that is made", TIMES, || {
+        let make = |number| {
+            let id = world.create(published(number))?;
+            world.until(|w| w.running() == number + 1)?;
+            Ok(id)
+        };
+        (size..size + TIMES).map(make).collect()
+    })?;
+    counted("a service that is found by its name", TIMES, || {
+        (0..TIMES).try_for_each(|number| find_service(world, number))
+    })?;
+    counted("a service that is removed", TIMES, || {
+        made.iter().try_for_each(|id| {
+            let tasks = world.state().tasks().len();
+            world.write(|draft, _| service::remove(draft, &id.to_string()))?;
+            world.until(|w| w.state().tasks().len() < tasks)
+        })
+    })
+}
+
+/// A service on the network.
+fn spec(name: &str, mode: ServiceMode) -> ServiceSpec {
+    let mut spec = ServiceSpec {
+        annotations: Annotations::named(name),
+        mode,
+        update: Some(UpdateConfig {
+            parallelism: 1,
+            monitor: Some(Duration::ZERO),
+            ..UpdateConfig::default()
+        }),
+        ..ServiceSpec::default()
+    };
+    if let Some(container) = spec.task.container_mut() {
+        container.image = "pretended".into();
+    }
+    spec.task.networks = vec![NetworkAttachmentConfig {
+        target: NETWORK.into(),
+        ..NetworkAttachmentConfig::default()
+    }];
+    spec
+}
+
+/// A service of one task with a port of its own on every node.
+fn published(number: u64) -> ServiceSpec {
+    let port = PortConfig {
+        target_port: 80,
+        published_port: 5_000 + u32::try_from(number).unwrap_or_default(),
+        ..PortConfig::default()
+    };
+    let one = ServiceMode::Replicated { replicas: 1 };
+    ServiceSpec {
+        endpoint: Some(EndpointSpec {
+            ports: vec![port],
+            ..EndpointSpec::default()
+        }),
+        ..spec(&format!("s{number}"), one)
+    }
+}
+
+fn update(world: &mut World, id: ServiceId) -> Result<()> {
+    let old = world.state().services().get(id).context("it is gone")?;
+    let mut spec = ServiceSpec::clone(&old.spec);
+    spec.task.force_update += 1;
+    let update = service::Update::to(old, spec);
+    let now = world.state().time();
+    world.write(|draft, _| service::update(draft, update, now).map(drop))
+}
+
+fn find_slot(world: &World, service: ServiceId, slot: u64) -> Result<()> {
+    let filter = TaskFilter::new(api::list_tasks_request::Filters {
+        service_ids: vec![service.to_string()],
+        name_prefixes: vec![format!("large.{slot}.")],
+        ..<_>::default()
+    });
+    let found = filter.list(world.state())?.tasks.len();
+    ensure!(found == 2, "{found} tasks in slot {slot}");
+    Ok(())
+}
+
+fn find_service(world: &World, number: u64) -> Result<()> {
+    let filters = api::list_services_request::Filters {
+        names: vec![format!("s{number}")],
+        ..<_>::default()
+    };
+    let found = service::list(world.state(), &filters).len();
+    ensure!(found == 1, "{found} services of the name s{number}");
+    Ok(())
+}

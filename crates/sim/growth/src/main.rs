@@ -1,0 +1,76 @@
+//! `growth [SIZE]`: counts the instructions of a leader's everyday work in a cluster of one size
+//! and in one of ten times that, and fails where the same work became dearer.
+//!
+//! It runs itself under valgrind's callgrind. No time is measured, so a busy machine changes
+//! nothing. `swarm-bench scale` measures the same with real processes.
+
+mod cases;
+mod world;
+
+use std::process::{Command, ExitCode};
+
+use anyhow::{Context, bail, ensure};
+
+/// Tasks of the large service, and services, of the smaller cluster.
+const SIZE_DEFAULT: u64 = 500;
+
+/// How much dearer the same work may be in the larger cluster. Its trees have one more level,
+/// which costs up to a third; a look at every row costs several times as much.
+const GROWTH_MAX: f64 = 1.5;
+
+/// The argument with which it runs itself.
+const COUNTED: &str = "--counted";
+
+fn main() -> anyhow::Result<ExitCode> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let size = |text: &String| {
+        let size = text.parse().ok().filter(|n| cases::SIZES.contains(n));
+        size.with_context(|| format!("the size must be a number in {:?}", cases::SIZES))
+    };
+    match args.as_slice() {
+        [] => compare(SIZE_DEFAULT),
+        [small] => compare(size(small)?),
+        [flag, size] if flag == COUNTED => cases::run(size.parse()?).map(|()| ExitCode::SUCCESS),
+        _ => bail!("usage: growth [SIZE]"),
+    }
+}
+
+fn compare(size: u64) -> anyhow::Result<ExitCode> {
+    let (small, large) = (count(size)?, count(size * 10)?);
+    println!("{:<44}{size:>10}{:>10}  growth", "instructions", size * 10);
+    let mut holds = true;
+    for ((name, small), (_, large)) in small.iter().zip(&large) {
+        let growth = *large as f64 / *small as f64;
+        let verdict = if growth <= GROWTH_MAX { "" } else { "  FAILS" };
+        println!("{name:<44}{small:>10}{large:>10}{growth:>8.2}{verdict}");
+        holds &= verdict.is_empty();
+    }
+    Ok(ExitCode::from(u8::from(!holds)))
+}
+
+/// The cases, with the instructions of one unit of each.
+fn count(size: u64) -> anyhow::Result<Vec<(String, u64)>> {
+    let dir = tempfile::tempdir()?;
+    let out = dir.path().join("counts");
+    let done = Command::new("valgrind")
+        .args(["--tool=callgrind", "--quiet"])
+        .arg(format!("--callgrind-out-file={}", out.display()))
+        .args(["--zero-before=growth::cases::begin"])
+        .args(["--dump-before=growth::cases::end"])
+        .arg(std::env::current_exe()?)
+        .args([COUNTED, &size.to_string()])
+        .output()
+        .context("cannot run valgrind")?;
+    let said = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "at size {size}: {said}");
+    let case = |(at, line): (usize, &str)| {
+        let (units, name) = line.split_once(' ').context("a case has no name")?;
+        let dump = std::fs::read_to_string(out.with_extension((at + 1).to_string()));
+        let dump = dump.with_context(|| format!("callgrind has not counted {name:?}"))?;
+        let total = dump.lines().find_map(|line| line.strip_prefix("totals: "));
+        let total: u64 = total.context("callgrind wrote no total")?.trim().parse()?;
+        Ok((name.to_owned(), total / units.parse::<u64>()?))
+    };
+    let cases = String::from_utf8(done.stdout)?;
+    cases.lines().enumerate().map(case).collect()
+}

@@ -1,0 +1,489 @@
+//! Drives the `leadership` core as the manager's shell does: when a leadership begins and ends,
+//! when the pipeline has its turn, and how long its plans take to be proposed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::{Input, ProposalId, Role};
+use leadership::level::Rise;
+use leadership::stages::{self, StageKind};
+use leadership::{Limits, Pipeline, Proposer};
+use sim_script::params::MS;
+use store::{Draft, Plan, State};
+use types::{Entropy, Timestamp};
+
+use crate::bugs::{self, Bug};
+use crate::host::{ProposalOutcome, Waiter};
+use crate::serving::Serving;
+use crate::world::{ManagerEvent, World};
+
+/// A small number makes plans of several transactions common.
+const LIMITS: Limits = Limits {
+    plan_actions_max: 20,
+};
+
+/// Pause after a refused proposal.
+const LEADERSHIP_PAUSE: u64 = 200 * MS;
+
+/// One leadership of one process: term and how often the view was begun anew.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LeadershipId {
+    pub(crate) term: u64,
+    pub(crate) epoch: u64,
+}
+
+/// A plan on its way to be proposed.
+#[derive(Debug)]
+pub(crate) struct Planned {
+    stage: StageKind,
+    plan: Plan,
+}
+
+/// A manager that leads.
+pub(crate) struct Leading {
+    pub(crate) leadership: LeadershipId,
+    /// How far the newest transaction was ahead of the clock when the leadership began.
+    ahead: Duration,
+    pub(crate) since: u64,
+    pub(crate) proposer: Proposer,
+    pub(crate) serving: Serving,
+    pub(crate) rise: Rise,
+    pipeline: Pipeline,
+    wake_at: Option<Timestamp>,
+    busy: bool,
+    /// When the pipeline's next look is due.
+    due: Option<u64>,
+}
+
+// === impl World ===
+
+impl World {
+    /// A manager's own clock; while it leads, the time of its leadership.
+    pub(crate) fn clock(&self, at: usize) -> Timestamp {
+        self.hosts[at].clock.at(self.now).plus(self.ahead(at))
+    }
+
+    fn ahead(&self, at: usize) -> Duration {
+        let process = self.hosts[at].process.as_ref();
+        let leadership = process.and_then(|p| p.leadership.as_ref());
+        leadership.map_or(Duration::ZERO, |r| r.ahead)
+    }
+
+    /// Time until a manager's clock shows a moment.
+    pub(crate) fn until_clock(&self, at: usize, moment: Timestamp) -> u64 {
+        let clock = &self.hosts[at].clock;
+        clock.until(moment.minus(self.ahead(at)), self.now)
+    }
+
+    pub(crate) fn leading(&mut self, at: usize) -> Option<&mut Leading> {
+        self.process(at)?.leadership.as_mut()
+    }
+
+    fn leading_in(&mut self, at: usize, epoch: u64) -> Option<&mut Leading> {
+        self.leading(at).filter(|l| l.leadership.epoch == epoch)
+    }
+
+    /// Begins or ends a leadership as raft says.
+    pub(crate) fn check_leadership(&mut self, at: usize) {
+        let bug = self.bug;
+        let Some(process) = self.process(at) else {
+            return;
+        };
+        let status = process.consensus.status();
+        let leads = status.role == Role::Leader;
+        let term = status.term;
+        if let Some(leading) = &process.leadership
+            && (!leads || leading.leadership.term != term)
+        {
+            self.end_leadership(at, "deposed");
+        }
+        let Some(process) = self.process(at) else {
+            return;
+        };
+        let ready = status.ready_term == Some(term) || bug == Some(Bug::LeadTooEarly);
+        let spent = process.epoch > 0 && bug == Some(Bug::LeadOnce);
+        if leads && ready && !spent && process.leadership.is_none() && process.settle.is_none() {
+            self.begin_leadership(at, term);
+        }
+    }
+
+    fn begin_leadership(&mut self, at: usize, term: u64) {
+        let (clock, since) = (self.clock(at), self.now);
+        let status = self.process(at).map(|p| p.consensus.status());
+        let Some(status) = status else { return };
+        let members = self.manager_list(&status.membership);
+        let own = self.hosts[at].node;
+        let Some(process) = self.process(at) else {
+            return;
+        };
+        process.epoch += 1;
+        let leadership = LeadershipId {
+            term,
+            epoch: process.epoch,
+        };
+        let state = process.state.clone();
+        let ahead = state.time().since(clock);
+        let now = clock.plus(ahead);
+        let leading = Leading {
+            leadership,
+            ahead,
+            since,
+            proposer: Proposer::new(term, state.clone(), wire::log::encode_transaction, LIMITS),
+            serving: Serving::new((term, own), members, &state, now),
+            rise: Rise::new(crate::upgrades::GRACE),
+            pipeline: Pipeline::new(Arc::new(stages::make), state, now),
+            wake_at: Some(Timestamp::ZERO),
+            busy: false,
+            due: None,
+        };
+        process.leadership = Some(leading);
+        self.mark_leadership(at);
+        self.note(("m", at), term, || format!("leads in term {term}"));
+        self.plant(at);
+        self.wake_pipeline(at, 0);
+        self.set_alarm(at);
+    }
+
+    fn mark_leadership(&mut self, at: usize) {
+        self.mark("leadership");
+        let state = self.oracle.state();
+        let updating = invariants::is_updating(state);
+        let others = self.hosts.iter().enumerate().filter(|(i, _)| *i != at);
+        let two =
+            others.filter(|(_, h)| h.process.as_ref().is_some_and(|p| p.leadership.is_some()));
+        let two = two.count() > 0;
+        let changing = self
+            .hosts
+            .iter()
+            .any(|h| h.changes_members_after(self.members_index));
+        let cut = !self.cut.is_empty();
+        let ahead = self
+            .leading(at)
+            .is_some_and(|l| l.ahead > Duration::from_secs(1));
+        self.mark_if(updating, "leader change during an update");
+        self.mark_if(two, "two managers believe to lead");
+        self.mark_if(
+            changing,
+            "leader change in the middle of a membership change",
+        );
+        self.mark_if(cut, "leader change during a partition");
+        self.mark_if(ahead, "leadership whose clock is behind the one before");
+    }
+
+    pub(crate) fn end_leadership(&mut self, at: usize, why: &str) {
+        let Some(process) = self.process(at) else {
+            return;
+        };
+        let Some(leading) = process.leadership.take() else {
+            return;
+        };
+        if leading.proposer.in_flight() > 0 {
+            self.mark("leadership ended with proposals in flight");
+        }
+        self.note(("m", at), leading.leadership.term, || {
+            format!("leads no more: {why}")
+        });
+        self.links_end(leading.serving);
+    }
+
+    /// Hands a transaction drafted on the head to the log.
+    pub(crate) fn accept(&mut self, at: usize, draft: Draft, waiter: Waiter) -> Option<ProposalId> {
+        let leading = self.leading(at)?;
+        let leadership = leading.leadership;
+        let data = leading.proposer.accept(draft).ok()?;
+        let waiter = match waiter {
+            Waiter::Api { serial, .. } => Waiter::Api {
+                serial,
+                hash: crate::oracle::hash_of(&data),
+            },
+            other => other,
+        };
+        Some(self.propose(at, leadership, data, waiter))
+    }
+
+    fn propose(
+        &mut self,
+        at: usize,
+        leadership: LeadershipId,
+        data: Bytes,
+        waiter: Waiter,
+    ) -> ProposalId {
+        let id = ProposalId(self.number());
+        let full = self.hosts[at].full_until > self.now && !self.calm;
+        self.mark_if(full, "proposal refused by a full disk");
+        let Some(process) = self.process(at) else {
+            return id;
+        };
+        process.waiters.insert(id, (leadership, waiter));
+        let chain = Some(leadership.epoch);
+        if process.broken_chain == chain || full {
+            process.broken_chain = chain;
+            self.settle_proposal(at, id, ProposalOutcome::Refused);
+            return id;
+        }
+        let term = leadership.term;
+        process.consensus.handle(Input::Propose { id, term, data });
+        if process.consensus.has_refused(id) {
+            process.broken_chain = chain;
+        }
+        self.drain_later(at);
+        id
+    }
+
+    /// A proposal ended, as its task sees it.
+    pub(crate) fn proposal_settled(
+        &mut self,
+        at: usize,
+        leadership: LeadershipId,
+        waiter: Waiter,
+        outcome: ProposalOutcome,
+    ) {
+        if outcome == ProposalOutcome::Refused {
+            self.mark("proposal refused");
+            self.refused(at, leadership);
+        }
+        match waiter {
+            Waiter::Api { serial, hash } => {
+                let verdict = match outcome {
+                    ProposalOutcome::Committed => self.oracle.acknowledged(serial, hash),
+                    ProposalOutcome::Refused => self.oracle.refused(serial, hash),
+                    ProposalOutcome::Unknown if self.bug == Some(Bug::UnknownIsFailure) => {
+                        self.oracle.refused(serial, hash)
+                    }
+                    ProposalOutcome::Unknown => Ok(()),
+                };
+                self.judge(verdict);
+            }
+            Waiter::Pipeline => {}
+            Waiter::Batch(batch) => self.batch_settled(at, leadership, batch, outcome),
+            Waiter::Certificate(link, new) => self.renewed(at, link, new, outcome),
+        }
+    }
+
+    /// The view of a leadership is worthless once a proposal was refused.
+    fn refused(&mut self, at: usize, leadership: LeadershipId) {
+        let bug = self.bug;
+        let Some(process) = self.process(at) else {
+            return;
+        };
+        if process
+            .leadership
+            .as_ref()
+            .is_none_or(|l| l.leadership != leadership)
+        {
+            return;
+        }
+        if bug == Some(Bug::KeepRefusedView) {
+            process.broken_chain = None;
+            return;
+        }
+        process.settle = Some(process.consensus.last_index());
+        self.end_leadership(at, "a proposal was refused");
+        self.schedule(at, LEADERSHIP_PAUSE, ManagerEvent::Resume);
+    }
+
+    /// Leads again once everything that the log did take is applied.
+    pub(crate) fn resume(&mut self, at: usize) {
+        let Some(process) = self.process(at) else {
+            return;
+        };
+        let Some(target) = process.settle else { return };
+        let leads = process.consensus.status().role == Role::Leader;
+        if leads && process.applied < target {
+            return self.schedule(at, 5 * MS, ManagerEvent::Resume);
+        }
+        process.settle = None;
+        self.check_leadership(at);
+    }
+
+    // The pipeline.
+
+    /// Has the pipeline look again, after the time its thread takes to wake.
+    pub(crate) fn wake_pipeline(&mut self, at: usize, us: u64) {
+        let lag = self.rng.under(MS);
+        let now = self.now;
+        let Some(leading) = self.leading(at) else {
+            return;
+        };
+        let due = now + us + lag;
+        if leading.busy || leading.due.is_some_and(|d| d <= due) {
+            return;
+        }
+        leading.due = Some(due);
+        let epoch = leading.leadership.epoch;
+        self.schedule(at, us + lag, ManagerEvent::Pipeline(epoch));
+    }
+
+    /// A look of the pipeline: begins a pass if anything is new or due.
+    pub(crate) fn pipeline(&mut self, at: usize, epoch: u64) {
+        let (now, clock) = (self.now, self.clock(at));
+        let Some(leading) = self.leading_in(at, epoch) else {
+            return;
+        };
+        if leading.busy || leading.due.is_none_or(|due| due > now) {
+            return;
+        }
+        leading.due = None;
+        let news = leading.has_news();
+        let is_due = leading.wake_at.is_some_and(|wake| wake <= clock);
+        if !news && !is_due {
+            return self.sleep(at);
+        }
+        self.passes += 1;
+        if let Some(leading) = self.leading(at) {
+            leading.busy = true;
+            leading.refresh(clock);
+            leading.pipeline.begin();
+            leading.wake_at = None;
+        }
+        self.run_stages(at);
+    }
+
+    /// Runs stages until one has a plan, which is proposed a little later: the view may move
+    /// meanwhile.
+    fn run_stages(&mut self, at: usize) {
+        let (clock, bug, slow) = (self.clock(at), self.bug, self.params.pipeline_max);
+        let mut rng = self.rng.clone();
+        let Some(leading) = self.leading(at) else {
+            return;
+        };
+        let found = leading.next_plan(clock, bug, &mut rng);
+        let epoch = leading.leadership.epoch;
+        self.rng = rng;
+        match found {
+            Some(planned) => {
+                let lag = match self.rng.chance(500) {
+                    true => self.rng.between(0, slow * 4),
+                    false => self.rng.between(0, slow),
+                };
+                let event = ManagerEvent::Propose(epoch, Box::new(planned));
+                self.schedule(at, lag, event);
+            }
+            None => self.pass_ends(at),
+        }
+    }
+
+    pub(crate) fn propose_planned(&mut self, at: usize, epoch: u64, planned: Planned) {
+        if self.leading_in(at, epoch).is_none() {
+            return;
+        }
+        let Planned { stage, plan } = planned;
+        let steps = plan.steps.len();
+        self.note(("m", at), steps as u64, || {
+            format!("plans {steps} steps in stage {stage:?}")
+        });
+        self.propose_plan(at, plan, |_| Waiter::Pipeline);
+        let clock = self.clock(at);
+        let Some(leading) = self.leading_in(at, epoch) else {
+            return;
+        };
+        leading.refresh(clock);
+        self.run_stages(at);
+    }
+
+    fn pass_ends(&mut self, at: usize) {
+        let (clock, bug) = (self.clock(at), self.bug);
+        if let Some(leading) = self.leading(at) {
+            leading.busy = false;
+            leading.wake_at = match bug {
+                Some(Bug::SleepThroughNews) => leading.pipeline.timer(),
+                _ => leading.pipeline.next_pass(clock),
+            };
+            if bug == Some(Bug::PollAtRest) {
+                let soon = clock.plus(Duration::from_secs(1));
+                leading.wake_at = Some(leading.wake_at.map_or(soon, |wake| wake.min(soon)));
+            }
+        }
+        self.sleep(at);
+    }
+
+    /// Waits for news or the moment that a stage asked for.
+    fn sleep(&mut self, at: usize) {
+        let Some(leading) = self.leading(at) else {
+            return;
+        };
+        let news = leading.has_news();
+        let wake = leading.wake_at;
+        if news {
+            return self.wake_pipeline(at, 0);
+        }
+        if let Some(wake) = wake {
+            let us = self.until_clock(at, wake);
+            self.wake_pipeline(at, us);
+        }
+    }
+
+    /// Proposes a plan as transactions of bounded size, dropping what no longer fits.
+    pub(crate) fn propose_plan(
+        &mut self,
+        at: usize,
+        mut plan: Plan,
+        waiter: impl Fn(()) -> Waiter,
+    ) -> Vec<ProposalId> {
+        let (clock, bug) = (self.clock(at), self.bug);
+        let mut proposals = Vec::new();
+        if bug == Some(Bug::SkipGuards) {
+            plan.steps.iter_mut().for_each(|step| step.guards.clear());
+        }
+        let mut steps = plan.steps.into_iter().peekable();
+        while steps.peek().is_some() {
+            let Some(leading) = self.leading(at) else {
+                break;
+            };
+            let (leadership, accepted) = (
+                leading.leadership,
+                leading.proposer.accept_steps(&mut steps, clock),
+            );
+            self.mark_if(!accepted.dropped.is_empty(), "step of a plan dropped");
+            for entry in accepted.entries {
+                proposals.push(self.propose(at, leadership, entry, waiter(())));
+            }
+        }
+        self.wake_pipeline(at, 0);
+        proposals
+    }
+}
+
+// === impl Leading ===
+
+impl Leading {
+    /// What the pipeline has seen, if it has nothing to do about it.
+    pub(crate) fn at_rest(&self, clock: Timestamp) -> Option<&State> {
+        let waits = self.wake_at.is_none_or(|wake| wake > clock);
+        (!self.has_news() && waits && !self.busy).then(|| self.pipeline.head())
+    }
+
+    fn has_news(&self) -> bool {
+        self.proposer.head().version() > self.pipeline.head().version()
+    }
+
+    /// Takes in what changed on the head.
+    fn refresh(&mut self, clock: Timestamp) {
+        let news = self
+            .proposer
+            .news(self.pipeline.head().version(), usize::MAX);
+        self.pipeline
+            .catch_up(self.proposer.head().clone(), news, clock);
+    }
+
+    /// The next plan of this pass that has steps.
+    fn next_plan(
+        &mut self,
+        clock: Timestamp,
+        bug: Option<Bug>,
+        rng: &mut dyn Entropy,
+    ) -> Option<Planned> {
+        loop {
+            let stage = self.pipeline.advance()?;
+            if bugs::is_silent(stage, bug) {
+                continue;
+            }
+            let mut plan = self.pipeline.plan(clock, rng);
+            bugs::spoil(stage, &mut plan, self.pipeline.head(), bug, rng);
+            if !plan.steps.is_empty() {
+                return Some(Planned { stage, plan });
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Managers of two releases: programs are replaced at restarts, and the feature level follows.
+//!
+//! Every cluster begins at the oldest level. In some it rises at once, in some amid faults, in
+//! some never.
+
+use std::time::Duration;
+
+use leadership::level::{self, Support};
+use sim_script::params::SEC;
+use sim_script::rng::mix;
+use store::{Draft, Step};
+use types::level::{NEWEST, OLDEST};
+
+use crate::bugs::Bug;
+use crate::host::{Host, Waiter, index};
+use crate::world::World;
+
+/// Short enough to pass between two faults.
+pub(crate) const GRACE: Duration = Duration::from_secs(2);
+
+/// The newest level that the program knows which a machine would start now. One in three gets the
+/// newer program within ten minutes, the others have it.
+pub(crate) fn installed(seed: u64, at: usize, now: u64) -> u32 {
+    let draw = mix(seed ^ mix(at as u64));
+    match draw.is_multiple_of(3) && now < mix(draw) % (600 * SEC) {
+        true => OLDEST,
+        false => NEWEST,
+    }
+}
+
+impl World {
+    /// A leader looks whether the level may rise.
+    pub(crate) fn raise_level(&mut self, at: usize) {
+        let host = &self.hosts[at];
+        let is_open =
+            |p: &&crate::host::Process| p.leadership.is_some() && p.state.feature_level() < NEWEST;
+        let Some(process) = host.process.as_ref().filter(is_open) else {
+            return;
+        };
+        // A joiner here has its id before it is applied, so it cannot be turned away afterwards.
+        if self.calm || host.changes_members_after(process.applied) {
+            return;
+        }
+        let support = |member: &Host| {
+            let answers = member.process.is_some() && !self.cut.contains(&(member.at, at));
+            let guess = (self.bug == Some(Bug::RaisePastSilence)).then_some(NEWEST);
+            Support {
+                node: member.node,
+                level_max: answers.then_some(member.level_max).or(guess),
+            }
+        };
+        let membership = process.consensus.status().membership;
+        let members = membership.members.keys();
+        let members: Vec<_> = members.map(|id| support(&self.hosts[index(*id)])).collect();
+        let clock = self.clock(at);
+        let Some(leading) = self.leading(at) else {
+            return;
+        };
+        if let Some(raise) = leading.rise.look(leading.proposer.head(), &members, clock) {
+            let mut draft = Draft::new(leading.proposer.head(), clock);
+            draft
+                .add(Step::unguarded(raise))
+                .expect("U1: the next level fits");
+            self.accept(at, draft, Waiter::Pipeline);
+            self.wake_pipeline(at, 0);
+            self.mark("the feature level rises");
+        }
+    }
+
+    /// A joiner that is refused for its age comes again with the newer program.
+    pub(crate) fn admit(&mut self, at: usize, joiner: usize) {
+        let (known, bug) = (self.hosts[joiner].level_max, self.bug);
+        let refused = self
+            .leading(at)
+            .is_some_and(|l| level::admit(l.proposer.head(), known).is_err());
+        if refused && bug != Some(Bug::AdmitAnyProgram) {
+            self.mark("a program is too old to join");
+            self.hosts[joiner].level_max = NEWEST;
+        }
+    }
+
+    /// U1: every member of the log knows the level of the cluster.
+    pub(crate) fn check_programs(&mut self) {
+        let level = self.oracle.state().feature_level();
+        let mut members = self
+            .voters
+            .iter()
+            .chain(&self.learners)
+            .map(|id| index(*id));
+        if let Some(at) = members.find(|at| self.hosts[*at].level_max < level) {
+            self.violate(
+                "U1",
+                format!("m{at} is a member and does not know level {level}"),
+            );
+        }
+    }
+}

@@ -1,6 +1,0 @@
-//! What the wire promises: nothing is lost, nothing panics, the bytes are SwarmKit's.
-
-mod conversions;
-mod golden;
-mod log;
-mod snapshot;

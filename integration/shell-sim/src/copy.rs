@@ -1,0 +1,75 @@
+//! A copy of a running manager starts on another host, as from a cloned machine.
+
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use torture::Dice;
+use turmoil::Sim;
+
+use crate::bugs::Bug;
+use crate::nodes::{self, Stage};
+use crate::run::{MANAGERS, simulation};
+
+/// The host of the copy comes after those of the managers.
+const COPY: usize = MANAGERS;
+/// The cluster has formed by then.
+const FORMED: Duration = Duration::from_secs(20);
+/// How long the copy is watched.
+const WATCHED: Duration = Duration::from_secs(15);
+
+/// Copies the manager that the seed chooses. The copy must end and name the original, and no
+/// manager may ever have its address in the log.
+///
+/// # Errors
+/// What was found.
+pub fn run_copy(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
+    let disks = tempfile::tempdir()?;
+    let stage = Arc::new(Stage::new((MANAGERS + 1, 0), disks.path().into(), bug)?);
+    let mut sim = simulation(seed);
+    for (number, host) in stage.hosts[..MANAGERS].iter().enumerate() {
+        let stage = stage.clone();
+        sim.host(host.name.as_str(), move || {
+            nodes::manager(stage.clone(), number)
+        });
+    }
+    step_until(&mut sim, FORMED)?;
+    ensure!(stage.addresses().len() == MANAGERS, "no cluster formed");
+
+    let original = &stage.hosts[Dice::new(seed).index(MANAGERS)];
+    let copy = &stage.hosts[COPY];
+    copy.take_identity_of(original);
+    let mut cp = Command::new("cp");
+    cp.current_dir(disks.path());
+    let copied = cp.args(["-a", &original.name, &copy.name]).status()?;
+    ensure!(copied.success(), "the disk was not copied");
+    let end = Arc::new(OnceLock::new());
+    let shared = (stage.clone(), end.clone());
+    sim.host(copy.name.as_str(), move || {
+        let (stage, end) = shared.clone();
+        async move {
+            if let Err(why) = nodes::manager(stage, COPY).await {
+                end.get_or_init(|| why.to_string());
+            }
+            Ok(())
+        }
+    });
+    step_until(&mut sim, FORMED + WATCHED)?;
+
+    let is_believed = stage.addresses().contains(&copy.address());
+    ensure!(!is_believed, "the copy has taken the original's address");
+    let end = end.get().context("the copy runs on")?;
+    ensure!(
+        end.contains(&original.address()),
+        "the copy ended so: {end}"
+    );
+    Ok(())
+}
+
+fn step_until(sim: &mut Sim<'_>, until: Duration) -> anyhow::Result<()> {
+    while sim.elapsed() < until {
+        sim.step().map_err(|error| anyhow!("{error}"))?;
+    }
+    Ok(())
+}

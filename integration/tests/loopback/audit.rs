@@ -1,0 +1,79 @@
+//! Who did what is told once, by the manager that was asked.
+
+use std::fs;
+
+use integration::{Cluster, Role, signal};
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use crate::support::SOON;
+
+#[test]
+fn changes_and_refusals_are_told_by_the_manager_that_was_asked() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form_with(1, 0, &["--audit-log=stderr"])?;
+    let path = cluster.dir().join("audit").display().to_string();
+    let asked = cluster.join(0, Role::Manager, &["--audit-log", &path])?;
+    fs::remove_file(&path)?;
+    signal(cluster.pid(asked)?, Signal::SIGHUP);
+    cluster.wait("the audit log to be reopened", SOON, |cluster| {
+        Ok(cluster
+            .node(asked)
+            .logged()
+            .contains("SIGHUP")
+            .then_some(()))
+    })?;
+
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--name=web",
+        "--env=A=canary",
+        "busybox",
+    ];
+    let id = cluster.ctl_ok(asked, &create)?.trim().to_owned();
+    cluster.ctl(asked, &create)?.refused(1)?;
+    cluster.ctl_ok(asked, &["service", "rm", "web"])?;
+    let mut token = cluster.token(asked, Role::Worker)?;
+    let mistyped = if token.pop() == Some('0') { '1' } else { '0' };
+    token.push(mistyped);
+    let (joiner, seed) = (cluster.add(&[]), cluster.node(asked).endpoint());
+    let said = cluster
+        .swarmd(joiner, &["join", "--token", &token, &seed])?
+        .refused(1)?;
+    assert!(said.contains("mistyped"), "{said}");
+
+    let text = fs::read_to_string(&path)?;
+    assert!(!text.contains("canary") && !text.contains(&token), "{text}");
+    let lines = text
+        .lines()
+        .map(serde_json::from_str)
+        .collect::<Result<Vec<Value>, _>>()?;
+    let told: Vec<_> = lines
+        .iter()
+        .map(|line| {
+            ["who", "call", "object", "outcome"].map(|key| line[key].as_str().unwrap_or(""))
+        })
+        .collect();
+    let me: &str = &format!("uid:{}", nix::unistd::geteuid());
+    let expected = [
+        [me, "Control/CreateService", "web", "Ok"],
+        [me, "Control/CreateService", "web", "AlreadyExists"],
+        [me, "Control/RemoveService", &id, "Ok"],
+        [
+            "anonymous",
+            "NodeCA/IssueNodeCertificate",
+            "",
+            "InvalidArgument",
+        ],
+    ];
+    assert_eq!(told, expected);
+    assert!(lines[3]["from"].to_string().contains("127."), "{text}");
+    let other = cluster.node(0).logged();
+    assert!(
+        other.contains("RaftMembership/Join") && !other.contains("Control/"),
+        "{other}"
+    );
+    Ok(())
+}

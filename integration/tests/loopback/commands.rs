@@ -1,0 +1,174 @@
+//! Everyday commands: they end, their advice can be followed, and their work is bounded.
+
+use std::os::unix::fs::PermissionsExt;
+
+use anyhow::{Context, Result};
+use integration::{Cluster, Output};
+
+use crate::support::SOON;
+
+const CREATE: &str = "service create --update-monitor=100ms --rollback-monitor=100ms";
+
+/// Runs a command whose words have no blanks.
+pub(crate) fn ctl(cluster: &Cluster, line: &str) -> Result<Output> {
+    cluster.ctl(0, &line.split_whitespace().collect::<Vec<_>>())
+}
+
+#[track_caller]
+pub(crate) fn has(said: impl AsRef<str>, part: &str) {
+    let said = said.as_ref();
+    assert!(said.contains(part), "no {part:?} in: {said}");
+}
+
+/// Runs the last command that a text proposes.
+fn follow(cluster: &Cluster, advice: &str) -> Result<String> {
+    let proposed = advice
+        .rsplit('`')
+        .find_map(|part| part.strip_prefix("swarmctl "));
+    ctl(cluster, proposed.with_context(|| advice.to_owned())?)?.ok()
+}
+
+#[test]
+fn long_lists_are_refused_and_large_configs_are_listed() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let file = cluster.dir().join("data");
+    std::fs::write(&file, vec![b'x'; 1_020_000])?;
+    let file = file.display();
+    let many = |flag| {
+        (0..4_097)
+            .map(|n| format!(" --{flag}=k{n}=v"))
+            .collect::<String>()
+    };
+    for line in [
+        format!("config create {} a {file}", many("label")),
+        format!("network create {} a", many("label")),
+        format!("node update {} self", many("label-add")),
+        format!("service create -d {} a", many("env")),
+    ] {
+        has(ctl(&cluster, &line)?.refused(1)?, "the most is 4096");
+    }
+    let ports = |range: &str| {
+        ctl(
+            &cluster,
+            &format!("{CREATE} -d --replicas=0 -p {range}:{range} a"),
+        )
+    };
+    has(
+        ports("1-65535")?.refused(1)?,
+        "65535 entries: the most is 16384 (set by --publish)",
+    );
+    ports("10000-11000")?.ok()?;
+    has(ports("10000-11000")?.refused(1)?, "choose another; and 9");
+
+    for n in 0..63 {
+        ctl(&cluster, &format!("config create c{n} {file}"))?.ok()?;
+    }
+    assert_eq!(ctl(&cluster, "config ls -q")?.ok()?.lines().count(), 63);
+    Ok(())
+}
+
+#[test]
+fn waits_end_and_their_advice_can_be_followed() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 1)?;
+    let worker = cluster.row(0, 1)?.hostname;
+    let run = |line: &str| ctl(&cluster, line);
+
+    run(&format!("{CREATE} --name=all --mode=global a sleep 900"))?.ok()?;
+    run(&format!("node update --availability=pause {worker}"))?.ok()?;
+    run("service update --timeout=60s --env-add=A=1 all")?.ok()?;
+
+    run(&format!("node drain --timeout=60s {worker}"))?.ok()?;
+    run(&format!(
+        "{CREATE} -d --name=db --constraint=node.hostname=={worker} a sleep 900"
+    ))?
+    .ok()?;
+    let advice = cluster.wait("advice", SOON, |_| {
+        Ok(Some(run("task explain db")?.ok()?).filter(|text| text.contains('`')))
+    })?;
+    assert!(!advice.contains("--constraint-rm"), "{advice}");
+    follow(&cluster, &advice)?;
+    cluster.wait_running(0, "db", 1, SOON)?;
+
+    let paused = run("service update --args=/no/such/program db")?.refused(1)?;
+    has(run("service ls")?.ok()?, "(update paused)");
+    follow(&cluster, &paused)?;
+
+    run("service update --env-add=V=bad db")?.ok()?;
+    run("service scale db=2")?.ok()?;
+    run("service rollback db")?.ok()?;
+    let spec = cluster.ctl_ok(0, &["service", "inspect", "-f", "{{json .Spec}}", "db"])?;
+    assert!(!spec.contains("V=bad"), "{spec}");
+    has(spec, r#""Replicas":2"#);
+    Ok(())
+}
+
+#[test]
+fn a_crash_loop_ends_the_wait_and_its_output_is_in_order_of_time() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    let line = "service create --name=loop --restart-delay=100ms a date +%s%N";
+    let said = ctl(&cluster, line)?.refused(1)?;
+    has(&said, "its tasks keep ending");
+    let output = follow(&cluster, &said)?;
+    let times: Vec<_> = output.lines().map(|line| line.rsplit(' ').next()).collect();
+    assert!(times.len() > 1 && times.is_sorted(), "{output}");
+    Ok(())
+}
+
+#[test]
+fn following_ends_with_the_job() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    let job = [
+        "service",
+        "create",
+        "-d",
+        "--name=job",
+        "--mode=replicated-job",
+        "a",
+    ];
+    cluster.ctl_ok(
+        0,
+        &[&job[..], &["sh", "-c", "echo a; sleep 3; echo b"]].concat(),
+    )?;
+    for target in ["job", "job.0"] {
+        assert_eq!(
+            ctl(&cluster, &format!("logs -f --raw {target}"))?.ok()?,
+            "a\nb\n"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_manager_is_reached_through_ssh_and_tells_names() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let program = cluster.ctl_command(0, &[]).get_program().to_owned();
+    // Stands in for a login whose profile writes something.
+    let ssh = cluster.dir().join("ssh");
+    let script =
+        format!("#!/bin/sh\n[ $5 = ssh://me@m1 ] && shift 6 && echo hi && exec {program:?} \"$@\"");
+    std::fs::write(&ssh, script)?;
+    std::fs::set_permissions(&ssh, PermissionsExt::from_mode(0o755))?;
+    let remote = |line: &str| -> Result<String> {
+        let done = std::process::Command::new(&program)
+            .arg(format!(
+                "--host=ssh://me@m1{}",
+                cluster.node(0).socket.display()
+            ))
+            .args(line.split(' '))
+            .env("PATH", cluster.dir())
+            .output()?;
+        assert!(done.status.success(), "{done:?}");
+        Ok(String::from_utf8(done.stdout)?)
+    };
+    remote(&format!(
+        "{CREATE} --timeout=60s --name=web --host=db:10.0.0.1 a"
+    ))?;
+    assert_eq!(remote("names -- service update --force")?, "web\n");
+    assert_eq!(remote("names -- service update --image")?, "");
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! The daemon as an administrator and a service manager meet it.
+
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+
+use anyhow::Context;
+use integration::{Cluster, signal};
+use nix::sys::signal::Signal;
+
+use crate::support::SOON;
+
+/// Stops a node in the background, however the test ends.
+struct Detached<'a>(&'a Cluster, usize);
+
+impl Drop for Detached<'_> {
+    fn drop(&mut self) {
+        drop(self.0.swarmd(self.1, &["stop"]));
+    }
+}
+
+#[test]
+fn a_pasted_join_leaves_a_daemon_to_ask_hang_up_on_and_stop() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let node = cluster.add(&[]);
+    let _detached = Detached(&cluster, node);
+    let said = cluster.node(0).said();
+    let line = said
+        .lines()
+        .find_map(|line| line.strip_prefix("to add a worker:  swarmd "));
+    let words: Vec<_> = line.context("find the command")?.split(' ').collect();
+    assert!(words.contains(&"--detach"));
+    cluster.swarmd(node, &words)?.ok()?;
+    let page = cluster.swarmd(node, &["status"])?.ok()?;
+    assert!(
+        page.contains(&cluster.row(0, node)?.id) && page.contains("worker"),
+        "{page}"
+    );
+
+    let pid = page
+        .split_whitespace()
+        .last()
+        .context("find the process")?
+        .parse()?;
+    let log = cluster.node(node).state_dir.join("swarmd.log");
+    fs::rename(&log, log.with_extension("1"))?;
+    signal(pid, Signal::SIGHUP);
+    cluster.wait("a new log", SOON, |_| {
+        Ok(fs::read_to_string(&log)?.contains("SIGHUP").then_some(()))
+    })?;
+
+    cluster.swarmd(0, &["stop"])?.ok()?;
+    cluster.wait("the worker to miss its manager", SOON, |cluster| {
+        let status = cluster.swarmd(node, &["status"])?;
+        Ok((status.code == 3 && status.out.contains("cannot connect")).then_some(()))
+    })?;
+    cluster.swarmd(node, &["stop"])?.ok()?;
+    // The number of a daemon that is gone may be any other process's.
+    fs::write(log.with_file_name("lock"), std::process::id().to_string())?;
+    let status = cluster.swarmd(node, &["status"])?;
+    assert!(
+        status.code == 3 && status.out.contains("not running"),
+        "{status:?}"
+    );
+    cluster.swarmd(node, &["leave"])?.ok().map(drop)
+}
+
+#[test]
+fn a_service_manager_gives_settings_by_environment_and_hears_of_readiness() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    let node = cluster.add(&[]);
+    let path = cluster.dir().join("notify").display().to_string();
+    let socket = UnixDatagram::bind(&path)?;
+    socket.set_read_timeout(Some(SOON))?;
+    let settings = [
+        ("NOTIFY_SOCKET", &*path),
+        ("SWARMD_AVAILABILITY", "drain"),
+        ("SWARMD_LABELS", "zone=north,disk=nvme"),
+    ];
+    cluster.node_mut(node).environment = settings.map(|(k, v)| (k.into(), v.into())).into();
+    cluster.start(node, &["init"])?;
+    let mut message = [0; 512];
+    while !message.starts_with(b"READY=1") {
+        socket.recv(&mut message)?;
+    }
+    let shown = cluster.ctl_ok(node, &["node", "inspect", "n1"])?;
+    for value in ["drain", "north", "nvme"] {
+        assert!(shown.contains(&format!("{value:?}")), "{shown}");
+    }
+    Ok(())
+}
+
+#[test]
+fn an_advertised_interface_is_resolved_and_what_is_no_address_is_refused() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    for wrong in ["127.0.0.4/24", "no such host"] {
+        let node = cluster.add(&["--advertise-addr", wrong]);
+        let said = cluster.swarmd(node, &["init"])?.refused(1)?;
+        assert!(
+            said.contains("--advertise-addr") && said.contains(wrong),
+            "{said}"
+        );
+    }
+    let free = std::net::TcpListener::bind("127.0.0.1:0")?
+        .local_addr()?
+        .to_string();
+    let node = cluster.add(&["--listen-addr", &free, "--advertise-addr", "lo"]);
+    cluster.start(node, &["init"])?;
+    assert!(cluster.ready(node)?.ends_with(&free));
+    Ok(())
+}

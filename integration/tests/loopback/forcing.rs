@@ -1,0 +1,155 @@
+//! No single voice counts against a majority: forced managers, copies, logs that went back.
+
+use anyhow::ensure;
+use integration::Cluster;
+
+use crate::managers::{configs, copy, lead, logged, resume_all, wait_status, write};
+use crate::support::{SOON, processes, sleepers};
+
+const FORCE: [&str; 2] = ["run", "--force-new-cluster"];
+
+fn three(executor: &str) -> anyhow::Result<Cluster> {
+    let mut cluster = Cluster::loopback(executor)?;
+    cluster.form(3, 0)?;
+    Ok(cluster)
+}
+
+/// What a forced start is refused with.
+fn refusal(cluster: &mut Cluster, node: usize) -> anyhow::Result<String> {
+    cluster.start(node, &FORCE)?;
+    ensure!(cluster.ended(node, SOON)?.code() == Some(1));
+    Ok(cluster.node(node).log_tail(1))
+}
+
+#[test]
+fn a_manager_is_not_forced_while_the_others_lead_or_have_let_it_go() -> anyhow::Result<()> {
+    let mut cluster = three("sim")?;
+    cluster.stop(1)?;
+    write(&cluster, 0, "kept")?;
+    let said = refusal(&mut cluster, 1)?;
+    ensure!(
+        said.contains("leads this cluster") && said.contains("start without"),
+        "{said}"
+    );
+    cluster.resume(1)?;
+    ensure!(configs(&cluster, 1)?.contains("kept"));
+
+    cluster.stop(1)?;
+    cluster.ctl_ok(0, &["node", "demote", "--detach", "n2"])?;
+    cluster.wait_voters(0, 2)?;
+    let said = refusal(&mut cluster, 1)?;
+    ensure!(said.contains("no manager of its cluster"), "{said}");
+    cluster.start(1, &["run", "--force-new-cluster", "--allow-second-cluster"])?;
+    wait_status(&cluster, 1, "Leader:    n2")?;
+    write(&cluster, 0, "untouched")?;
+    Ok(())
+}
+
+#[test]
+fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
+    let mut cluster = three("sim")?;
+    cluster.stop(1)?;
+    // The second write takes to both disks that the first is committed.
+    write(&cluster, 0, "kept")?;
+    write(&cluster, 0, "later")?;
+    cluster.kill(0)?;
+    cluster.kill(2)?;
+    cluster.start(1, &FORCE)?;
+    cluster.ready(1)?;
+    cluster.stop(1)?;
+    cluster.resume(1)?;
+
+    resume_all(&mut cluster, &[0, 2])?;
+    wait_status(&cluster, 2, "there are two clusters")?;
+    ensure!(logged(&cluster, 0, "there are two clusters")? == 1);
+    ensure!(configs(&cluster, 2)?.contains("kept"));
+
+    cluster.stop(1)?;
+    std::fs::rename(
+        cluster.node(1).state_dir.join("raft"),
+        cluster.dir().join("given-up"),
+    )?;
+    cluster.start(1, &["run", "--manager", &cluster.node(0).endpoint()])?;
+    cluster.ready(1)?;
+    ensure!(configs(&cluster, 1)?.contains("kept"));
+    Ok(())
+}
+
+#[test]
+fn two_managers_believed_dead_come_back_and_join_the_forced_one() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form_with(3, 1, &["--availability", "drain"])?;
+    sleepers(&cluster, 0, "web", 3)?;
+    let before = processes(&cluster, "web");
+    // The leader's log has all that the others have.
+    lead(&cluster, 2)?;
+    (0..3).try_for_each(|node| cluster.kill(node))?;
+    cluster.start(2, &FORCE)?;
+    cluster.ready(2)?;
+    write(&cluster, 2, "alone")?;
+    resume_all(&mut cluster, &[0, 1])?;
+    cluster.wait_voters(2, 3)?;
+    ensure!(configs(&cluster, 0)?.contains("alone"));
+    let forks = |node| std::fs::read(cluster.node(node).state_dir.join("raft/forks"));
+    ensure!(
+        forks(0)? == forks(2)?,
+        "who joins can tell latecomers where the logs part"
+    );
+    ensure!(processes(&cluster, "web") == before);
+    Ok(())
+}
+
+#[test]
+fn a_copy_of_a_running_manager_ends_and_takes_nothing_from_it() -> anyhow::Result<()> {
+    let mut cluster = three("sim")?;
+    let twin = cluster.add(&[]);
+    write(&cluster, 1, "before")?;
+    cluster.stop(1)?;
+    copy(&cluster.node(1).state_dir, &cluster.node(twin).state_dir)?;
+    cluster.resume(1)?;
+    cluster.start(twin, &["run"])?;
+    ensure!(cluster.ended(twin, SOON)?.code() == Some(5));
+    let original = cluster.node(1).endpoint();
+    logged(
+        &cluster,
+        twin,
+        &format!("the same manager runs at {original}"),
+    )?;
+    wait_status(&cluster, 0, &original)?;
+    // Now nothing is written without the original.
+    cluster.stop(2)?;
+    write(&cluster, 1, "after")
+}
+
+#[test]
+fn a_log_that_contradicts_the_leaders_is_told_once_and_everywhere() -> anyhow::Result<()> {
+    let mut cluster = three("sim")?;
+    let (dir, earlier) = (
+        cluster.node(1).state_dir.clone(),
+        cluster.dir().join("earlier"),
+    );
+    write(&cluster, 0, "common")?;
+    lead(&cluster, 0)?;
+    cluster.stop(1)?;
+    copy(&dir, &earlier)?;
+    cluster.resume(1)?;
+    cluster.stop(2)?;
+    (0..5).try_for_each(|n| write(&cluster, 0, &format!("lost{n}")))?;
+    (0..2).try_for_each(|node| cluster.kill(node))?;
+    copy(&earlier, &dir)?;
+    resume_all(&mut cluster, &[1, 2])?;
+    write(&cluster, 1, "other")?;
+
+    cluster.start(0, &["run"])?;
+    wait_status(&cluster, 2, "n1: this manager has committed another entry")?;
+    wait_status(&cluster, 0, "Tables:    differ")?;
+    ensure!(logged(&cluster, 0, "has committed another entry")? == 1);
+    ensure!(
+        logged(&cluster, 0, "refused a raft message")? <= 2,
+        "once for each peer"
+    );
+    cluster.ctl_ok(1, &["node", "demote", "n1"])?;
+    cluster.ctl_ok(1, &["node", "promote", "n1"])?;
+    cluster.wait_voters(1, 3)?;
+    wait_status(&cluster, 0, "Tables:    as the leader's").map(drop)
+}

@@ -1,0 +1,200 @@
+//! Managers that seal what they store, and are locked when they start.
+
+use std::fs::{self, File};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use integration::{Binaries, Cluster, Role};
+
+use crate::managers::{configs, logged, write};
+use crate::secrecy::holds;
+use crate::support::{SOON, processes, sleepers};
+
+const LOCKED: &str = "this manager is locked";
+const RESEALED: &str = "log and snapshots are sealed with a new key";
+
+/// Saves the unlock key in a text, and returns the file.
+fn save_key(cluster: &Cluster, name: &str, text: &str) -> Result<String> {
+    let key = text.split_whitespace().find(|w| w.starts_with("SWMKEY-1-"));
+    let file = cluster.dir().join(name).display().to_string();
+    fs::write(&file, key.with_context(|| format!("no key in {text}"))?)?;
+    Ok(file)
+}
+
+/// Starts a node and waits until it says that it is locked.
+fn start_locked(cluster: &mut Cluster, node: usize, verb: &[&str]) -> Result<()> {
+    cluster.start(node, verb)?;
+    cluster.wait("it to be locked", SOON, |cluster| {
+        Ok(cluster.node(node).said().contains(LOCKED).then_some(()))
+    })
+}
+
+/// What `cluster unlock` complains of; nothing if it succeeds.
+fn unlock(cluster: &Cluster, node: usize, file: &str) -> Result<String> {
+    let done = Command::new(Binaries::built()?.swarmctl())
+        .args(["cluster", "unlock", "--socket"])
+        .arg(&cluster.node(node).socket)
+        .stdin(File::open(file)?)
+        .output()?;
+    ensure!(done.status.success() == done.stderr.is_empty(), "{done:?}");
+    Ok(String::from_utf8(done.stderr)?)
+}
+
+fn restart_with(cluster: &mut Cluster, node: usize, verb: &[&str], file: &str) -> Result<()> {
+    start_locked(cluster, node, verb)?;
+    assert_eq!(unlock(cluster, node, file)?, "");
+    cluster.ready(node).map(drop)
+}
+
+fn wait_resealed(cluster: &Cluster, node: usize, times: usize) -> Result<()> {
+    cluster.wait("a change of keys", SOON, |cluster| {
+        Ok((logged(cluster, node, RESEALED)? >= times).then_some(()))
+    })
+}
+
+/// Whether a node's disk shows a private key or the name of a config.
+fn is_readable(cluster: &Cluster, node: usize) -> Result<bool> {
+    let dir = &cluster.node(node).state_dir;
+    cluster.wait("files that hold still", SOON, |_| {
+        Ok(Some(holds(dir, "PRIVATE KEY")? || holds(dir, "canary")?))
+    })
+}
+
+#[test]
+fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    let first = cluster.add(&[]);
+    cluster.start(first, &["init", "--autolock"])?;
+    cluster.ready(first)?;
+    let key = save_key(&cluster, "key", &cluster.node(first).said())?;
+    let wrong = save_key(&cluster, "wrong", &format!("SWMKEY-1-{}", "A".repeat(43)))?;
+    write(&cluster, first, "canary")?;
+    sleepers(&cluster, first, "web", 1)?;
+    let before = processes(&cluster, "web");
+    let backup = cluster.dir().join("backup").display().to_string();
+    cluster.ctl_ok(first, &["cluster", "backup", &backup])?;
+    ensure!(unlock(&cluster, first, &key)?.contains("is not locked"));
+    cluster.kill(first)?;
+    ensure!(!is_readable(&cluster, first)? && !holds(&backup, "canary")?);
+
+    start_locked(&mut cluster, first, &["run"])?;
+    ensure!(
+        cluster
+            .ctl(first, &["node", "ls"])?
+            .refused(1)?
+            .contains(LOCKED)
+    );
+    ensure!(cluster.swarmd(first, &["status"])?.out.contains(LOCKED));
+    ensure!(unlock(&cluster, first, &wrong)?.contains("not the unlock key"));
+    ensure!(unlock(&cluster, first, &backup)?.contains("no unlock key"));
+    assert_eq!(unlock(&cluster, first, &key)?, "");
+    ensure!(configs(&cluster, first)?.contains("canary"));
+    cluster.stop(first)?;
+
+    let dir = cluster.node(first).state_dir.clone();
+    let mut recover = Command::new(Binaries::built()?.swarmd());
+    recover.args(["recover", "--state-dir"]).arg(&dir);
+    ensure!(String::from_utf8(recover.output()?.stderr)?.contains(LOCKED));
+    let shown = recover.args(["--unlock-key-file", &key]).output()?.stdout;
+    ensure!(String::from_utf8(shown)?.contains("1 configs"));
+    fs::remove_file(dir.join("certificates/swarm-node.key"))?;
+    fs::remove_file(dir.join("raft/member"))?;
+    restart_with(&mut cluster, first, &["run", "--force-new-cluster"], &key)?;
+    ensure!(processes(&cluster, "web") == before && !is_readable(&cluster, first)?);
+
+    cluster.stop(first)?;
+    fs::write(dir.join("keys"), "junk")?;
+    let said = cluster.swarmd(first, &["run"])?.refused(5)?;
+    ensure!(said.contains("`swarmd leave --force`"), "{said}");
+    cluster.swarmd(first, &["leave", "--force"])?.ok()?;
+    let restore = ["restore", &backup, "--unlock-key-file"];
+    let said = cluster.swarmd(first, &restore[..2])?.refused(1)?;
+    ensure!(said.contains("it is sealed"), "{said}");
+    let said = cluster.swarmd(first, &[&restore[..], &[&wrong]].concat())?;
+    ensure!(said.refused(1)?.contains("not the unlock key"));
+    cluster.start(first, &[&restore[..], &[&key]].concat())?;
+    cluster.ready(first)?;
+    ensure!(configs(&cluster, first)?.contains("canary"));
+    cluster.kill(first)?;
+    ensure!(!is_readable(&cluster, first)?);
+    restart_with(&mut cluster, first, &["run"], &key)
+}
+
+#[test]
+fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(3, 1)?;
+    write(&cluster, 0, "canary")?;
+    let update = ["cluster", "update", "--autolock", "--snapshot-interval=2"];
+    let old = save_key(&cluster, "old", &cluster.ctl_ok(0, &update)?)?;
+    (0..3).try_for_each(|node| wait_resealed(&cluster, node, 1))?;
+    cluster.kill(2)?;
+    let rotated = cluster.ctl_ok(1, &["cluster", "unlock-key", "--rotate"])?;
+    let new = save_key(&cluster, "new", &rotated)?;
+
+    start_locked(&mut cluster, 2, &["run"])?;
+    ensure!(unlock(&cluster, 2, &new)?.contains("needs the key from before"));
+    assert_eq!(unlock(&cluster, 2, &old)?, "");
+    wait_resealed(&cluster, 2, 2)?;
+    cluster.kill(2)?;
+    ensure!(!is_readable(&cluster, 2)?);
+    cluster
+        .swarmd(2, &["run", "--unlock-key-file", &old])?
+        .refused(2)?;
+    cluster.start(2, &["run", "--unlock-key-file", &new])?;
+    cluster.ready(2)?;
+
+    cluster.ctl_ok(0, &["node", "promote", "n4"])?;
+    cluster.wait_voters(0, 4)?;
+    cluster.stop(3)?;
+    ensure!(!is_readable(&cluster, 3)? && !cluster.node(3).logged().contains(RESEALED));
+    restart_with(&mut cluster, 3, &["run"], &new)?;
+    cluster.ctl_ok(0, &["node", "demote", "n4"])?;
+    cluster.wait("its keys to go", SOON, |cluster| {
+        Ok((!cluster.node(3).state_dir.join("keys").exists()).then_some(()))
+    })?;
+    cluster.kill(3)?;
+    cluster.resume(3)?;
+
+    (1..3).try_for_each(|node| cluster.kill(node))?;
+    let shown = cluster.ctl_ok(0, &["cluster", "unlock-key", "-q"])?;
+    assert_eq!(shown.trim(), fs::read_to_string(&new)?);
+    restart_with(&mut cluster, 2, &["run"], &new)?;
+    write(&cluster, 0, "again")?;
+    cluster.ctl_ok(0, &["cluster", "update", "--autolock=false"])?;
+    logged(&cluster, 2, "needs no unlock key any more")?;
+    cluster.kill(2)?;
+    cluster.resume(2)
+}
+
+#[test]
+fn what_the_release_stored_in_clear_is_gone_after_the_rise() -> Result<()> {
+    let (Some(old), new) = (Binaries::released()?, Binaries::built()?) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback_with(old, "sim")?;
+    cluster.form(1, 0)?;
+    cluster.ctl_ok(0, &["cluster", "update", "--snapshot-interval=3"])?;
+    (0..5).try_for_each(|n| write(&cluster, 0, &format!("canary{n}")))?;
+    cluster.stop(0)?;
+    cluster.install(&new);
+    cluster.resume(0)?;
+    let said = cluster.ctl(0, &["cluster", "update", "--autolock"])?;
+    ensure!(said.refused(1)?.contains("needs feature level 2"));
+    let dir = cluster.node(0).state_dir.clone();
+    ensure!(!dir.join("keys").exists());
+    let retired = dir.join("raft.retired-1");
+    std::fs::create_dir_all(retired.join("log"))?;
+    cluster.ctl_ok(0, &["cluster", "update", "--feature-level=2"])?;
+    wait_resealed(&cluster, 0, 1)?;
+    cluster.kill(0)?;
+    ensure!(!holds(&dir, "canary")? && !holds(dir.join("raft"), "PRIVATE KEY")?);
+    cluster.resume(0)?;
+    let second = cluster.join(0, Role::Manager, &[])?;
+    ensure!(configs(&cluster, second)?.len() == 5);
+    ensure!(retired.exists(), "an upgrade removed what was set aside");
+    cluster.ctl_ok(0, &["cluster", "update", "--autolock"])?;
+    cluster.wait("the lock to remove it", SOON, |_| {
+        Ok((!retired.exists()).then_some(()))
+    })
+}

@@ -1,0 +1,88 @@
+//! What tests of managers share: small writes, the status, copies of a state directory.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::ensure;
+use integration::Cluster;
+
+use crate::support::SOON;
+
+/// Any small file will do for a config.
+pub(crate) const PAYLOAD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+
+/// Makes a config, as soon as the cluster takes writes.
+pub(crate) fn write(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
+    cluster.wait("a write", SOON, |cluster| {
+        let done = cluster.ctl(via, &["config", "create", name, PAYLOAD])?;
+        ensure!(
+            done.code == 0 || configs(cluster, via)?.contains(name),
+            "{}",
+            done.err
+        );
+        Ok(Some(()))
+    })
+}
+
+/// The names of all configs.
+pub(crate) fn configs(cluster: &Cluster, via: usize) -> anyhow::Result<BTreeSet<String>> {
+    cluster.wait("a read", SOON, |cluster| {
+        let names = cluster
+            .ctl(via, &["config", "ls", "--format={{.Name}}"])?
+            .ok()?;
+        Ok(Some(names.lines().map(str::to_owned).collect()))
+    })
+}
+
+/// Waits until `cluster status` says this, and returns all that it says.
+pub(crate) fn wait_status(cluster: &Cluster, via: usize, text: &str) -> anyhow::Result<String> {
+    cluster.wait(&format!("the status to say {text:?}"), SOON, |cluster| {
+        let status = cluster.ctl(via, &["cluster", "status"])?.ok()?;
+        ensure!(status.contains(text), "{status}");
+        Ok(Some(status))
+    })
+}
+
+/// Waits until a node has logged this, and returns how often.
+pub(crate) fn logged(cluster: &Cluster, node: usize, text: &str) -> anyhow::Result<usize> {
+    cluster.wait(&format!("the log to say {text:?}"), SOON, |cluster| {
+        let times = cluster
+            .node(node)
+            .log_tail(usize::MAX)
+            .matches(text)
+            .count();
+        Ok((times > 0).then_some(times))
+    })
+}
+
+/// Has this manager lead.
+pub(crate) fn lead(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
+    cluster.wait("the chosen leader", SOON, |cluster| {
+        if cluster.leader(node)? == node {
+            return Ok(Some(()));
+        }
+        cluster.ctl(
+            node,
+            &["cluster", "transfer-leadership", &cluster.node(node).name],
+        )?;
+        Ok(None)
+    })
+}
+
+/// Replaces `to` by a copy of `from`.
+pub(crate) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+    if to.exists() {
+        std::fs::remove_dir_all(to)?;
+    }
+    crate::disks::run("cp", &["-a", &from.display().to_string()], to)
+}
+
+/// Starts stopped nodes together, and waits until they are ready.
+pub(crate) fn resume_all(cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
+    nodes
+        .iter()
+        .try_for_each(|node| cluster.start(*node, &["run"]))?;
+    nodes
+        .iter()
+        .try_for_each(|node| cluster.ready(*node).map(drop))
+}

@@ -1,0 +1,199 @@
+//! State directories that lost something or were copied. What a refusal advises is done as printed.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use integration::{Cluster, Role};
+
+use crate::support::{SOON, processes, sleepers};
+
+/// The last sentence of a node that does not start.
+fn refusal(cluster: &mut Cluster, node: usize, code: i32) -> anyhow::Result<String> {
+    cluster.start(node, &["run"])?;
+    let ended = cluster.ended(node, 3 * SOON)?;
+    let said = cluster.node(node).log_tail(1);
+    ensure!(ended.code() == Some(code), "{ended}: {said}");
+    Ok(said)
+}
+
+/// Runs the commands in backquotes, from the one that begins with `first` until the node serves.
+fn follow(cluster: &mut Cluster, node: usize, said: &str, first: &str) -> anyhow::Result<()> {
+    let quoted = said.split('`').skip(1).step_by(2);
+    let commands: Vec<_> = quoted.skip_while(|line| !line.starts_with(first)).collect();
+    ensure!(!commands.is_empty(), "{first} is not advised: {said}");
+    for line in commands {
+        let line = line.replace("HOST:PORT", &cluster.node(0).endpoint());
+        let words: Vec<_> = line.split(' ').collect();
+        match words[..] {
+            ["swarmd", "leave", ..] => drop(cluster.swarmd(node, &words[1..])?.ok()?),
+            ["swarmd", ..] => {
+                cluster.start(node, &words[1..])?;
+                return cluster.ready(node).map(drop);
+            }
+            _ => ensure!(Command::new(words[0]).args(&words[1..]).status()?.success()),
+        }
+    }
+    ensure!(said.contains("join again"), "{said}");
+    let (token, seed) = (cluster.token(0, Role::Worker)?, cluster.node(0).endpoint());
+    cluster.start(node, &["join", "--token", &token, &seed])?;
+    cluster.ready(node).map(drop)
+}
+
+fn make_services(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
+    for n in 0..count {
+        let name = format!("--name=s{n}");
+        cluster.ctl_ok(
+            0,
+            &["service", "create", "-d", &name, "--replicas=0", "busybox"],
+        )?;
+    }
+    Ok(())
+}
+
+/// Stops a manager and takes the last quarter off its log.
+fn cut_log(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
+    cluster.stop(node)?;
+    let files = fs::read_dir(cluster.node(node).state_dir.join("raft/log"))?;
+    let mut paths = files.flatten().map(|entry| entry.path());
+    let path = paths.find(|path| path.extension().is_some_and(|e| e == "raftlog"));
+    let file = fs::File::options()
+        .write(true)
+        .open(path.context("find the log")?)?;
+    Ok(file.set_len(file.metadata()?.len() * 3 / 4)?)
+}
+
+#[test]
+fn the_only_manager_goes_on_with_a_shorter_log_only_when_told_to() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    make_services(&cluster, 20)?;
+    cut_log(&mut cluster, 0)?;
+    let said = refusal(&mut cluster, 0, 5)?;
+    assert!(
+        said.contains("cut short") && !said.contains("join"),
+        "{said}"
+    );
+    assert_eq!(refusal(&mut cluster, 0, 5)?, said);
+    follow(&mut cluster, 0, &said, "rm")?;
+    assert!((1..20).contains(&cluster.list_services(0)?.len()));
+
+    for lost in ["raft/log", "raft"] {
+        cluster.stop(0)?;
+        fs::remove_dir_all(cluster.node(0).state_dir.join(lost))?;
+        let said = refusal(&mut cluster, 0, 5)?;
+        follow(&mut cluster, 0, &said, "swarmd leave")?;
+        assert_eq!(cluster.list_services(0)?, []);
+    }
+    Ok(())
+}
+
+#[test]
+fn one_of_three_managers_gets_its_log_again() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(3, 0)?;
+    make_services(&cluster, 3)?;
+    let id = cluster.row(0, 1)?.id;
+    cut_log(&mut cluster, 1)?;
+    let said = refusal(&mut cluster, 1, 5)?;
+    follow(&mut cluster, 1, &said, "mv")?;
+    cluster.wait_voters(0, 3)?;
+    assert_eq!(cluster.row(1, 1)?.id, id);
+
+    cluster.stop(1)?;
+    fs::remove_file(cluster.node(1).state_dir.join("keys"))?;
+    let said = refusal(&mut cluster, 1, 5)?;
+    assert!(said.contains("keys is lost"), "{said}");
+    follow(&mut cluster, 1, &said, "mv")?;
+    cluster.wait_voters(0, 3)?;
+    Ok(())
+}
+
+#[test]
+fn a_manager_rebuilds_its_small_files_and_nothing_is_founded_over_them() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    cluster.ctl_ok(0, &["cluster", "update", "--snapshot-interval=5"])?;
+    make_services(&cluster, 7)?;
+    let (ready, dir) = (cluster.ready(0)?, cluster.node(0).state_dir.clone());
+    let [chain, key, root] =
+        ["node.crt", "node.key", "root-ca.crt"].map(|name| format!("certificates/swarm-{name}"));
+    let losses: [&[&str]; 4] = [
+        &["cluster", "raft/member", "raft/end"],
+        &[&key],
+        &[&root],
+        &["cluster", "state.json", &chain],
+    ];
+    for (lost, is_garbled) in losses.iter().flat_map(|lost| [(lost, false), (lost, true)]) {
+        cluster.stop(0)?;
+        for file in *lost {
+            match is_garbled {
+                true => fs::write(dir.join(file), "junk")?,
+                false => fs::remove_file(dir.join(file))?,
+            }
+        }
+        let said = cluster.swarmd(0, &["init"])?.refused(1)?;
+        follow(&mut cluster, 0, &said, "swarmd run")?;
+        assert_eq!(cluster.ready(0)?, ready, "{lost:?}");
+        assert_eq!(cluster.list_services(0)?.len(), 7, "{lost:?}");
+    }
+    cluster.join(0, Role::Worker, &[])?;
+
+    cluster.stop(0)?;
+    fs::remove_file(dir.join("cluster"))?;
+    fs::remove_dir_all(dir.join("certificates"))?;
+    fs::remove_dir_all(dir.join("raft/log"))?;
+    let said = cluster.swarmd(0, &["init"])?.refused(5)?;
+    assert!(said.contains("move it away"), "{said}");
+    fs::rename(&dir, dir.with_extension("old"))?;
+    cluster.start(0, &["init"])?;
+    cluster.ready(0).map(drop)
+}
+
+#[test]
+fn a_worker_is_told_the_way_back_for_what_it_lost() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form_with(1, 1, &["--availability=drain"])?;
+    cluster.ctl_ok(0, &["cluster", "update", "--dispatcher-heartbeat=1m"])?;
+    sleepers(&cluster, 0, "steady", 1)?;
+    let (before, dir) = (
+        processes(&cluster, "steady"),
+        cluster.node(1).state_dir.clone(),
+    );
+    cluster.stop(1)?;
+    fs::write(dir.join("state.json"), "junk")?;
+    let no_engine = format!("--docker-host=unix://{}/none", dir.display());
+    cluster.node_mut(1).flags = vec!["--executor".into(), "auto".into(), no_engine];
+    let said = refusal(&mut cluster, 1, 2)?;
+    follow(&mut cluster, 1, &said, "swarmd run --manager")?;
+    cluster.stop(1)?;
+    cluster.resume(1)?;
+    assert_eq!(processes(&cluster, "steady"), before);
+
+    cluster.stop(1)?;
+    cluster.node_mut(1).flags.clear();
+    fs::remove_dir_all(dir.join("certificates"))?;
+    let said = refusal(&mut cluster, 1, 1)?;
+    follow(&mut cluster, 1, &said, "swarmd leave")?;
+    assert!(!processes(&cluster, "steady").contains(&before[0]));
+    Ok(())
+}
+
+#[test]
+fn a_cloned_worker_is_refused_and_the_original_keeps_its_session() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 1)?;
+    let clone = cluster.add(&[]);
+    let dirs = [1, clone].map(|node| cluster.node(node).state_dir.clone());
+    cluster.stop(1)?;
+    ensure!(Command::new("cp").arg("-a").args(dirs).status()?.success());
+    cluster.resume(1)?;
+    let said = refusal(&mut cluster, clone, 5)?;
+    assert!(!cluster.node(1).logged().contains("session replaced"));
+    assert!(cluster.node(0).logged().contains("refused a copy"));
+    follow(&mut cluster, clone, &said, "swarmd leave")?;
+    let shown = cluster.ctl_ok(0, &["node", "inspect", "n2"])?;
+    assert!(shown.contains("a copy of this node at 127."), "{shown}");
+    assert_eq!(cluster.list_nodes(0)?.len(), 3);
+    Ok(())
+}

@@ -1,0 +1,257 @@
+//! A new root for a running cluster: its own, one that is given, one of an external authority.
+
+use std::fs;
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Result, ensure};
+use integration::{Binaries, Cluster, Docker, Role};
+
+use crate::managers::write;
+use crate::support::{SOON, processes, sleepers};
+
+const ROTATE: [&str; 3] = ["ca", "--rotate", "--timeout=120s"];
+
+fn root(cluster: &Cluster, via: usize) -> Result<String> {
+    Ok(cluster.ctl_ok(via, &["ca"])?.trim().to_owned())
+}
+
+fn file(cluster: &Cluster, node: usize, name: &str) -> Result<String> {
+    let path = cluster.node(node).state_dir.join("certificates").join(name);
+    Ok(fs::read_to_string(path)?.trim().to_owned())
+}
+
+/// Waits until `swarmctl ca` tells of a rotation in these words, or of none.
+fn wait_told(cluster: &Cluster, via: usize, words: &[&str]) -> Result<()> {
+    cluster.wait("the rotation to get there", SOON * 6, |cluster| {
+        let told = cluster.ctl_command(via, &["ca"]).output()?;
+        let said = String::from_utf8(told.stderr)?;
+        let is_there =
+            said.is_empty() == words.is_empty() && words.iter().all(|w| said.contains(w));
+        ensure!(told.status.success() && is_there, "{said}");
+        Ok(Some(()))
+    })
+}
+
+fn all_trust(cluster: &Cluster, root: &str) -> Result<()> {
+    for node in 0..cluster.nodes().len() {
+        ensure!(
+            file(cluster, node, "swarm-root-ca.crt")? == root,
+            "node {node}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(3, 1)?;
+    sleepers(&cluster, 0, "web", 4)?;
+    let (first, token) = (root(&cluster, 0)?, cluster.token(0, Role::Worker)?);
+    let away = cluster.join(0, Role::Worker, &["--availability", "drain"])?;
+    let before = processes(&cluster, "web");
+    cluster.stop(away)?;
+
+    cluster.ctl_ok(1, &["ca", "--rotate", "--detach"])?;
+    wait_told(
+        &cluster,
+        1,
+        &["4 of 5 nodes have a certificate", "n5 (", "is down"],
+    )?;
+    cluster.ctl_ok(1, &["ca", "--abort", "--timeout=120s"])?;
+    ensure!(root(&cluster, 0)? == first);
+    cluster.ctl(1, &["ca", "--abort"])?.refused(1)?;
+
+    cluster.ctl_ok(1, &["ca", "--rotate", "--detach"])?;
+    let said = cluster
+        .ctl(2, &["ca", "--rotate", "--timeout=1s"])?
+        .refused(3)?;
+    ensure!(said.contains("n5 ("), "{said}");
+    cluster.join(0, Role::Worker, &[])?;
+    let leader = cluster.leader(0)?;
+    cluster.stop(leader)?;
+    cluster.resume(leader)?;
+    cluster.resume(away)?;
+    wait_told(&cluster, 0, &[])?;
+
+    let second = root(&cluster, 0)?;
+    ensure!(second != first && processes(&cluster, "web") == before);
+    all_trust(&cluster, &second)?;
+    let (late, seed) = (cluster.add(&[]), cluster.node(0).endpoint());
+    cluster
+        .swarmd(late, &["join", "--token", &token, &seed])?
+        .refused(1)?;
+    cluster.join(0, Role::Worker, &[])?;
+    if Docker::is_installed()? {
+        for _ in 0..2 {
+            let old = root(&cluster, 0)?;
+            cluster.docker(1).ok("docker swarm ca --rotate --quiet")?;
+            ensure!(root(&cluster, 0)? != old);
+        }
+    }
+    write(&cluster, 2, "after")
+}
+
+#[test]
+fn an_agent_of_the_release_follows_once_the_level_has_risen() -> Result<()> {
+    let (Some(old), new) = (Binaries::released()?, Binaries::built()?) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback_with(old, "sim")?;
+    cluster.form(1, 1)?;
+    cluster.stop(0)?;
+    cluster.install(&new);
+    cluster.resume(0)?;
+    let said = cluster.ctl(0, &ROTATE)?.refused(1)?;
+    ensure!(said.contains("need feature level 2"), "{said}");
+    cluster.ctl_ok(0, &["cluster", "update", "--feature-level=2"])?;
+    crate::managers::wait_status(&cluster, 0, "Features:  level 2\n")?;
+    all_trust(&cluster, cluster.ctl_ok(0, &ROTATE)?.trim())
+}
+
+/// Roots as operators make them, each `NAME.pem` with `NAME-key.pem`, and what CFSSL serves with.
+const MAKE_ROOTS: &str = r#"
+make() { name=$1; shift
+  openssl req -x509 -nodes -subj "/O=Example/CN=$name" -keyout $name-key.pem -out $name.pem "$@"; }
+ec='-newkey ec -pkeyopt ec_paramgen_curve:P-256'
+make rsa -newkey rsa:2048 -days 800
+openssl rsa -traditional -in rsa-key.pem -out rsa-key.pem
+make brief $ec -days 100
+make child $ec -days 800 -CA rsa.pem -CAkey rsa-key.pem
+make outer $ec -days 800
+openssl ec -in outer-key.pem -out outer-key.pem
+make server $ec -days 800 -CA outer.pem -CAkey outer-key.pem \
+  -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE
+echo '{"signing": {
+  "default": {"expiry": "720h", "usages": ["signing", "server auth", "client auth"]},
+  "profiles": {"CA": {"expiry": "8760h", "usages": ["cert sign", "crl sign"],
+                      "is_ca": true, "ca_constraint": {"is_ca": true}}}}}' > config.json
+"#;
+
+/// A cluster beside those files; `None` without the tools, which CI must have.
+fn with_roots() -> Result<Option<Cluster>> {
+    let is_there = |tool: &str| Command::new(tool).arg("version").output().is_ok();
+    if !is_there("cfssl") || !is_there("openssl") {
+        let lacking = "needs the Debian packages golang-cfssl and openssl";
+        ensure!(std::env::var_os("CI").is_none(), lacking);
+        eprintln!("skipped: {lacking}");
+        return Ok(None);
+    }
+    let mut cluster = Cluster::loopback("sim")?;
+    let made = Command::new("sh")
+        .args(["-ec", MAKE_ROOTS])
+        .current_dir(cluster.dir())
+        .output()?;
+    ensure!(
+        made.status.success(),
+        "{}",
+        String::from_utf8_lossy(&made.stderr)
+    );
+    cluster.form(1, 1)?;
+    Ok(Some(cluster))
+}
+
+/// `ca --rotate` with flags, in which `@` is the cluster's directory.
+fn rotate(cluster: &Cluster, flags: &str) -> Result<integration::Output> {
+    let flags = flags.replace('@', &format!("{}/", cluster.dir().display()));
+    let line: Vec<_> = ROTATE.into_iter().chain(flags.split_whitespace()).collect();
+    cluster.ctl(0, &line)
+}
+
+#[test]
+fn a_root_that_is_given_is_checked_before_anything_changes() -> Result<()> {
+    let Some(cluster) = with_roots()? else {
+        return Ok(());
+    };
+    let before = cluster.ctl_ok(0, &["cluster", "inspect"])?;
+    for (flags, why) in [
+        ("--ca-cert=@rsa.pem", "needs its key"),
+        (
+            "--ca-cert=@rsa.pem --ca-key=@outer-key.pem",
+            "do not belong together",
+        ),
+        (
+            "--ca-cert=@rsa.pem --ca-key=@rsa.pem",
+            "unencrypted key in PEM",
+        ),
+        ("--ca-cert=@config.json", "holds no certificate"),
+        (
+            "--ca-cert=@brief.pem --ca-key=@brief-key.pem",
+            "less than a year",
+        ),
+        (
+            "--ca-cert=@child.pem --ca-key=@child-key.pem",
+            "does not sign itself",
+        ),
+        (
+            "--ca-cert=@server.pem --ca-key=@server-key.pem",
+            "not a certificate authority's",
+        ),
+        ("--cert-expiry=1s", "one hour"),
+    ] {
+        let said = rotate(&cluster, flags)?.refused(1)?;
+        ensure!(
+            said.contains(why) && said.trim().lines().count() == 1,
+            "{flags}: {said}"
+        );
+    }
+    ensure!(cluster.ctl_ok(0, &["cluster", "inspect"])? == before);
+    for name in ["rsa", "outer"] {
+        rotate(
+            &cluster,
+            &format!("--ca-cert=@{name}.pem --ca-key=@{name}-key.pem"),
+        )?
+        .ok()?;
+        let given = fs::read_to_string(cluster.dir().join(format!("{name}.pem")))?;
+        all_trust(&cluster, given.trim())?;
+    }
+    Ok(())
+}
+
+struct Cfssl(Child);
+
+impl Drop for Cfssl {
+    fn drop(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
+}
+
+#[test]
+fn cfssl_signs_for_the_cluster_and_hands_the_root_back() -> Result<()> {
+    let Some(mut cluster) = with_roots()? else {
+        return Ok(());
+    };
+    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let url = format!("https://127.0.0.1:{port}/api/v1/cfssl/sign");
+    let flags = format!("--ca-cert=@outer.pem --external-ca=protocol=cfssl,url={url}");
+    let said = rotate(&cluster, &flags)?.refused(1)?;
+    ensure!(said.contains(&format!("{url} did not sign")), "{said}");
+    wait_told(&cluster, 0, &[])?;
+
+    let serve = format!(
+        "serve -address 127.0.0.1 -port {port} -ca outer.pem -ca-key outer-key.pem \
+         -config config.json -tls-cert server.pem -tls-key server-key.pem"
+    );
+    let mut command = Command::new("cfssl");
+    command
+        .args(serve.split_whitespace())
+        .current_dir(cluster.dir());
+    let _serving = Cfssl(command.stderr(Stdio::null()).spawn()?);
+    let outer = cluster.wait("CFSSL to sign", SOON, |c| rotate(c, &flags)?.ok().map(Some))?;
+    cluster.join(0, Role::Worker, &[])?;
+    all_trust(&cluster, outer.trim())?;
+
+    // A manager that has no key to sign with gets lost files back all the same.
+    cluster.stop(0)?;
+    fs::remove_file(
+        cluster
+            .node(0)
+            .state_dir
+            .join("certificates/swarm-node.crt"),
+    )?;
+    cluster.resume(0)?;
+    let own = rotate(&cluster, "")?.ok()?;
+    ensure!(own != outer && !cluster.ctl_ok(0, &["cluster", "inspect"])?.contains(&url));
+    all_trust(&cluster, own.trim())
+}

@@ -1,0 +1,129 @@
+//! Stacks are checked whole, and deploying again changes only what means something else.
+
+use anyhow::Result;
+use integration::{Cluster, Output};
+
+use crate::commands::{ctl, has};
+
+const SHOP: &str = "
+services:
+  a:
+    image: busybox
+    environment: [A=1, B=2]
+    ports: ['8200:80', '8201:81']
+    networks: [front, back]
+    secrets: [key]
+    configs: [site]
+    deploy: {labels: [swarm.cronjob.enable=true]}
+  b: {image: busybox, depends_on: [a]}
+networks: {front: , back: }
+secrets: {key: {content: first}}
+configs: {site: {content: welcome, name: site}}
+";
+
+/// Through the second manager, which passes the calls on.
+fn deploy(cluster: &Cluster, text: impl AsRef<[u8]>, flags: &str) -> Result<Output> {
+    let file = cluster.dir().join("stack.yaml");
+    std::fs::write(&file, text)?;
+    let line = format!(
+        "stack deploy -d --resolve-image never -c {} {flags}",
+        file.display()
+    );
+    cluster.ctl(1, &line.split_whitespace().collect::<Vec<_>>())
+}
+
+fn everything(cluster: &Cluster) -> Result<String> {
+    let list = |kind| ctl(cluster, &format!("{kind} ls -q"))?.ok();
+    ["service", "network", "secret", "config"]
+        .into_iter()
+        .map(list)
+        .collect()
+}
+
+#[test]
+fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(2, 0)?;
+    let b = "depends_on: [a]";
+    for (good, bad, why) in [
+        (b, "deploy: {replicas: 2000000}", "service shop_b: mode"),
+        (b, "ports: ['8200:1']", "published by service shop_a"),
+        (b, "ports: ['4700-4800:1/udp']", "4789/udp carries"),
+        (b, "hostname: '{{ $$labels.a }}'", "no node can expand"),
+        ("secrets: [key]", "depends_on: [b]", "for one another"),
+        ("back: ", "back: {enable_ipv6: true}", "network shop_back"),
+        ("first", "''", "secret shop_key: data"),
+        (
+            "welcome",
+            "'{{if 1}}', template_driver: golang",
+            "template in config site",
+        ),
+    ] {
+        for flags in ["shop", "--dry-run shop"] {
+            has(
+                deploy(&cluster, SHOP.replace(good, bad), flags)?.refused(1)?,
+                why,
+            );
+        }
+    }
+    deploy(&cluster, SHOP, "--dry-run shop")?.ok()?;
+    assert_eq!(everything(&cluster)?, "");
+
+    deploy(&cluster, SHOP, "shop")?.ok()?;
+    has(
+        deploy(&cluster, SHOP, "--dry-run other")?.refused(1)?,
+        "published by service shop_a",
+    );
+    let changed = SHOP.replace("A=1", "A=3").replace("first", "second");
+    for (good, bad, why) in [
+        (b, "deploy: {mode: global}", "the mode cannot change"),
+        ("b: {image: busybox", "c: {image: UPPER", "service shop_c"),
+        ("welcome", "bye", "config site exists with another value"),
+    ] {
+        has(
+            deploy(&cluster, changed.replace(good, bad), "--prune shop")?.refused(1)?,
+            why,
+        );
+    }
+    let said = deploy(&cluster, SHOP, "shop")?.ok()?;
+    assert_eq!(said, "unchanged service shop_a\nunchanged service shop_b\n");
+    Ok(())
+}
+
+#[test]
+fn deploying_again_goes_by_meaning_and_numbers_changed_secrets() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(2, 0)?;
+    deploy(&cluster, SHOP, "shop")?.ok()?;
+    let labelled = "service ls -f label=swarm.cronjob.enable --format {{.Labels}}";
+    has(ctl(&cluster, labelled)?.ok()?, ",swarm.cronjob.enable=true");
+
+    let same = SHOP
+        .replace("A=1, B=2", "B=2, A=1")
+        .replace("front, back", "back, front")
+        .replace("'8200:80', '8201:81'", "'8201:81', '8200:80'");
+    let same = format!("\u{feff}{}", same.replace('\n', "\r\n"));
+    let utf16: Vec<_> = same.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let said = deploy(&cluster, utf16, "shop")?.ok()?;
+    assert_eq!(said, "unchanged service shop_a\nunchanged service shop_b\n");
+
+    let second = SHOP.replace("first", "second");
+    has(
+        deploy(&cluster, &second, "shop")?.ok()?,
+        "created secret shop_key.v2\nupdated service shop_a",
+    );
+    has(
+        ctl(&cluster, "service inspect shop_a")?.ok()?,
+        "shop_key.v2",
+    );
+    assert!(!deploy(&cluster, &second, "shop")?.ok()?.contains("created"));
+
+    // The port of a service that is pruned is free for its successor.
+    has(
+        deploy(&cluster, SHOP.replace("  a:", "  c:"), "--prune shop")?.ok()?,
+        "created secret shop_key.v3",
+    );
+    ctl(&cluster, "stack rm shop")?.ok()?;
+    assert_eq!(ctl(&cluster, "secret ls -q")?.ok()?, "");
+    Ok(())
+}

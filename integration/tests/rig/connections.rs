@@ -1,0 +1,154 @@
+//! What names mean on every host, and that no client notices when a task goes.
+
+use anyhow::ensure;
+use integration::Cluster;
+
+use crate::overlay::{create, within};
+use crate::support::{SOON, cluster};
+
+/// Takes a moment for each answer, so that a task is always in the middle of one.
+const SLOW: &str = "mkdir -p /www/cgi-bin; cd /www/cgi-bin; \
+    printf '#!/bin/sh\\nsleep 0.2; echo; echo served\\n' >slow; chmod +x slow; \
+    exec httpd -f -p 80 -h /www";
+
+const IDLE: &str = "exec sleep 900";
+
+fn start(cluster: &Cluster, name: &str, flags: &[&str], command: &str) -> anyhow::Result<()> {
+    let common = [
+        "--detach",
+        "--network=name=front,alias=any",
+        "--update-monitor=100ms",
+    ];
+    create(cluster, name, &[&common, flags].concat(), command)
+}
+
+/// Waits until a name means so many addresses, the same on both hosts.
+fn meaning(cluster: &Cluster, name: &str, count: usize) -> anyhow::Result<String> {
+    let ask = format!("nslookup -type=a {name} | grep -o '10[.].*' | sort");
+    cluster.wait(&format!("{name} to be known"), SOON, |cluster| {
+        let (one, other) = (
+            within(cluster, 0, "client", &ask)?,
+            within(cluster, 1, "client", &ask)?,
+        );
+        ensure!(
+            one == other && one.lines().count() == count,
+            "{one:?} {other:?}"
+        );
+        Ok(Some(one))
+    })
+}
+
+fn names_mean_the_same_everywhere(cluster: &Cluster) -> anyhow::Result<()> {
+    meaning(cluster, "tasks.any", 6)?;
+    let (tasks, service) = (
+        meaning(cluster, "tasks.web", 2)?,
+        meaning(cluster, "web", 1)?,
+    );
+    ensure!(!tasks.contains(&service), "the host name hides the service");
+    let log = meaning(cluster, "log.1", 1)?;
+    assert_eq!(meaning(cluster, "collector-1", 1)?, log);
+    let id = within(cluster, 0, "client", "hostname")?;
+    let client = meaning(cluster, id.trim(), 1)?;
+    let reverse = format!("nslookup {} | sed -n 's/.*name = //p'", client.trim());
+    let name = within(cluster, 0, "client", &reverse)?;
+    assert_eq!(within(cluster, 1, "client", &reverse)?, name);
+    assert_eq!(meaning(cluster, name.trim(), 1)?, client);
+    Ok(())
+}
+
+/// Waits until datagrams arrive at the task of a service, where nothing listens for them.
+fn wait_for_datagrams(cluster: &Cluster, service: &str) -> anyhow::Result<()> {
+    cluster.wait(&format!("datagrams at {service}"), SOON, |cluster| {
+        ensure!(cluster.rig()?.containers(1, service)?.len() == 1);
+        let count = within(
+            cluster,
+            0,
+            service,
+            "awk '/^Udp: [0-9]/ {print $3}' /proc/net/snmp",
+        )?;
+        Ok((count.trim().parse::<u32>()? > 2).then_some(()))
+    })
+}
+
+fn udp_senders_follow(cluster: &Cluster) -> anyhow::Result<()> {
+    let host = &cluster.node(1).address;
+    // One socket for each, which is never silent.
+    let send = format!(
+        "syslogd -R log:514 -R {host}:5514; \
+         (for i in $(seq 1500); do logger x; sleep 0.2; done) >/dev/null 2>&1 &"
+    );
+    within(cluster, 0, "client", &send)?;
+    for (service, order) in [("log", "stop-first"), ("outer", "start-first")] {
+        wait_for_datagrams(cluster, service)?;
+        let update = [
+            "service",
+            "update",
+            "--quiet",
+            "--force",
+            "--update-order",
+            order,
+            service,
+        ];
+        cluster.ctl_ok(0, &update)?;
+        wait_for_datagrams(cluster, service)?;
+    }
+    Ok(())
+}
+
+fn no_request_fails(cluster: &Cluster) -> anyhow::Result<()> {
+    let host = &cluster.node(0).address;
+    let ask = format!(
+        "for to in 'web 80' 'web 80' '{host} 8080' '{host} 8080'; do (for i in $(seq 1500); do \
+         printf 'GET /cgi-bin/slow HTTP/1.0\\r\\n\\r\\n' | timeout 10 nc $to | grep served \
+         || echo lost $to; done) >>/tmp/answers 2>&1 & done"
+    );
+    within(cluster, 0, "client", &ask)?;
+    for change in [
+        "service update --quiet --force --update-order=stop-first web",
+        "service update --quiet --force --update-order=start-first --update-parallelism=2 web",
+        "node update --availability=drain --wait n2",
+        "service scale --detach web=1",
+    ] {
+        cluster.ctl_ok(0, &change.split(' ').collect::<Vec<_>>())?;
+    }
+    cluster.wait("one task to be left", SOON, |cluster| {
+        Ok((cluster.rig()?.containers(1, "web")?.len() == 1).then_some(()))
+    })?;
+    assert_eq!(
+        within(cluster, 0, "client", "sort -u /tmp/answers")?,
+        "served\n"
+    );
+    Ok(())
+}
+
+#[test]
+fn clients_find_tasks_by_name_and_lose_nothing_when_those_are_replaced() -> anyhow::Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    cluster.ctl_ok(0, &["network", "create", "front"])?;
+    let web = [
+        "--replicas=2",
+        "--hostname=web",
+        "--publish=8080:80",
+        "--health-cmd=netstat -ltn | grep -q ':80 '",
+        "--health-interval=1s",
+        "--health-retries=30",
+    ];
+    start(&cluster, "web", &web, SLOW)?;
+    let pinned = "--constraint=node.hostname==n1";
+    start(
+        &cluster,
+        "log",
+        &[pinned, "--hostname=collector-{{.Task.Slot}}"],
+        IDLE,
+    )?;
+    start(&cluster, "outer", &[pinned, "--publish=5514:514/udp"], IDLE)?;
+    start(&cluster, "client", &["--mode=global"], IDLE)?;
+    names_mean_the_same_everywhere(&cluster)?;
+    std::thread::scope(|scope| {
+        let udp = scope.spawn(|| udp_senders_follow(&cluster));
+        no_request_fails(&cluster)?;
+        udp.join().expect("no panic")
+    })
+}
