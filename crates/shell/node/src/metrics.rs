@@ -57,39 +57,38 @@ pub(crate) async fn bind(addr: SocketAddr) -> Result<TcpListener, NodeError> {
     TcpListener::bind(addr).await.map_err(bad)
 }
 
-/// Serves `/metrics` until the node ends.
-pub(crate) fn serve(listener: TcpListener, subject: Subject, mut tables: Tables, bearing: Bearing) {
-    tokio::spawn(async move {
-        let mut readers = VecDeque::<JoinHandle<()>>::new();
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = async { while tables.changed().await.is_ok() {} } => return,
-            };
-            let stream = match accepted {
-                Ok((stream, _)) => stream,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a reader of metrics");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
-                    continue;
-                }
-            };
-            readers.retain(|reader| !reader.is_finished());
-            if readers.len() >= READERS_MAX
-                && let Some(oldest) = readers.pop_front()
-            {
-                oldest.abort();
-                // Its descriptor is free only then.
-                let _cancelled = oldest.await;
+/// Serves `/metrics` until it is dropped, which frees the port: the next node of this process may
+/// take it at once.
+pub(crate) async fn serve(
+    listener: Option<TcpListener>,
+    subject: Subject,
+    tables: Tables,
+    bearing: Bearing,
+) -> Infallible {
+    let Some(listener) = listener else {
+        return std::future::pending().await;
+    };
+    let mut readers = VecDeque::<JoinHandle<()>>::new();
+    loop {
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a reader of metrics");
+                tokio::time::sleep(ACCEPT_RETRY).await;
+                continue;
             }
-            readers.push_back(tokio::spawn(answer(
-                stream,
-                subject,
-                tables.clone(),
-                bearing.clone(),
-            )));
+        };
+        readers.retain(|reader| !reader.is_finished());
+        if readers.len() >= READERS_MAX
+            && let Some(oldest) = readers.pop_front()
+        {
+            oldest.abort();
+            // Its descriptor is free only then.
+            let _cancelled = oldest.await;
         }
-    });
+        let reader = answer(stream, subject, tables.clone(), bearing.clone());
+        readers.push_back(tokio::spawn(reader));
+    }
 }
 
 async fn answer(stream: TcpStream, subject: Subject, tables: Tables, bearing: Bearing) {

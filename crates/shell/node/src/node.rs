@@ -365,15 +365,19 @@ impl Node {
                 return Err(NodeError::Agent(error.to_string()));
             }
         };
-        if let Some(listener) = metrics {
-            let (cluster, node) = (identity.cluster_id, identity.node_id);
-            let subject = metrics::Subject { cluster, node };
-            metrics::serve(listener, subject, supervisor.tables(), supervisor.bearing());
-        }
+        let (cluster, node) = (identity.cluster_id, identity.node_id);
+        let subject = metrics::Subject { cluster, node };
+        let metrics = metrics::serve(metrics, subject, supervisor.tables(), supervisor.bearing());
         let stop = CancellationToken::new();
         let (state, bearing) = (agent.state(), supervisor.bearing());
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
-        let task = tokio::spawn(supervisor.run(agent, stop.clone()));
+        let supervised = Box::pin(supervisor.run(agent, stop.clone()));
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                ended = supervised => ended,
+                never = metrics => match never {},
+            }
+        });
         Ok(Self {
             stop,
             task,

@@ -67,6 +67,21 @@ async fn what_is_taken_is_found_out_before_anything_is_made() {
     machine.start(Start::Init).await;
 }
 
+/// On one thread, so that nothing else runs between the stop and the look.
+#[tokio::test]
+async fn a_node_that_has_stopped_holds_none_of_its_ports() {
+    let mut machine = Machine::new("m1");
+    let metrics = Machine::new("its metrics").listen;
+    let mut config = machine.config(Start::Init);
+    config.metrics_addr = Some(metrics);
+    machine.try_start_as(config).await.unwrap();
+    let _reader = tokio::net::TcpStream::connect(metrics).await.unwrap();
+    machine.stop().await;
+    for addr in [metrics, machine.listen] {
+        std::net::TcpListener::bind(addr).unwrap_or_else(|e| panic!("{addr}: {e}"));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_files_are_named() {
     let mut cluster = Cluster::found().await;
