@@ -9,7 +9,7 @@ use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 use wire::swarm::v1::{ExecCommand, ExecInput};
 
-use crate::support::{Cluster, Machine, create, refused, running, soon, spec};
+use crate::support::{Cluster, Machine, create, eventually, refused, running, soon, spec};
 
 /// Runs a command that reads this, and returns what it wrote and how it ended.
 async fn run(
@@ -55,6 +55,13 @@ async fn a_command_runs_where_its_task_is_whichever_manager_is_asked() {
     let web = create(&mut control, spec("web", 3)).await.unwrap();
     let tasks = running(&mut control, &web.id, 3).await;
     for task in &tasks {
+        // A node asks for commands beside its tasks, and may have those first.
+        eventually("its node takes commands", async || {
+            let said = run(&cluster.first, &task.id, &["say"], &[]).await;
+            let is_early = said.is_err_and(|status| status.code() == Code::FailedPrecondition);
+            (!is_early).then_some(())
+        })
+        .await;
         for through in [&cluster.first, &second] {
             let said = run(through, &task.id, &["say", "it"], &["a", "b"]).await;
             let (text, end) = said.unwrap();
@@ -70,7 +77,12 @@ async fn a_command_runs_where_its_task_is_whichever_manager_is_asked() {
     let away = tasks.iter().find(|task| task.node_id == away);
     let away = away.expect("each node has a task");
     worker.stop().await;
-    let asked = run(&second, &away.id, &["say"], &[]).await;
+    let asked = eventually("the leader misses the node", async || {
+        let asked = run(&second, &away.id, &["say"], &[]).await;
+        let is_offered = |status: &Status| status.message().contains("did not begin");
+        (!asked.as_ref().is_err_and(is_offered)).then_some(asked)
+    })
+    .await;
     refused(asked, Code::FailedPrecondition, "node w1 takes no commands");
     let asked = run(&second, "nobody", &["say"], &[]).await;
     refused(asked, Code::NotFound, "task nobody not found");

@@ -1,7 +1,6 @@
 //! Managers come and go: promoted, demoted, cut off from their disks, in every position.
 
 use std::path::Path;
-use std::process::Command;
 
 use node::NodeError;
 use tonic::Code;
@@ -33,6 +32,11 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
     let web = create(&mut control, spec("web", 6)).await.unwrap();
     let (mut second, two) = cluster.join("w2", NodeRole::Worker).await;
     let (mut third, three) = cluster.join("w3", NodeRole::Worker).await;
+    // A worker makes its socket only after its first session has begun.
+    eventually("the worker has its socket", async || {
+        transport::connect_local(&second.socket()).await.ok()
+    })
+    .await;
     let refusal = second
         .control()
         .await
@@ -208,10 +212,19 @@ async fn a_manager_that_lost_its_log_comes_back_as_a_new_member() {
     assert_ne!(before, after);
 }
 
-fn copy(from: &Path, to: &Path) {
-    let done = Command::new("cp").arg("-a").args([from, to]).status();
-    let copied = done.is_ok_and(|status| status.success());
-    assert!(copied, "{} is not copied", from.display());
+/// Not by a program: until that runs, its process holds the ports and locks of all other tests.
+fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::create_dir(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() {
+            copy(&from, &to)?;
+        } else {
+            std::fs::copy(&from, &to)?;
+        }
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -223,7 +236,7 @@ async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_a
     cluster.voters(&cluster.first, 3).await;
     third.stop().await;
     let (log, old) = (third.state_dir().join("raft"), third.dir.path().join("old"));
-    copy(&log, &old);
+    copy(&log, &old).unwrap();
     third.resume().await;
     // Without the second one nothing is committed that the third does not have.
     second.stop().await;
@@ -231,7 +244,7 @@ async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_a
     second.resume().await;
     third.stop().await;
     std::fs::remove_dir_all(&log).unwrap();
-    copy(&old, &log);
+    copy(&old, &log).unwrap();
     let error = match third.try_start(run(false)).await {
         Err(error) => error,
         Ok(_) => {

@@ -1,8 +1,9 @@
 //! Whole nodes in this process: real managers on loopback with TLS, simulated containers.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use executor_sim::{SimConfig, SimEngine, SimExecutor};
@@ -57,6 +58,15 @@ pub(crate) fn refused<T: std::fmt::Debug>(
     status
 }
 
+/// An address that nobody else takes, before it is bound or between two starts: each process has a
+/// host of its own in 127.128.0.0/10, and hands out each port once.
+fn own_address() -> SocketAddr {
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(11_000);
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
+    SocketAddr::from(([127, 128 | high, middle, low], port))
+}
+
 /// A machine: its disk, its containers, and the node while it runs.
 pub(crate) struct Machine {
     pub name: String,
@@ -68,7 +78,6 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(name: &str) -> Self {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let config = SimConfig {
             hostname: name.to_owned(),
             ..SimConfig::default()
@@ -76,7 +85,7 @@ impl Machine {
         Self {
             name: name.to_owned(),
             dir: tempfile::tempdir().expect("a directory"),
-            listen: free.local_addr().expect("its address"),
+            listen: own_address(),
             engine: Arc::new(SimEngine::new(config)),
             node: None,
         }
@@ -225,9 +234,10 @@ impl Cluster {
 
     /// Waits until the cluster has this many voters that answer.
     pub(crate) async fn voters(&self, seen_by: &Machine, count: usize) -> Vec<pb::Member> {
-        let mut cluster = seen_by.cluster().await;
         eventually("all managers vote", async || {
-            let status = cluster
+            // The socket is made anew when its node changes roles.
+            let channel = transport::connect_local(&seen_by.socket()).await.ok()?;
+            let status = ClusterClient::new(channel)
                 .status(pb::StatusRequest {})
                 .await
                 .ok()?
