@@ -339,6 +339,8 @@ async fn a_leader_that_is_cut_off_answers_no_read_and_no_write() {
         Err(ProposeError::Rejected(Rejected::LostLeadership { .. }))
     );
     assert!(unknown, "{write:?}");
+    // Until the others have gone on, it may be elected again and commit what it has.
+    wait(&cluster.leader().await, |s| s.ready_term > Some(term)).await;
     cluster.net.set_cut(leader.id().get(), false);
     let last = cluster.propose("y").await;
     let entries = cluster.agree_on(last).await;

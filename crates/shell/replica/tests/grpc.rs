@@ -4,7 +4,9 @@
 
 mod machine;
 
+use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use storage::{
 };
 use tempfile::TempDir;
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Server};
@@ -61,7 +63,26 @@ struct Node {
     peers: Arc<GrpcPeers>,
     seen: Seen,
     addr: String,
-    _server: oneshot::Sender<()>,
+    server: JoinHandle<()>,
+}
+
+impl Node {
+    /// Stops the member, and returns its address once that is free.
+    async fn stop(self) -> String {
+        self.handle.shutdown(PATIENCE).await.unwrap();
+        self.server.abort();
+        assert!(self.server.await.unwrap_err().is_cancelled());
+        self.addr
+    }
+}
+
+/// An address that nobody else takes, before it is bound or between two starts: each process has a
+/// host of its own in 127.128.0.0/10, and hands out each port once.
+fn own_address() -> SocketAddr {
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(11_000);
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let port = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
+    SocketAddr::from(([127, 128 | high, middle, low], port))
 }
 
 /// Starts a member, or restarts it at the address it had.
@@ -76,10 +97,8 @@ async fn start(dir: &TempDir, id: u64, addr: Option<&str>, bootstrap: bool) -> N
 }
 
 async fn start_on(storage: Storage, id: u64, addr: Option<&str>, bootstrap: bool) -> Node {
-    let listener = TcpListener::bind(addr.unwrap_or("127.0.0.1:0"))
-        .await
-        .unwrap();
-    let addr = listener.local_addr().unwrap().to_string();
+    let addr = addr.map_or_else(|| own_address().to_string(), str::to_owned);
+    let listener = TcpListener::bind(addr.as_str()).await.unwrap();
     let identity = Identity {
         cluster_id: CLUSTER.to_owned(),
         raft_id: raft_id(id),
@@ -101,23 +120,19 @@ async fn start_on(storage: Storage, id: u64, addr: Option<&str>, bootstrap: bool
     let handle = handle.unwrap();
     let service = RaftService::new(handle.clone(), CLUSTER, peers.clone(), node_of).into_server();
     let service = InterceptedService::new(service, certify);
-    let (stop, stopped) = oneshot::channel::<()>();
-    tokio::spawn(async move {
+    let server = tokio::spawn(async move {
         let incoming = TcpListenerStream::new(listener);
         let serving = Server::builder()
             .add_service(service)
             .serve_with_incoming(incoming);
-        tokio::select! {
-            served = serving => served.unwrap(),
-            _ = stopped => {}
-        }
+        serving.await.unwrap();
     });
     Node {
         handle,
         peers,
         seen,
         addr,
-        _server: stop,
+        server,
     }
 }
 
@@ -183,10 +198,9 @@ async fn three_members_agree_over_connections_and_a_lagging_one_receives_a_snaps
     for call in calls {
         call.await.unwrap();
     }
-    third.handle.shutdown(PATIENCE).await.unwrap();
-    let addr = third.addr.clone();
-    let behind = third.handle.status_now().last;
-    drop(third);
+    let stopped = third.handle.clone();
+    let addr = third.stop().await;
+    let behind = stopped.status_now().last;
     let both = [&first, &second];
     let (mut last, mut more) = (0, 0usize);
     let outgrown = async {
@@ -226,9 +240,7 @@ async fn a_member_removed_while_away_is_told_so_when_it_comes_back() {
     // not speak up.
     let last = propose(&[&first, &second, &third], b"x".to_vec()).await;
     wait(&third.handle, |s| s.applied >= last).await;
-    third.handle.shutdown(PATIENCE).await.unwrap();
-    let addr = third.addr.clone();
-    drop(third);
+    let addr = third.stop().await;
     let removed = async {
         let both = [&first, &second];
         while leader(&both).await.remove(raft_id(3)).await.is_err() {
@@ -239,9 +251,7 @@ async fn a_member_removed_while_away_is_told_so_when_it_comes_back() {
     // Nobody remembers by then that it was to be told.
     let mut restarted = Vec::new();
     for (id, node) in [(1, first), (2, second)] {
-        node.handle.shutdown(PATIENCE).await.unwrap();
-        let addr = node.addr.clone();
-        drop(node);
+        let addr = node.stop().await;
         restarted.push(start(&dir, id, Some(&addr), false).await);
     }
     let third = start(&dir, 3, Some(&addr), false).await;
@@ -308,9 +318,7 @@ async fn a_member_that_moved_is_answered_where_it_says_before_the_log_knows() {
     wait(&first.handle, |s| s.ready_term == Some(s.term)).await;
     let second = start(&dir, 2, None, false).await;
     join(&first, 2, &second).await;
-    second.handle.shutdown(PATIENCE).await.unwrap();
-    let before = second.addr.clone();
-    drop(second);
+    let before = second.stop().await;
 
     // Neither has a quorum without the other, so the log cannot say where the second one is.
     let second = start(&dir, 2, None, false).await;

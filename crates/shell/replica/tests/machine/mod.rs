@@ -10,7 +10,9 @@ use replica::{Applied, Handle, RestoreError, SnapshotSource, StateMachine, Statu
 
 /// Everything that is waited for happens within this, or the test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-pub(crate) const TICK: Duration = Duration::from_millis(20);
+/// A leader whose thread waits for a processor for eight of these is voted out, whatever the test
+/// is about to ask of it.
+pub(crate) const TICK: Duration = Duration::from_millis(80);
 
 pub(crate) fn raft_id(id: u64) -> RaftId {
     RaftId::new(id).unwrap()
