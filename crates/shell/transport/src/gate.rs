@@ -550,6 +550,45 @@ mod tests {
         assert!(ended.is_ok_and(|status| status.message().contains("does not lead")));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn without_a_leader_to_reach_a_call_is_answered_within_five_seconds() {
+        let nowhere = Leader::Elsewhere(crate::LeaderAddress {
+            node_id: NodeId::MAX,
+            addr: "nowhere".to_owned(),
+            term: 1,
+        });
+        for (leader, why) in [
+            (Leader::Unknown, "no leader"),
+            (nowhere, "cannot be reached"),
+        ] {
+            let view = Arc::new(Led(watch::Sender::new(leader)));
+            let silent = tower::service_fn(|_: Request<Body>| {
+                std::future::pending::<Result<Response<Body>, Infallible>>()
+            });
+            let mut gate = GateLayer::new(credentials(), view).layer(silent);
+            let mut request = Request::new(Body::empty());
+            *request.uri_mut() = http::Uri::from_static(WATCH);
+            request
+                .extensions_mut()
+                .insert(PeerInfo::Local { uid: None });
+            let answer = tokio::time::timeout(Duration::from_secs(5), gate.call(request));
+            let answer = answer.await.expect("in time").expect("answered");
+            let status = Status::from_header_map(answer.headers()).expect("a status");
+            assert!(status.message().contains(why), "{status}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_was_passed_to_a_follower_is_turned_away_soon() {
+        let (_says, leader) = watch::channel(Leader::Elsewhere(crate::LeaderAddress {
+            node_id: NodeId::MAX,
+            addr: "nowhere".to_owned(),
+            term: 1,
+        }));
+        let led = tokio::time::timeout(Duration::from_secs(2), once_leading(leader)).await;
+        assert!(matches!(led, Ok(Err(Denied::Loop))));
+    }
+
     #[tokio::test]
     async fn a_local_reader_is_told_when_the_manager_that_answers_it_leads_no_more() {
         let view = Arc::new(Led(watch::Sender::new(Leader::Here)));

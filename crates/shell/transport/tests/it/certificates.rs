@@ -229,7 +229,8 @@ async fn a_certificate_that_expires_during_a_connection_stops_counting() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let short = Wanted {
-        validity: Duration::from_secs(2),
+        // Longer than a handshake may take, after the part of a second that certificates drop.
+        validity: Duration::from_secs(6),
         ..worker(7)
     };
     let dialer = Dialer::member(shared(&ca, short));
@@ -350,7 +351,8 @@ async fn addresses_where_no_manager_is_are_told_apart() {
     let addr = unused.local_addr().expect("address").to_string();
     drop(unused);
     assert_eq!(dial(addr.clone()).await, DialError::Refused { addr });
-    let error = dial("no-such-host.invalid:2377".to_owned()).await;
+    // Too long a label for a question, so that no name server is waited for.
+    let error = dial(format!("{}.invalid:2377", "x".repeat(64))).await;
     assert!(matches!(error, DialError::UnknownHost { .. }), "{error}");
     let web = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let addr = web.local_addr().expect("address").to_string();

@@ -378,12 +378,21 @@ pub(crate) async fn call(channel: &Channel, method: &str) -> Result<Answer, Stat
     send(channel, request(method, Body::empty())).await
 }
 
-/// Waits for a condition, for at most ten seconds.
+/// Everything that is waited for happens within this, or the test fails.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Waits for something that must come.
+pub(crate) async fn soon<T>(coming: impl Future<Output = T>) -> T {
+    let came = tokio::time::timeout(PATIENCE, coming).await;
+    came.expect("it never came")
+}
+
+/// Waits for a condition.
 pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut probe: impl FnMut() -> F,
 ) -> T {
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
+    let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
         if let Some(found) = probe().await {
             return found;

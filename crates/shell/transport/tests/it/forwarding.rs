@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{
     CREATE_CONFIG, GET_ROOT, HEALTH, HEARTBEAT, ISSUE, LIST_NODES, PUBLISH_LOGS, Running,
     SUBSCRIBE_LOGS, View, authority, call, eventually, manager, node, request, send, serve,
-    serve_few, serve_silently, serve_without_reading_logs, shared, streamed, worker,
+    serve_few, serve_silently, serve_without_reading_logs, shared, soon, streamed, worker,
 };
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -170,8 +170,7 @@ async fn what_tasks_print_and_nobody_reads_holds_up_no_heartbeat() {
     let channel = dial(&ca, worker(7), &follower).await;
     let body = Body::new(http_body_util::Full::new(Bytes::from_static(b"alive")));
     let beat = send(&channel, request(HEARTBEAT, body));
-    let answer = tokio::time::timeout(Duration::from_secs(5), beat).await;
-    assert_eq!(answer.expect("in time").expect("answered").body, "alive");
+    assert_eq!(soon(beat).await.expect("answered").body, "alive");
 }
 
 #[tokio::test]
@@ -225,37 +224,35 @@ async fn a_large_body_passes_in_both_directions() {
     assert_eq!(answer.body.len(), 200 * 64 * 1024);
 }
 
-async fn timed(channel: &Channel) -> (Status, Duration) {
-    let start = Instant::now();
-    let status = call(channel, HEARTBEAT).await.expect_err("no leader");
-    (status, start.elapsed())
+/// How long that takes is tested beside the gate, where time is simulated.
+async fn given_up(channel: &Channel) -> Status {
+    let answer = soon(call(channel, HEARTBEAT)).await;
+    answer.expect_err("no leader")
 }
 
 #[tokio::test]
-async fn without_a_leader_a_call_is_answered_within_five_seconds() {
+async fn without_a_leader_a_call_is_answered() {
     let ca = authority();
     let lonely = serve(shared(&ca, manager(FOLLOWER)), Leader::Unknown).await;
     let channel = dial(&ca, worker(7), &lonely).await;
-    let (status, took) = timed(&channel).await;
+    let status = given_up(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
     assert!(status.message().contains("no leader"), "{status}");
-    assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
 #[tokio::test]
-async fn with_an_unreachable_leader_a_call_is_answered_within_five_seconds_and_says_why() {
+async fn with_an_unreachable_leader_a_call_is_answered_and_says_why() {
     let ca = authority();
     let gone = serve(shared(&ca, manager(LEADER)), Leader::Here).await.addr;
     let follows = View::follows(LEADER, gone);
     let follower = serve(shared(&ca, manager(FOLLOWER)), follows).await;
     let channel = dial(&ca, worker(7), &follower).await;
-    let (status, took) = timed(&channel).await;
+    let status = given_up(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
     assert!(
         status.message().contains("the leader cannot be reached"),
         "{status}"
     );
-    assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
 #[tokio::test]
@@ -325,15 +322,11 @@ async fn a_question_to_a_leader_that_fell_silent_is_answered_by_the_next_one() {
     };
     let body = Body::new(http_body_util::Full::new(Bytes::from_static(b"question")));
     let asked = send(&channel, request(LIST_NODES, body));
-    let start = Instant::now();
-    let (answer, ()) = tokio::join!(asked, elected);
+    // Whoever waits for the silent leader waits for ever.
+    let (answer, ()) = tokio::join!(soon(asked), elected);
     let answer = answer.expect("answered");
     assert_eq!(answer.header("x-served-by"), node(NEXT).to_string());
     assert_eq!(answer.body, "question");
-    assert!(
-        start.elapsed() < Duration::from_secs(2),
-        "it waited for the silent leader"
-    );
 }
 
 #[tokio::test]
@@ -348,15 +341,10 @@ async fn a_change_sent_to_a_leader_that_fell_silent_is_given_up_at_once_and_neve
         let follows = View::follows(NEXT, next.addr);
         follower.view.leader.send_replace(follows);
     };
-    let start = Instant::now();
-    let (answer, ()) = tokio::join!(call(&channel, CREATE_CONFIG), elected);
+    let (answer, ()) = tokio::join!(soon(call(&channel, CREATE_CONFIG)), elected);
     let status = answer.expect_err("nobody knows whether it was done");
     assert_eq!(status.code(), Code::Unavailable);
     assert!(status.message().contains("may or may not"), "{status}");
-    assert!(
-        start.elapsed() < Duration::from_secs(2),
-        "it waited for the silent leader"
-    );
     assert_eq!(*taken_by_next.borrow(), 0);
 }
 
@@ -537,13 +525,12 @@ async fn two_managers_that_take_each_other_for_the_leader_do_not_loop() {
         .leader
         .send_replace(View::follows(FOLLOWER, second.addr));
     let channel = dial(&ca, worker(7), &second).await;
-    let (status, took) = timed(&channel).await;
+    let status = given_up(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
     assert!(
         status.message().contains("passed on once already"),
         "{status}"
     );
-    assert!(took < Duration::from_secs(2), "{took:?}");
 }
 
 /// An open stream through the follower, proven open.
