@@ -310,12 +310,15 @@ mod tests {
         let pid = leader.id().cast_signed();
         let process = ProcessRef::of(pid).unwrap();
         let child = ChildRecord { process };
-        // First it becomes the leader of a session, and then another program.
+        // First it becomes the leader of a session, and then another program. In between it has no
+        // environment, so what was seen once need not be seen again.
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
-        while child.left_behind(ours) != [pid] && std::time::Instant::now() < deadline {
+        let mut left = child.left_behind(ours);
+        while left != [pid] && std::time::Instant::now() < deadline {
             std::thread::yield_now();
+            left = child.left_behind(ours);
         }
-        let found = (child.left_behind(ours), child.left_behind(other));
+        let found = (left, child.left_behind(other));
         leader.kill().unwrap();
         leader.wait().unwrap();
         assert_eq!(found, (vec![pid], vec![]));
