@@ -1,6 +1,6 @@
 //! A copy of a running manager starts on another host, as from a cloned machine.
 
-use std::process::Command;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -40,10 +40,8 @@ pub fn run_copy(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
     let original = &stage.hosts[Dice::new(seed).index(MANAGERS)];
     let copy = &stage.hosts[COPY];
     copy.take_identity_of(original);
-    let mut cp = Command::new("cp");
-    cp.current_dir(disks.path());
-    let copied = cp.args(["-a", &original.name, &copy.name]).status()?;
-    ensure!(copied.success(), "the disk was not copied");
+    let [from, to] = [original, copy].map(|host| disks.path().join(&host.name));
+    copy_dir(&from, &to).context("copy the disk")?;
     let end = Arc::new(OnceLock::new());
     let shared = (stage.clone(), end.clone());
     sim.host(copy.name.as_str(), move || {
@@ -64,6 +62,22 @@ pub fn run_copy(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
         end.contains(&original.address()),
         "the copy ended so: {end}"
     );
+    Ok(())
+}
+
+/// Not by a program: until that runs, its process holds the locks of logs that other simulations
+/// have closed and open again.
+fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(to)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() {
+            copy_dir(&from, &to)?;
+        } else {
+            std::fs::copy(&from, &to)?;
+        }
+    }
     Ok(())
 }
 
