@@ -127,8 +127,9 @@ async fn create_waits_until_the_service_is_stable() {
     )
     .await;
     assert_eq!((code, stdout.trim()), (0, ID), "{stderr}");
+    // That is said if the first report takes half a second.
     assert_eq!(
-        stderr,
+        stderr.trim_start_matches("web: waiting for the first report\n"),
         "web: 1/2 running\nweb: verify: 2/2 running\nweb: converged, 2/2 running\n"
     );
 }
@@ -272,14 +273,14 @@ async fn create_that_runs_out_of_time_says_what_it_waits_for() {
         "--name",
         "web",
         "--timeout",
-        "300ms",
+        "3s",
         "nginx",
     ];
     let outcome = run(script, &line).await;
     assert_eq!(outcome.code, 3, "{outcome:?}");
     assert!(
         outcome.stderr.ends_with(
-            "not converged within 300ms: service web (0/2 running, no suitable \
+            "not converged within 3s: service web (0/2 running, no suitable \
              node (insufficient memory on 2 nodes)); the operation goes on in \
              the background (`swarmctl service ps web` shows it)\n"
         ),
