@@ -1,7 +1,6 @@
 //! Tasks on networks of the cluster, on different hosts, and ports that every host opens.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use integration::Cluster;
@@ -93,6 +92,12 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
     })?;
     assert_eq!(address(&cluster, 1, "web")?, had);
 
+    // A node whose daemon is stopped keeps what it knew, so it has to hear of that task first.
+    cluster.wait("the new task to be asked", SOON, |cluster| {
+        let all = answering(cluster, 2, "www")?;
+        Ok((all.len() == 3 && all != everybody).then_some(()))
+    })?;
+
     // Without its manager's process a node's tasks go on talking to each other, also by name.
     let running = cluster.rig()?.containers(3, "web")?;
     cluster.stop(2)?;
@@ -106,21 +111,19 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
     assert_eq!(cluster.rig()?.containers(3, "web")?, running);
 
     cluster.cut_power(2)?;
-    cluster.wait(
-        "only living tasks to be asked",
-        Duration::from_secs(15),
-        |cluster| answering(cluster, 0, "web").map(Some),
-    )?;
+    cluster.wait("only living tasks to be asked", SOON, |cluster| {
+        answering(cluster, 0, "web").map(Some)
+    })?;
 
     let refused = cluster.ctl(0, &["network", "rm", "back"])?.refused(1)?;
     assert!(refused.contains("in use by service"), "{refused}");
     cluster.ctl_ok(0, &["service", "rm", "web", "client"])?;
-    cluster.wait("the networks to be removed", SOON, |cluster| {
-        cluster
-            .ctl(0, &["network", "rm", "front", "back"])?
-            .ok()
-            .map(Some)
-    })?;
+    // One by one: they need not be free at the same time, and none can be removed twice.
+    for network in ["front", "back"] {
+        cluster.wait(&format!("{network} to be removed"), SOON, |cluster| {
+            cluster.ctl(0, &["network", "rm", network])?.ok().map(Some)
+        })?;
+    }
     Ok(())
 }
 
@@ -204,11 +207,9 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
     }
 
     cluster.cut_power(2)?;
-    cluster.wait(
-        "only living tasks to be asked",
-        Duration::from_secs(20),
-        |cluster| Ok((answering_outside(cluster, 0, 8080)?.len() == 2).then_some(())),
-    )?;
+    cluster.wait("only living tasks to be asked", SOON, |cluster| {
+        Ok((answering_outside(cluster, 0, 8080)?.len() == 2).then_some(()))
+    })?;
     cluster.ctl_ok(
         0,
         &["service", "update", "--quiet", "--publish-rm=80", "web"],
