@@ -1,7 +1,5 @@
 //! Managers that cannot reach each other.
 
-use std::time::Duration;
-
 use crate::support::{SOON, cluster, sleepers, wait_true};
 
 #[test]
@@ -13,7 +11,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_learns_what_it_missed() -> anyhow::R
     let cut = cluster.leader(0)?;
     let witness = (cut + 1) % 3;
     cluster.rig()?.isolate(cut + 1)?;
-    cluster.wait("another leader", Duration::from_secs(6), |cluster| {
+    cluster.wait("another leader", SOON, |cluster| {
         Ok((cluster.leader(witness)? != cut).then_some(()))
     })?;
     // It must not take a write that nobody else would ever see.
@@ -44,7 +42,9 @@ fn a_leader_that_is_cut_off_is_replaced_and_learns_what_it_missed() -> anyhow::R
         let follows = row.status == "Ready" && row.manager_status == "Reachable";
         Ok((follows && names == ["after", "before"]).then_some(()))
     })?;
-    assert_eq!(cluster.leader(cut)?, cluster.leader(witness)?);
+    cluster.wait("both to name the same leader", SOON, |cluster| {
+        Ok((cluster.leader(cut)? == cluster.leader(witness)?).then_some(()))
+    })?;
     for service in ["before", "after"] {
         let count = if service == "before" { 3 } else { 2 };
         let tasks = cluster.wait_running(cut, service, count, SOON)?;

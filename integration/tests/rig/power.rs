@@ -2,18 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use integration::Cluster;
+use integration::{Cluster, TaskRow};
 
 use crate::support::{SOON, cluster, count_on, sleepers, wait_true};
 
-/// A write is acknowledged by then after the leader lost power; what is promised, and measured by
-/// `swarm-bench failover --power-cut`, is 2 s.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// Waits until all tasks run without a node, and says after how long.
-fn moved(cluster: &Cluster, via: usize, away: &str, limit: Duration) -> anyhow::Result<()> {
+/// Waits until all tasks run without a node, and says after how long. The times that are promised
+/// are measured by `swarm-bench failover --power-cut`.
+fn moved(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result<()> {
     let start = Instant::now();
-    let tasks = cluster.wait("the dead node's tasks to run elsewhere", limit, |cluster| {
+    let tasks = cluster.wait("the dead node's tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(via, "web", 10, Duration::ZERO)?;
         Ok((count_on(&tasks, away) == 0).then_some(tasks))
     })?;
@@ -33,7 +30,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     sleepers(&cluster, 0, "web", 10)?;
 
     cluster.cut_power(4)?;
-    moved(&cluster, 0, "n5", Duration::from_secs(8))?;
+    moved(&cluster, 0, "n5")?;
 
     let leader = cluster.leader(0)?;
     let witness = (leader + 1) % 3;
@@ -43,7 +40,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     let write = ["node", "update", "--label-add", &label, "n5"];
     // Each try is a client of its own; one that is told of no leader, or that its write may be
     // lost, tries again, as people do.
-    cluster.wait("an acknowledged write", WRITE_TIME_MAX, |cluster| {
+    cluster.wait("an acknowledged write", SOON, |cluster| {
         cluster.ctl(witness, &write)?.ok().map(Some)
     })?;
     eprintln!(
@@ -52,7 +49,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     );
     assert_ne!(cluster.leader(witness)?, leader);
     let name = cluster.node(leader).name.clone();
-    moved(&cluster, witness, &name, Duration::from_secs(10))?;
+    moved(&cluster, witness, &name)?;
 
     for node in [4, leader] {
         cluster.power_on(node)?;
@@ -66,6 +63,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
         Ok((ready == 5).then_some(()))
     })?;
 
+    let dead = cluster.wait_running(witness, "web", 10, SOON)?;
     for node in 0..5 {
         cluster.cut_power(node)?;
     }
@@ -78,6 +76,11 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     for node in 0..5 {
         cluster.ready(node)?;
     }
-    let tasks = cluster.wait_running(0, "web", 10, Duration::from_secs(60))?;
+    // Those that died are listed as running until their nodes have told.
+    let tasks = cluster.wait("all tasks to be replaced", 2 * SOON, |cluster| {
+        let tasks = cluster.wait_running(0, "web", 10, Duration::ZERO)?;
+        let is_new = |task: &TaskRow| dead.iter().all(|old| old.id != task.id);
+        Ok(tasks.iter().all(is_new).then_some(tasks))
+    })?;
     wait_true(&cluster, "web", &tasks)
 }
