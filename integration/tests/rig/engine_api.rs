@@ -28,7 +28,8 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
     ours.ok(&format!(
         "docker service create -q {QUICK} --name db --network back busybox sleep 900"
     ))?;
-    ours.ok("docker exec $(docker ps -qf name=db) ping -c1 tasks.db")?;
+    let ping = "docker exec $(docker ps -qf name=db) ping -c1 tasks.db >/dev/null";
+    ours.eventually(ping, "")?;
     ours.prints(
         "docker network ls -f name=back --format '{{.Name}}'",
         "back",

@@ -41,6 +41,8 @@ fn a_swarm_moves_in_machine_by_machine_and_one_moves_back() -> Result<()> {
     let (first, last) = (first?, last?);
     manager.ok(SWARM)?;
     answers(&cluster, 1, 8080)?;
+    // The import reads the secret from this one.
+    answers(&cluster, 2, 8080)?;
 
     manager.ok(&format!("docker node update --availability drain {first}"))?;
     worker.eventually("docker ps -q", "")?;

@@ -363,8 +363,11 @@ fn an_engine_that_is_asked_to_renews_its_certificate_and_its_containers_do_not_n
     // It follows to a new root as well, and from there to the next.
     for _ in 0..2 {
         let root = cluster.ctl_ok(0, &["ca", "--rotate", "--timeout=120s"])?;
-        let trusted = std::fs::read_to_string(file.with_file_name("swarm-root-ca.crt"))?;
-        assert_eq!(trusted.trim(), root.trim());
+        // An engine tells of a root before it has stored it.
+        cluster.wait("the engine to store the new root", SOON, |_| {
+            let trusted = std::fs::read_to_string(file.with_file_name("swarm-root-ca.crt"))?;
+            Ok((trusted.trim() == root.trim()).then_some(()))
+        })?;
     }
     cluster.ctl_ok(
         0,
