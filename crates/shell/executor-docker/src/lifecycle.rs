@@ -64,6 +64,9 @@ const NAME_TAKEN: &str = "container name";
 /// What it speaks of when it lacks the driver of a volume, and not the image.
 const VOLUME_PLUGIN: &str = "volume plugin";
 
+/// What its refusal to start a container speaks of while somebody removes that.
+const BEING_REMOVED: &str = "marked for removal";
+
 /// What is done with containers of tasks.
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
@@ -356,6 +359,11 @@ impl Lifecycle {
             Err(error) if is_not_found(&error) && self.inspect(&id).await?.is_none() => {
                 entry.seen().never_ran = true;
                 Err(ExecError::NotFound(task))
+            }
+            // The next start finds it gone, and makes another.
+            Err(error) if words(&error).contains(BEING_REMOVED) => {
+                entry.seen().never_ran = true;
+                Err(self.engine.unclear("cannot start the container", &error))
             }
             Err(error) => Err(self.engine.failed("cannot start the container", &error)),
         }

@@ -740,6 +740,32 @@ async fn a_stop_comes_after_a_start_that_was_abandoned_at_once() {
 }
 
 #[tokio::test]
+async fn a_container_that_is_pruned_as_it_starts_is_made_again() {
+    let (node, count) = (TestNode::new(), AtomicUsize::new(1));
+    let engine = FakeEngine::open(move |call| match call {
+        "POST /containers/create" => {
+            created(&format!("c{}", count.fetch_add(1, Ordering::Relaxed)))
+        }
+        START => {
+            let why = r#"{"message":"container is marked for removal and cannot be started"}"#;
+            Some((409, why.to_owned()))
+        }
+        INSPECT => Some((404, r#"{"message":"nothing"}"#.to_owned())),
+        "GET /containers/json" => Some((200, "[]".to_owned())),
+        "POST /containers/c2/start" => Some((204, String::new())),
+        "GET /containers/c2/json" => running("c2"),
+        _ => None,
+    });
+    let executor = engine.executor(&node).await;
+    let run = node.run(|_| {});
+    within(executor.prepare(&run)).await.unwrap();
+    let error = within(executor.start(&run)).await.unwrap_err();
+    assert!(error.is_temporary(), "{error}");
+    let started = within(executor.start(&run)).await.unwrap();
+    assert_eq!(started.container.container_id, "c2");
+}
+
+#[tokio::test]
 async fn a_stop_is_not_given_up_within_a_long_grace_period() {
     let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
     let engine = immortal(task, RUNNING, None);
