@@ -1,5 +1,6 @@
 //! A node from its start to its end.
 
+use std::convert::Infallible;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use transport::{Credentials, Leader, LocalListener};
 use types::node::{NodeDescription, TlsInfo};
 use types::{ClusterId, NodeId, NodeRole};
@@ -372,12 +374,7 @@ impl Node {
         let (state, bearing) = (agent.state(), supervisor.bearing());
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
         let supervised = Box::pin(supervisor.run(agent, stop.clone()));
-        let task = tokio::spawn(async move {
-            tokio::select! {
-                ended = supervised => ended,
-                never = metrics => match never {},
-            }
-        });
+        let task = tokio::spawn(beside(supervised, metrics));
         Ok(Self {
             stop,
             task,
@@ -535,6 +532,19 @@ impl Node {
         self.stop.cancel();
         flatten(self.task.await)
     }
+}
+
+/// Runs a server for as long as `work`, on a task of its own: it answers while that waits for a
+/// disk that hangs. Its port is free when this returns.
+async fn beside<T>(
+    work: impl Future<Output = T>,
+    server: impl Future<Output = Infallible> + Send + 'static,
+) -> T {
+    let server = AbortOnDropHandle::new(tokio::spawn(server));
+    let ended = work.await;
+    server.abort();
+    let _cancelled = server.await;
+    ended
 }
 
 /// Done once the node serves, as what it is by then: its manager may end or begin meanwhile. Never

@@ -289,7 +289,7 @@ impl Supervisor {
     ) -> Result<(), NodeError> {
         if let Some(facts) = facts {
             // A session means that the cluster's tables hold this node, and with it the root's key.
-            found::finish(&self.dir)?;
+            files::aside(|| found::finish(&self.dir))?;
             self.remember(facts);
             if let Some(managing) = &self.managing {
                 managing.manager.hear_of(self.memory.managers.iter());
@@ -332,12 +332,12 @@ impl Supervisor {
     fn keep(&mut self) {
         let current = self.credentials.current();
         let node = current.node();
-        let stored = files::store(&self.dir, node);
+        let stored = files::aside(|| files::store(&self.dir, node));
         if stored.is_ok() {
             self.stored_tls
                 .send_replace(node.chain.tls_info(&node.roots).ok());
         }
-        let stored = stored.and(self.memory.store(&self.dir));
+        let stored = stored.and(files::aside(|| self.memory.store(&self.dir)));
         let was_kept = std::mem::replace(&mut self.is_kept, stored.is_ok());
         if let Err(error) = stored
             && was_kept
