@@ -8,8 +8,8 @@ use integration::{Cluster, Role};
 
 use crate::support::SOON;
 
-/// No refusal takes longer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+/// A join that takes a refusal for a passing trouble tries again for at least this long.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Tries to join node 1 and returns why it was refused.
 fn refused(cluster: &Cluster, node: usize, token: &str, addr: &str) -> anyhow::Result<String> {

@@ -1,9 +1,8 @@
 //! What nodes do whose clocks are wrong, or become wrong.
 
-use std::time::Duration;
+use integration::{Cluster, Faketime, Role, wait_for};
 
-use integration::{Cluster, Faketime, Role};
-
+use crate::managers::lead;
 use crate::support::{SOON, processes, sleepers};
 
 /// The library, or `None` where there is none, which only a machine of a developer may lack.
@@ -63,7 +62,17 @@ fn a_manager_does_not_start_again_with_a_clock_that_the_others_contradict() -> a
     cluster.form(3, 0)?;
     cluster.stop(2)?;
     clock.set(&mut cluster, 2, "+7h")?;
-    names_both_times(&cluster.swarmd(2, &["run"])?.refused(1)?)?;
+    // It starts if the others do not tell their time within a second.
+    let ended = wait_for("a start that is refused", 3 * SOON, || {
+        cluster.start(2, &["run"])?;
+        let ended = cluster.ended(2, SOON);
+        if ended.is_err() {
+            cluster.kill(2)?;
+        }
+        ended.map(Some)
+    })?;
+    assert_eq!(ended.code(), Some(1));
+    names_both_times(&cluster.node(2).log_tail(1))?;
     clock.set(&mut cluster, 2, "+0")?;
     cluster.resume(2)?;
     cluster.wait_voters(0, 3)
@@ -103,7 +112,7 @@ fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::
         cluster.join(first, Role::Manager, &[])?;
     }
     cluster.wait_voters(first, 3)?;
-    assert_eq!(cluster.leader(first)?, first);
+    lead(&cluster, first)?;
     sleepers(&cluster, first, "steady", 3)?;
     let before = processes(&cluster, "steady");
 
@@ -126,7 +135,7 @@ fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::
     }
     // The next leader has the right time, hours away from that of the one before.
     cluster.kill(first)?;
-    cluster.wait("another leader", Duration::from_secs(6), |cluster| {
+    cluster.wait("another leader", SOON, |cluster| {
         Ok((cluster.leader(1)? != first).then_some(()))
     })?;
     restarts(&cluster, 1, "hastier")?;

@@ -6,8 +6,9 @@ use integration::Cluster;
 
 use crate::support::{SOON, count_on, processes, sleepers, wait_true};
 
-/// A dead leader's tasks run elsewhere by then.
-const MOVED_TIME_MAX: Duration = Duration::from_secs(10);
+/// A new leader awaits the node of a silent manager for 6 s, and other nodes for 15 s: the most
+/// that still tells the two apart.
+const MOVED_TIME_MAX: Duration = Duration::from_secs(14);
 
 #[test]
 fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<()> {
@@ -41,7 +42,7 @@ fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<
     let start = Instant::now();
     cluster.cut_power(dead)?;
     let dead_name = cluster.node(dead).name.clone();
-    cluster.wait("another leader", Duration::from_secs(5), |cluster| {
+    cluster.wait("another leader", SOON, |cluster| {
         Ok((cluster.leader(witness)? != dead).then_some(()))
     })?;
     eprintln!(
