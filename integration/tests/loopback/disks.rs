@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use integration::{Cluster, Role};
 
+use crate::managers::configs;
 use crate::support::{SOON, processes, sleepers};
 
 /// Room for a manager's log with its files of 64 MiB, and little more.
@@ -91,6 +92,16 @@ fn write(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<integratio
     cluster.ctl(via, &["config", "create", name, &file])
 }
 
+/// Repeats a write until it is done. An attempt that ended in doubt may have done it.
+fn wait_written(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
+    cluster.wait("writes to be accepted", SOON, |cluster| {
+        let done = write(cluster, via, name)?;
+        let is_done = done.code == 0 || configs(cluster, via)?.contains(name);
+        ensure!(is_done, "{}", done.err);
+        Ok(Some(()))
+    })
+}
+
 #[test]
 fn a_manager_without_room_refuses_writes_answers_reads_and_recovers() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
@@ -128,10 +139,7 @@ fn a_manager_without_room_refuses_writes_answers_reads_and_recovers() -> anyhow:
     ensure!(processes(&cluster, "steady") == running);
 
     disk.empty()?;
-    cluster.wait("writes to be accepted", SOON, |cluster| {
-        let done = write(cluster, node, "late")?;
-        Ok((done.code == 0).then_some(()))
-    })?;
+    wait_written(&cluster, node, "late")?;
     let status = cluster.ctl_ok(node, &["cluster", "status"])?;
     ensure!(status.contains("Disk:      ok"), "{status}");
     cluster.kill(node)?;
@@ -185,9 +193,7 @@ fn a_leader_without_room_hands_over_to_one_that_has_some() -> anyhow::Result<()>
         drop(write(cluster, second, &format!("c{number}"))?);
         Ok((cluster.leader(second)? != node).then_some(()))
     })?;
-    cluster.wait("writes to be accepted", SOON, |cluster| {
-        Ok((write(cluster, second, "late")?.code == 0).then_some(()))
-    })?;
+    wait_written(&cluster, second, "late")?;
     disk.empty()?;
     cluster.wait("the first one to catch up", SOON, |cluster| {
         let status = cluster.ctl_ok(node, &["cluster", "status"])?;

@@ -22,7 +22,9 @@ impl Drop for Going {
 /// The numbers that each slot has said, in their order.
 fn numbers(text: &str) -> BTreeMap<String, Vec<u64>> {
     let mut found: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-    for line in text.lines() {
+    // The last line may be read while it is written.
+    let (whole, _) = text.rsplit_once('\n').unwrap_or_default();
+    for line in whole.lines() {
         let (slot, number) = line.split_once(' ').expect("a slot and a number");
         let number = number.parse().expect("a number");
         found.entry(slot.to_owned()).or_default().push(number);

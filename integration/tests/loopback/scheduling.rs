@@ -222,18 +222,20 @@ fn affinities_choose_nodes_and_explain_says_why_none_fits() -> anyhow::Result<()
     assert_eq!(count_on(&far, &db), 0, "{far:?}");
 
     create(&cluster, "none", &["--affinity", "service==nothing"])?;
-    let explained = cluster.wait("the reason", SOON, |cluster| {
+    cluster.wait("the reason", SOON, |cluster| {
         let said = cluster.ctl(0, &["task", "explain", "none.1"])?.out;
-        Ok(said.contains("0 of 3 fit").then_some(said))
+        // No node fits a new task either, which still waits for the allocator.
+        for words in [
+            "0 of 3 fit",
+            "the scheduler",
+            "affinity service==nothing",
+            "Refused by:",
+            "Nearest:",
+        ] {
+            ensure!(said.contains(words), "{words} is missing: {said}");
+        }
+        Ok(Some(()))
     })?;
-    for words in [
-        "the scheduler",
-        "affinity service==nothing",
-        "Refused by:",
-        "Nearest:",
-    ] {
-        ensure!(explained.contains(words), "{words} is missing: {explained}");
-    }
     let placed = cluster.ctl_ok(0, &["task", "explain", "db.1"])?;
     ensure!(placed.contains("Nodes that fit, best first:"), "{placed}");
     let json = cluster.ctl_ok(0, &["task", "explain", "--format", "json", "none.1"])?;

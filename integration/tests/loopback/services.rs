@@ -160,6 +160,7 @@ fn a_task_that_ends_at_once_is_tried_again_at_its_pace() -> anyhow::Result<()> {
         "-c",
         &script,
     ];
+    let begun = std::time::Instant::now();
     cluster.ctl_ok(0, &line)?;
     let count = || {
         std::fs::read_to_string(&starts)
@@ -167,7 +168,6 @@ fn a_task_that_ends_at_once_is_tried_again_at_its_pace() -> anyhow::Result<()> {
             .lines()
             .count()
     };
-    let begun = std::time::Instant::now();
     cluster.wait("four starts", SOON, |_| Ok((count() >= 4).then_some(())))?;
     // Four starts have three pauses between them.
     assert!(

@@ -108,7 +108,11 @@ fn a_log_that_finds_no_descriptor_waits_for_one() -> anyhow::Result<()> {
         "busybox",
     ];
     cluster.wait("a write", SOON, |cluster| {
-        cluster.ctl(0, &create)?.ok().map(Some)
+        // An attempt that ended in doubt may have made it.
+        let done = cluster.ctl(0, &create)?;
+        let is_done = done.code == 0 || cluster.list_services(0)?.len() == 1;
+        ensure!(is_done, "{}", done.err);
+        Ok(Some(()))
     })?;
     cluster.kill(0)?;
     cluster.resume(0)?;

@@ -90,6 +90,11 @@ fn upgrade(order: [usize; 3]) -> anyhow::Result<()> {
     ensure!(!written.is_empty() && written.iter().all(|name| stored.contains(name)));
     ensure!(processes(&cluster, "web") == before);
     cluster.install(&old);
+    // A new leader gives no task to a node that has yet to find it.
+    cluster.wait("all nodes to be ready", SOON, |cluster| {
+        let nodes = cluster.list_nodes(1)?;
+        Ok(nodes.iter().all(|n| n.status == "Ready").then_some(()))
+    })?;
     sleepers(&cluster, 1, "after", 5)?;
     ensure!(
         processes(&cluster, "after")
