@@ -7,7 +7,7 @@ use anyhow::Context;
 use integration::{Cluster, signal};
 use nix::sys::signal::Signal;
 
-use crate::support::SOON;
+use crate::support::{SOON, reserve_port};
 
 /// Stops a node in the background, however the test ends.
 struct Detached<'a>(&'a Cluster, usize);
@@ -101,9 +101,8 @@ fn an_advertised_interface_is_resolved_and_what_is_no_address_is_refused() -> an
             "{said}"
         );
     }
-    let free = std::net::TcpListener::bind("127.0.0.1:0")?
-        .local_addr()?
-        .to_string();
+    let reserved = reserve_port()?;
+    let free = reserved.local_addr()?.to_string();
     let node = cluster.add(&["--listen-addr", &free, "--advertise-addr", "lo"]);
     cluster.start(node, &["init"])?;
     assert!(cluster.ready(node)?.ends_with(&free));

@@ -1,14 +1,13 @@
 //! A new root for a running cluster: its own, one that is given, one of an external authority.
 
 use std::fs;
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
 use integration::{Binaries, Cluster, Docker, Role};
 
 use crate::managers::write;
-use crate::support::{SOON, processes, sleepers};
+use crate::support::{SOON, processes, reserve_port, sleepers};
 
 const ROTATE: [&str; 3] = ["ca", "--rotate", "--timeout=120s"];
 
@@ -222,7 +221,8 @@ fn cfssl_signs_for_the_cluster_and_hands_the_root_back() -> Result<()> {
     let Some(mut cluster) = with_roots()? else {
         return Ok(());
     };
-    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let reserved = reserve_port()?;
+    let port = reserved.local_addr()?.port();
     let url = format!("https://127.0.0.1:{port}/api/v1/cfssl/sign");
     let flags = format!("--ca-cert=@outer.pem --external-ca=protocol=cfssl,url={url}");
     let said = rotate(&cluster, &flags)?.refused(1)?;

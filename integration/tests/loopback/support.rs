@@ -5,9 +5,19 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use integration::{Cluster, TaskProcess, TaskRow};
+use tokio::net::TcpSocket;
 
 /// Enough for a few process starts on a busy machine; times that are promised have own limits.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
+
+/// Holds a port of 127.0.0.1 and does not listen: the system gives it to nobody who asks for any
+/// port, and a server that names it gets it.
+pub(crate) fn reserve_port() -> anyhow::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], 0).into())?;
+    Ok(socket)
+}
 
 /// Value of `MARK` of a service's tasks, unlike that of any other cluster.
 pub(crate) fn mark(cluster: &Cluster, service: &str) -> String {
