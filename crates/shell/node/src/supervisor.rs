@@ -15,6 +15,7 @@ use pki::RootBundle;
 use pki::files::NodeCredentials;
 use storage::StateDir;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use transport::{Credentials, Dialer};
@@ -68,6 +69,8 @@ pub(crate) struct Supervisor {
     pub(crate) memory: Memory,
     managing: Option<Managing>,
     control: Option<Serving>,
+    /// Ends of servers and managers, which go on when whoever waits for them is told to stop.
+    ending: JoinSet<()>,
     renewal: Renewal,
     /// Whether the last attempt to follow the cluster failed.
     is_behind: bool,
@@ -122,6 +125,7 @@ impl Supervisor {
             memory,
             managing: None,
             control: None,
+            ending: JoinSet::new(),
             is_behind: false,
             is_kept: true,
             manager_out: watch::Sender::new(None),
@@ -208,9 +212,7 @@ impl Supervisor {
         };
         agent.stop().await;
         self.stop_manager().await;
-        if let Some(control) = self.control.take() {
-            control.stop().await;
-        }
+        self.stop_control().await;
         result
     }
 
@@ -486,29 +488,33 @@ impl Supervisor {
                 return Err(error);
             }
         };
-        if let Some(control) = self.control.take() {
-            control.stop().await;
+        // Before the next wait: a node that is told to stop meanwhile must find it.
+        self.managing = Some(Managing { manager, port });
+        if let Err(error) = self.serve_control().await {
+            self.stop_manager().await;
+            return Err(error);
         }
+        tracing::info!(addr = %self.addresses.advertise, "this node is a manager");
+        Ok(())
+    }
+
+    /// Offers the manager to this machine and to this process.
+    async fn serve_control(&mut self) -> Result<(), NodeError> {
+        self.stop_control().await;
+        let Some(Managing { manager, .. }) = &self.managing else {
+            return Ok(());
+        };
         let path = &self.config.control_socket;
         let images = Images::new(self.config.executor.clone());
         let (credentials, vault) = (self.credentials.clone(), self.dir.vault().clone());
-        let control = serve::control(&manager, credentials, path, images, vault).await;
+        self.control = Some(serve::control(manager, credentials, path, images, vault).await?);
         self.manager_out
             .send_replace(Some(manager.ledger().clone()));
         self.bearing_out.send_replace(Some(Bearing {
             leader: manager.leader(),
             voter_progress: manager.voter_progress(),
-            local: LocalManager::new(&manager, self.credentials.clone()),
+            local: LocalManager::new(manager, self.credentials.clone()),
         }));
-        self.managing = Some(Managing { manager, port });
-        match control {
-            Ok(control) => self.control = Some(control),
-            Err(error) => {
-                self.stop_manager().await;
-                return Err(error);
-            }
-        }
-        tracing::info!(addr = %self.addresses.advertise, "this node is a manager");
         Ok(())
     }
 
@@ -567,19 +573,30 @@ impl Supervisor {
         if let Some(Managing { manager, port }) = self.managing.take() {
             self.manager_out.send_replace(None);
             self.bearing_out.send_replace(None);
-            manager.stop(MANAGER_STOP_MAX).await;
-            port.stop().await;
-            if let Some(control) = self.control.take() {
-                control.stop().await;
-            }
+            self.ending.spawn(async {
+                manager.stop(MANAGER_STOP_MAX).await;
+                port.stop().await;
+            });
+            self.ended().await;
+            self.stop_control().await;
             tracing::info!("the manager of this node has stopped");
         }
     }
 
-    async fn serve_no_control(&mut self) -> Result<(), NodeError> {
+    async fn stop_control(&mut self) {
         if let Some(control) = self.control.take() {
-            control.stop().await;
+            self.ending.spawn(control.stop());
         }
+        self.ended().await;
+    }
+
+    /// Waits until all that was told to end has freed its ports and locks.
+    async fn ended(&mut self) {
+        while self.ending.join_next().await.is_some() {}
+    }
+
+    async fn serve_no_control(&mut self) -> Result<(), NodeError> {
+        self.stop_control().await;
         let managers: Vec<_> = self.memory.managers.values().cloned().collect();
         self.control = Some(serve::no_control(&self.config.control_socket, &managers).await?);
         Ok(())
