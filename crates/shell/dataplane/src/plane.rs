@@ -77,7 +77,7 @@ impl Plane {
     /// # Errors
     /// What is missing.
     pub async fn start(plugin_dir: &Path) -> Result<Self, PlaneError> {
-        let listener = plugin::bind(plugin_dir)?;
+        let listener = plugin::bind(plugin_dir).await?;
         try_machine()
             .await
             .inspect_err(|_| plugin::unbind(plugin_dir))?;
@@ -173,7 +173,7 @@ impl Plane {
 /// What is left.
 pub async fn take_down(plugin_dir: &Path) -> Result<(), CommandError> {
     // Whoever cannot have the socket, or lacks a program, has made nothing.
-    let Ok(_socket) = plugin::bind(plugin_dir) else {
+    let Ok(_socket) = plugin::bind(plugin_dir).await else {
         return Ok(());
     };
     match remove_all(plugin_dir).await {

@@ -11,6 +11,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -21,6 +22,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use types::network::plain_address;
 use types::{NetworkId, TaskId};
 
@@ -45,6 +47,10 @@ pub const TASK_OPTION: &str = "swarmd.task";
 
 /// Largest request; they have a few hundred bytes.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// How long a driver of this process may take to end, and how often that is looked at.
+const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
+const PREDECESSOR_LOOK_PERIOD: Duration = Duration::from_millis(20);
 
 /// Why the engine cannot be offered the driver.
 #[derive(Debug, thiserror::Error)]
@@ -74,13 +80,27 @@ pub(crate) fn unbind(dir: &Path) {
     let _not_there = std::fs::remove_file(socket(dir));
 }
 
+/// Whether somebody serves there and goes on. The driver of this process's last node ends a moment
+/// after that node, so that one is waited for.
+async fn is_taken(path: &Path) -> bool {
+    let deadline = Instant::now() + PREDECESSOR_WAIT_MAX;
+    while let Ok(stream) = UnixStream::connect(path).await {
+        let server = stream.peer_cred().ok().and_then(|peer| peer.pid());
+        if server != i32::try_from(std::process::id()).ok() || Instant::now() >= deadline {
+            return true;
+        }
+        tokio::time::sleep(PREDECESSOR_LOOK_PERIOD).await;
+    }
+    false
+}
+
 /// Takes the socket at which the engine looks for the driver.
 ///
 /// # Errors
 /// If another process serves there, or the file system refuses.
-pub(crate) fn bind(dir: &Path) -> Result<UnixListener, BindError> {
+pub(crate) async fn bind(dir: &Path) -> Result<UnixListener, BindError> {
     let path = socket(dir);
-    if std::os::unix::net::UnixStream::connect(&path).is_ok() {
+    if is_taken(&path).await {
         return Err(BindError::Taken { path });
     }
     let make = || {
@@ -125,7 +145,7 @@ pub(crate) async fn serve(listener: UnixListener, known: watch::Receiver<Applied
             Ok((stream, _)) => drop(conversations.spawn(converse(stream, driver.clone()))),
             Err(error) => {
                 tracing::warn!(%error, "the engine cannot ask for networks");
-                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+                tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
     }
@@ -226,5 +246,19 @@ impl Driver {
 
     fn places(&self) -> std::sync::MutexGuard<'_, HashMap<String, Place>> {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_socket_of_a_driver_of_this_process_that_is_about_to_end_is_waited_for() {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = bind(dir.path()).await.unwrap();
+        let last = async move { drop(listener.accept().await) };
+        let (next, ()) = tokio::join!(bind(dir.path()), last);
+        next.unwrap();
     }
 }
