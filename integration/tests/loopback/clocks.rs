@@ -116,16 +116,15 @@ fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::
     sleepers(&cluster, first, "steady", 3)?;
     let before = processes(&cluster, "steady");
 
-    for by in ["+5h", "-5h"] {
+    for (earlier, by) in ["+5h", "-5h"].into_iter().enumerate() {
         cluster.turn_clock(first, by)?;
         cluster.wait(
             "the node to say that its clock was turned",
             SOON,
             |cluster| {
-                let log = cluster.node(first).log_tail(40);
-                Ok(log
-                    .contains("the clock of this machine was turned")
-                    .then_some(()))
+                let log = cluster.node(first).logged();
+                let told = log.matches("the clock of this machine was turned");
+                Ok((told.count() > earlier).then_some(()))
             },
         )?;
         restarts(&cluster, first, "hasty")?;

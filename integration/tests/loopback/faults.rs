@@ -109,11 +109,13 @@ fn a_power_cut_of_everything_brings_everything_back_and_doubles_nothing() -> any
     assert_eq!(processes(&cluster, SERVICE), []);
 
     start_all(&mut cluster)?;
+    let mut looks = Vec::new();
     let after = cluster.wait("ten tasks again", Duration::from_secs(30), |cluster| {
-        none_doubled(&processes(cluster, SERVICE))?;
+        looks.push(processes(cluster, SERVICE));
         let tasks = cluster.wait_running(0, SERVICE, 10, Duration::ZERO)?;
         Ok((processes(cluster, SERVICE).len() == 10).then_some(tasks))
     })?;
+    looks.iter().try_for_each(|seen| none_doubled(seen))?;
     wait_true(&cluster, SERVICE, &after)?;
     assert_eq!(cluster.list_services(1)?[0].replicas, "10/10");
     Ok(())

@@ -64,9 +64,12 @@ fn a_drained_node_keeps_a_start_first_task_until_its_replacement_runs() -> anyho
         "one task a node: {before:?}"
     );
     cluster.ctl_ok(0, &["node", "update", "--availability", "drain", &worker])?;
+    cluster.wait("the old process to end", SOON, |cluster| {
+        let is_there = processes(cluster, SERVICE).iter().any(|p| p.node == worker);
+        Ok((!is_there).then_some(()))
+    })?;
+    assert_eq!(processes(&cluster, SERVICE).len(), 3);
     cluster.wait("the task to have moved", SOON, |cluster| {
-        let running = processes(cluster, SERVICE).len();
-        ensure!(running >= 3, "only {running} processes run");
         let tasks = cluster.list_tasks(0, SERVICE)?;
         let live: Vec<_> = tasks.into_iter().filter(TaskRow::is_running).collect();
         Ok((live.len() == 3 && count_on(&live, &worker) == 0).then_some(()))

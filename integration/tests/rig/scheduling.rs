@@ -55,8 +55,15 @@ fn containers_of_a_start_first_service_are_never_fewer_while_a_node_drains() -> 
     ];
     cluster.ctl_ok(0, &line)?;
     cluster.ctl_ok(0, &["node", "update", "--availability", "drain", "n3"])?;
+    cluster.wait("the old container to end", SOON, |cluster| {
+        Ok(cluster
+            .rig()?
+            .containers(3, "web")?
+            .is_empty()
+            .then_some(()))
+    })?;
+    ensure!(containers(&cluster, "web")? == 3, "a container is missing");
     let moved = cluster.wait("the task to have moved", SOON, |cluster| {
-        ensure!(containers(cluster, "web")? >= 3, "a container is missing");
         let tasks = live(cluster, "web")?;
         Ok((tasks.len() == 3 && count_on(&tasks, "n3") == 0).then_some(tasks))
     })?;
