@@ -27,6 +27,9 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(11);
 /// Lines of each node's log that are shown after a failure.
 const LOG_LINES_SHOWN: usize = 15;
 
+/// Environment variable that names where clusters on loopback keep their files.
+const LOOPBACK_DIR: &str = "SWARM_LOOPBACK_DIR";
+
 /// The standard port.
 const PORT: u16 = 2377;
 
@@ -171,9 +174,13 @@ impl Cluster {
 
     fn new(binaries: Binaries, executor: &str, testbed: Testbed) -> anyhow::Result<Self> {
         // Short: the path of a socket may have 107 bytes.
+        let parent = match (&testbed, std::env::var_os(LOOPBACK_DIR)) {
+            (Testbed::Loopback(_), Some(dir)) => dir,
+            _ => "/tmp".into(),
+        };
         let dir = tempfile::Builder::new()
             .prefix("swarm-")
-            .tempdir_in("/tmp")?;
+            .tempdir_in(parent)?;
         let executor = executor.to_owned();
         Ok(Self {
             nodes: Vec::new(),

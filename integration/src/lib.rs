@@ -8,6 +8,7 @@
 //!
 //! Everything a cluster started is ended when it is dropped; after a failure the last lines of
 //! every node's log are shown. Set `SWARM_KEEP=1` to keep the directory of a failed cluster.
+//! Those of clusters on loopback are in `/tmp`, or in `SWARM_LOOPBACK_DIR`.
 //!
 //! Nothing here knows what swarmd does inside: it sees what a user sees.
 
