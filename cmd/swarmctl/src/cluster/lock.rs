@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use console::Term;
 use seal::Key;
+use wire::Refusal;
 use wire::api;
 use wire::swarm::v1::{GetKeyRequest, UnlockRequest};
 
@@ -43,7 +44,7 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
     let failed = |why: &dyn std::fmt::Display| CliError::Failed(format!("cannot unlock: {why}"));
     match status::ask(client).await {
         Ok(_) => return Err(failed(&"this manager is not locked")),
-        Err(error) if error.says_locked() => {}
+        Err(error) if error.is(Refusal::Locked) => {}
         Err(error) => return Err(error),
     }
     let text = read_key().map_err(|error| failed(&error))?;
@@ -54,7 +55,7 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
         // Its socket is gone for a moment. A demoted one comes back as a worker.
         while status::ask(client)
             .await
-            .is_err_and(|e| !e.says_no_manager())
+            .is_err_and(|e| !e.is(Refusal::NoManager))
         {
             tokio::time::sleep(LOOK_PERIOD).await;
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::{Instant, sleep};
+use wire::Refusal;
 use wire::api::node_spec::Availability;
 use wire::api::{self, Node, NodeRole, NodeSpec};
 
@@ -130,7 +131,7 @@ async fn role_one(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) 
             )))
         }
         // The manager that was asked has gone, and says so: that is what was wanted.
-        Err(error) if is_own && role == NodeRole::Worker && error.says_no_manager() => {
+        Err(error) if is_own && role == NodeRole::Worker && error.is(Refusal::NoManager) => {
             out::print(&became)?;
             out::note(
                 "This machine takes no commands from now on: run swarmctl on a manager, or \

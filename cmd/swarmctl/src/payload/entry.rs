@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use types::Timestamp;
+use wire::Refusal;
 use wire::api;
 
 use crate::client::{Client, call};
@@ -226,8 +227,8 @@ impl Kind {
             .update(client, &found.id, Some(api::Version { index: 0 }), new)
             .await
         {
-            Err(error) if error.to_string().contains("only updates to Labels") => Ok(false),
-            Err(error) if !error.is_outdated() => Err(error),
+            Err(error) if error.is(Refusal::Immutable) => Ok(false),
+            Err(error) if !error.is(Refusal::Outdated) => Err(error),
             _ => Ok(true),
         }
     }

@@ -10,6 +10,7 @@ use clap::Args;
 use docker_json::lines::{Assembler, Line};
 use tonic::{Code, Status};
 use types::Timestamp;
+use wire::Refusal;
 use wire::{Seen, api};
 
 use self::names::{Names, Prefix};
@@ -18,9 +19,6 @@ use crate::error::{CliError, Result};
 use crate::out::{self, escape, human};
 use crate::parse::scalar;
 use crate::resolve::{self, Found};
-
-/// How the status begins that ends a stream with lines missing.
-const INCOMPLETE: &str = "warning: incomplete log stream";
 
 /// Whoever follows tries this long to go on after a stream broke: far longer than a vote takes.
 const RESUME_MAX: Duration = Duration::from_secs(60);
@@ -164,7 +162,7 @@ pub(crate) async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
     }
     reading.printer.flush().await?;
     match ended {
-        Err(End::Status(status)) if status.message().starts_with(INCOMPLETE) => {
+        Err(End::Status(status)) if Refusal::of(&status) == Some(Refusal::IncompleteLogs) => {
             out::note(status.message());
             Ok(())
         }

@@ -1,6 +1,7 @@
 //! Pins the image of a service to what its tag means now, so that every node runs the same and a
 //! tag that moved is a change. What a registry does not tell is no reason to stop.
 
+use wire::Refusal;
 use wire::api::{Platform, ServiceSpec};
 use wire::swarm::v1::{ResolveImageRequest, ResolveImageResponse};
 
@@ -73,7 +74,7 @@ pub(crate) async fn image(
             image: found.image,
             platforms: Some(found.platforms),
         }),
-        Err(why) if why.says_no_manager() => Err(why),
+        Err(why) if why.is(Refusal::NoManager) => Err(why),
         Err(why) => {
             let then = match &kept {
                 Some(_) => "the service keeps the one it has",

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use compose::Stack;
+use wire::Refusal;
 
 use super::check;
 use super::made::services;
@@ -65,7 +66,7 @@ impl DeployArgs {
                 Ok(()) => check::with_cluster(&client, &mut prepared)
                     .await
                     .map(|()| None)?,
-                Err(error) if error.says_no_manager() || error.is_passing() => Some(error),
+                Err(error) if error.is(Refusal::NoManager) || error.is_passing() => Some(error),
                 Err(error) => return Err(error),
             },
             Err(error) => Some(error),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use compose::STACK_LABEL;
 use tokio::time::{Instant, sleep};
+use wire::Refusal;
 use wire::api;
 
 use crate::client::Client;
@@ -92,7 +93,7 @@ async fn remove_network(client: &Client, name: &str) -> Result<()> {
     let until = Instant::now() + NETWORK_TIME_MAX;
     loop {
         match network::remove(client, name).await {
-            Err(error) if error.says_in_use() && Instant::now() < until => {
+            Err(error) if error.is(Refusal::StillInUse) && Instant::now() < until => {
                 sleep(NETWORK_RETRY_PAUSE).await;
             }
             done => return done,

@@ -9,6 +9,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
+use wire::Refusal;
 use wire::api::ca_client::CaClient;
 use wire::api::control_client::ControlClient;
 use wire::api::logs_client::LogsClient;
@@ -175,7 +176,7 @@ pub fn call<'a, T: 'a>(
 pub async fn afresh<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
     for _ in 1..CHANGE_ATTEMPTS_MAX {
         match change().await {
-            Err(error) if error.is_outdated() => {}
+            Err(error) if error.is(Refusal::Outdated) => {}
             done => return done,
         }
     }

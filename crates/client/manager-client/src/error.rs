@@ -4,6 +4,7 @@ use docker_cli::out::FormatError;
 use docker_cli::parse::filter::FilterError;
 use docker_cli::spec::error::SpecError;
 use tonic::{Code, Status};
+use wire::Refusal;
 
 /// The command did what was asked.
 pub const EXIT_DONE: u8 = 0;
@@ -49,6 +50,8 @@ pub enum CliError {
         why: String,
         /// gRPC's code.
         code: Code,
+        /// What the code leaves open.
+        refusal: Option<Refusal>,
     },
     /// The command stopped waiting.
     #[error("{0}")]
@@ -76,6 +79,7 @@ impl CliError {
             attempt: attempt.to_owned(),
             why: reason(status),
             code: status.code(),
+            refusal: Refusal::of(status),
         }
     }
 
@@ -95,28 +99,9 @@ impl CliError {
         matches!(self, Self::Output(e) if e.kind() == std::io::ErrorKind::BrokenPipe)
     }
 
-    /// Whether the node that was asked says that it is no manager, or is known to be none any more.
-    pub fn says_no_manager(&self) -> bool {
-        let Self::Call { code, why, .. } = self else {
-            return false;
-        };
-        matches!(code, Code::FailedPrecondition | Code::PermissionDenied)
-            && why.contains("is not a manager")
-    }
-
-    /// Whether the manager that was asked waits for the unlock key.
-    pub fn says_locked(&self) -> bool {
-        matches!(self, Self::Call { why, .. } if why.starts_with("this manager is locked"))
-    }
-
-    /// Whether somebody else changed the same object since it was read.
-    pub fn is_outdated(&self) -> bool {
-        matches!(self, Self::Call { why, .. } if why.ends_with("read it again and repeat"))
-    }
-
-    /// Whether something is only in use for a moment.
-    pub fn says_in_use(&self) -> bool {
-        matches!(self, Self::Call { why, .. } if why.ends_with("try again in a moment"))
+    /// Whether the cluster refused the call in this way.
+    pub fn is(&self, kind: Refusal) -> bool {
+        matches!(self, Self::Call { refusal, .. } if *refusal == Some(kind))
     }
 
     /// Whether the manager does not know the call: it is of an earlier version.
@@ -160,7 +145,7 @@ fn reason(status: &Status) -> String {
         said => said,
     };
     match status.code() {
-        Code::Unavailable if said.contains("a majority of the managers") => format!(
+        Code::Unavailable if Refusal::of(status) == Some(Refusal::NoQuorum) => format!(
             "{said} (`swarmctl cluster status` shows the managers; if a majority of them is lost \
              for good, stop a survivor and start it with `swarmd run --force-new-cluster`)"
         ),

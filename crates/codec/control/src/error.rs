@@ -27,6 +27,12 @@ pub enum ControlError {
     /// The present state forbids it.
     #[error("{0}")]
     Precondition(String),
+    /// Tasks that are ending still use the object.
+    #[error("{0}")]
+    StillInUse(String),
+    /// The update would change what never changes.
+    #[error("{0}")]
+    Immutable(String),
     /// The caller may not do this to this object.
     #[error("{0}")]
     Forbidden(String),

@@ -188,7 +188,7 @@ pub fn remove_network(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
             network.name(),
             task_name(task)
         );
-        return Err(ControlError::Precondition(text));
+        return Err(ControlError::StillInUse(text));
     }
     crud::remove(draft, Key::Network(network.id))
 }
@@ -301,7 +301,7 @@ fn only_labels(kind: &str, same: bool, old: &Annotations, new: &Annotations) -> 
     if same && old.name == new.name && old.indices == new.indices {
         return Ok(());
     }
-    Err(ControlError::Argument(format!(
+    Err(ControlError::Immutable(format!(
         "only updates to Labels are allowed; create another {kind} and update the services that \
          use this one"
     )))

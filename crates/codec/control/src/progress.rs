@@ -197,9 +197,7 @@ impl<'a> Rows<'a> {
             self.running += u64::from(running);
             self.up_to_date += u64::from(running && !self.judge.is_outdated(task));
             self.settled += u64::from(running && !self.judge.awaits_update(task));
-        } else if matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-            && Self::ran_present_spec(self.service, task)
-        {
+        } else if task.status.has_failed() && Self::ran_present_spec(self.service, task) {
             self.failed += 1;
             self.failures
                 .entry(SlotKey::of(task))
@@ -212,7 +210,7 @@ impl<'a> Rows<'a> {
     /// has a completion, nothing was given up.
     fn count_ends(&mut self, tasks: &[&Arc<Task>]) {
         let is_job = self.service.spec.mode.is_job();
-        let counted = |t: &Task| is_job && t.status.state == TaskState::Complete;
+        let counted = |t: &Task| is_job && t.status.has_finished();
         let ended = tasks.iter().filter(|t| !t.is_runnable() && !counted(t));
         let mut slots: BTreeSet<SlotKey> = ended.map(|t| SlotKey::of(t)).collect();
         for task in &self.live {
@@ -343,7 +341,7 @@ impl<'a> Failures<'a> {
 fn is_finished(task: &Task) -> bool {
     let restart = task.spec().restart.as_ref();
     let may_end = restart.is_some_and(|r| r.condition != RestartCondition::Any);
-    may_end && task.status.state == TaskState::Complete
+    may_end && task.status.has_finished()
 }
 
 /// Whether a service with one task on every node puts one on this node, as far as its record says:

@@ -168,6 +168,7 @@ fn take_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
         started_at: now,
         completed_at: Timestamp::ZERO,
         message: "manually requested rollback".into(),
+        stated_origin: Some(types::UpdateOrigin::Asked),
     });
     Ok(())
 }
@@ -293,7 +294,7 @@ impl Counts {
             if service.spec.mode.is_job() && task.job_iteration != iteration {
                 continue;
             }
-            let done = task.status.state == TaskState::Complete;
+            let done = task.status.has_finished();
             let is_done = service.spec.mode.is_job() && done;
             wanted += u64::from(task.desired_state < TaskState::Shutdown && !is_done);
             let running = task.status.state == TaskState::Running;
@@ -370,8 +371,7 @@ mod tests {
             service.update_status = Some(UpdateStatus {
                 state: status,
                 started_at: NOW,
-                completed_at: Timestamp::ZERO,
-                message: String::new(),
+                ..UpdateStatus::default()
             });
             edited(&mut state, |d| crud::update(d, service, State::services)).unwrap();
             let replicas = 5 + status as u64;

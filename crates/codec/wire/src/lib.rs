@@ -9,7 +9,9 @@ pub mod backup;
 pub mod convert;
 pub mod labels;
 pub mod log;
+pub mod reason;
 mod record;
+mod refusal;
 mod seen;
 pub mod snapshot;
 #[cfg(any(test, feature = "testgen"))]
@@ -20,6 +22,7 @@ mod tests;
 
 pub use docker::swarmkit::v1 as api;
 pub use record::RecordError;
+pub use refusal::Refusal;
 pub use seen::Seen;
 
 /// Packages with SwarmKit's names and numbers.

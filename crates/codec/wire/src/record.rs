@@ -13,6 +13,7 @@ use types::{Annotations, Cluster, Driver, Meta, NodeId, TaskId, TaskState, Times
 
 use crate::api;
 use crate::convert::ConvertError;
+use crate::reason;
 use crate::swarm::v1::{self, ObjectKind, object_record};
 
 /// Bytes of an id.
@@ -110,8 +111,13 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::Extension(row) => Record::Extension((&**row).into()),
         Object::Resource(row) => Record::Resource((&**row).into()),
     };
+    let origin = match object {
+        Object::Service(row) => row.update_status.as_ref().and_then(|s| s.stated_origin),
+        _ => None,
+    };
     v1::ObjectRecord {
         object: Some(record),
+        update_origin: origin.map(reason::origin).unwrap_or_default().into(),
     }
 }
 
@@ -139,10 +145,16 @@ impl Shared for NothingShared {
 pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> Result<Object> {
     use object_record::Object as Record;
 
+    let origin = known(
+        "update_origin",
+        record.update_origin,
+        reason::origin_of_number,
+    )?;
     Ok(match record.object.ok_or(RecordError::Unknown("object"))? {
+        Record::Service(row) => read_service(row, origin)?.into(),
+        _ if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
         Record::Cluster(row) => read_cluster(row)?.into(),
         Record::Node(row) => types::Node::try_from(row)?.into(),
-        Record::Service(row) => types::Service::try_from(row)?.into(),
         Record::Task(row) => read_task(row, shared)?.into(),
         Record::Network(row) => types::Network::try_from(row)?.into(),
         Record::Secret(row) => types::Secret::try_from(row)?.into(),
@@ -151,6 +163,22 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Extension(row) => types::Extension::try_from(row)?.into(),
         Record::Resource(row) => types::Resource::try_from(row)?.into(),
     })
+}
+
+/// Reads the value of an enum whose 0 means none.
+fn known<T>(field: &'static str, number: i32, read: fn(i32) -> Option<T>) -> Result<Option<T>> {
+    let value = || read(number).ok_or(RecordError::Unknown(field));
+    (number != 0).then(value).transpose()
+}
+
+fn read_service(row: api::Service, origin: Option<types::UpdateOrigin>) -> Result<types::Service> {
+    let mut service = types::Service::try_from(row)?;
+    match &mut service.update_status {
+        Some(status) => status.stated_origin = origin,
+        None if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
+        None => {}
+    }
+    Ok(service)
 }
 
 fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
@@ -309,6 +337,7 @@ pub(crate) fn status(status: &TaskStatus) -> v1::TaskStatusRecord {
         state: status.state.number(),
         message: status.message.to_string(),
         err: status.err.to_string(),
+        reason: reason::number(status.stated_reason),
         container: status.container.as_deref().map(Into::into),
         ports: status.ports.iter().map(Into::into).collect(),
         applied_by: optional_id_bytes(status.applied_by.map(|id| id.to_bytes())),
@@ -323,6 +352,7 @@ pub(crate) fn read_status(record: v1::TaskStatusRecord) -> Result<TaskStatus> {
         state: task_state("status.state", record.state)?,
         message: message(record.message),
         err: record.err.into(),
+        stated_reason: known("status.reason", record.reason, reason::of_number)?,
         container: record.container.map(|container| Box::new(container.into())),
         ports: list(record.ports)?,
         applied_by: read_applied_by(&record.applied_by)?,

@@ -410,6 +410,7 @@ fn say(task: &Task, why: &str, now: Timestamp) -> Action {
     let status = TaskStatus {
         timestamp: now,
         err: why.into(),
+        stated_reason: Some(types::TaskReason::Unallocated),
         ..task.status.clone()
     };
     Action::Report {

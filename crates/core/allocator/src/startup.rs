@@ -110,7 +110,7 @@ fn short_of(view: &State, service: &Service, goal: RangeInclusive<TaskState>) ->
     {
         if goal.contains(&task.status.state) {
             reached.insert(SlotKey::of(task));
-        } else if task.desired_state <= TaskState::Complete || has_failed(task) {
+        } else if task.desired_state <= TaskState::Complete || task.status.has_failed() {
             live.push(task);
         }
     }
@@ -145,11 +145,6 @@ fn counts(service: &Service, task: &Task) -> bool {
     } else {
         task.desired_state <= TaskState::Running
     }
-}
-
-/// Whether the task of a job failed; without another one in its slot the job cannot complete.
-fn has_failed(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
 }
 
 fn describe(task: &Task) -> String {

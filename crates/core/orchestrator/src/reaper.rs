@@ -299,7 +299,7 @@ fn needed(service_view: Option<&ServiceView<'_>>, tasks: &[&Arc<Task>]) -> BTree
         tasks
             .iter()
             .filter(|t| run.is_some() && t.job_iteration == run)
-            .filter(|t| t.status.state == TaskState::Complete)
+            .filter(|t| t.status.has_finished())
             .map(|t| t.id),
     );
     needed.extend(attempts(tasks));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use store::State;
 use types::defaults::{OLD_TASK_WAIT_MAX, RESTART_DELAY, STOP_GRACE_PERIOD, STOP_WAIT_SLACK};
 use types::task::{RestartCondition, RestartPolicy};
-use types::{NodeId, ServiceSpec, SlotKey, Task, TaskId, TaskState, Timestamp};
+use types::{NodeId, ServiceSpec, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp};
 
 use crate::reaper::retention;
 use crate::service_view::ServiceView;
@@ -75,7 +75,7 @@ pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
     };
     let allowed = match condition {
         RestartCondition::None => false,
-        RestartCondition::OnFailure => task.status.state != TaskState::Complete,
+        RestartCondition::OnFailure => !task.status.has_finished(),
         RestartCondition::Any => true,
     };
     if !allowed || policy.max_attempts == 0 || !ended_by_itself(task) {
@@ -113,7 +113,7 @@ pub(crate) fn delay(
     }
     let base = policy(candidate.spec).delay.unwrap_or(RESTART_DELAY);
     let base = base.max(DELAY_MIN);
-    let is_rejected = |t: &&Arc<Task>| t.status.state == TaskState::Rejected && same(t);
+    let is_rejected = |t: &&Arc<Task>| t.status.reason() == Some(TaskReason::Rejected) && same(t);
     let rejected = slot.tasks().filter(before).rev().take_while(is_rejected);
     if let Some(delay) = on_another_node(service_view, candidate, rejected, base) {
         return delay;
@@ -123,7 +123,7 @@ pub(crate) fn delay(
         let lived = reached_at(t).since(t.meta.created_at);
         ended_by_itself(t) && same(t) && lived <= patience
     };
-    let failed = |t: &&Arc<Task>| t.status.state != TaskState::Complete;
+    let failed = |t: &&Arc<Task>| t.status.has_failed();
     let earlier = || slot.tasks().filter(before).rev().take_while(ended_quickly);
     grown(
         base,

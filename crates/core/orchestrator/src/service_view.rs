@@ -7,7 +7,7 @@ use store::State;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp};
 
-use crate::slot::{ended_by_itself, iteration};
+use crate::slot::iteration;
 use crate::spec_change::is_resumed;
 use crate::spec_diff::Difference;
 
@@ -142,8 +142,7 @@ impl<'a> ServiceView<'a> {
 
     /// Whether a task failed for good before its update was resumed.
     fn is_tried_again(&self, task: &Task) -> bool {
-        let failed = ended_by_itself(task) && task.status.state != TaskState::Complete;
-        failed && self.is_earlier(task) && is_resumed(self.service)
+        task.status.has_failed() && self.is_earlier(task) && is_resumed(self.service)
     }
 
     /// Whether a task is from before the newest update began.

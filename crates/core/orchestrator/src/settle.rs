@@ -121,7 +121,7 @@ impl Settler<'_, '_> {
     }
 
     fn stop(&mut self) {
-        let done = |t: &Task| t.status.state == TaskState::Complete;
+        let done = |t: &Task| t.status.has_finished();
         for task in self.slot.tasks().filter(|t| self.service_view.is_wanted(t)) {
             if !(self.service_view.service.spec.mode.is_job() && done(task)) {
                 self.step.stop(task);
@@ -377,6 +377,6 @@ pub(crate) fn is_moving(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool
 
 /// Whether the slot of a job has its completion.
 pub(crate) fn is_completed(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
-    let done = |t: &Arc<Task>| t.status.state == TaskState::Complete;
+    let done = |t: &Arc<Task>| t.status.has_finished();
     service_view.service.spec.mode.is_job() && slot.tasks().any(done)
 }

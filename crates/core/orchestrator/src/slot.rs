@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use store::State;
-use types::{Service, ServiceId, SlotKey, Task, TaskId, TaskState, Timestamp};
+use types::{Service, ServiceId, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp};
 
 use crate::schedule::{runs_beside_others, runs_overlap};
 use crate::service_view::ServiceView;
@@ -158,13 +158,14 @@ pub(crate) fn reached_at(task: &Task) -> Timestamp {
 
 /// Whether the task was told that no node fits.
 pub(crate) fn fits_nowhere(task: &Task) -> bool {
-    task.status.state < TaskState::Assigned && !task.status.err.is_empty()
+    matches!(
+        task.status.reason(),
+        Some(TaskReason::Unallocated | TaskReason::Unplaceable)
+    )
 }
 
 /// Whether the task ended without being told to.
 pub(crate) fn ended_by_itself(task: &Task) -> bool {
-    matches!(
-        task.status.state,
-        TaskState::Complete | TaskState::Failed | TaskState::Rejected
-    )
+    let reason = task.status.reason();
+    reason.is_some_and(|reason| reason == TaskReason::Finished || reason.is_failure())
 }

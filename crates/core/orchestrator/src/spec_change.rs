@@ -4,16 +4,9 @@
 use std::sync::Arc;
 
 use types::service::{UpdateState, UpdateStatus};
-use types::{Service, ServiceSpec, Timestamp};
+use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
 
 use crate::spec_diff::Difference;
-
-/// What the message of an update says that was tried again, and how its tasks are told from those
-/// that were tried before.
-const UPDATE_RESUMED: &str = "update resumed";
-
-/// The same for a rollback.
-const ROLLBACK_RESUMED: &str = "rollback resumed";
 
 enum Course {
     /// Another one begins, and this one is what it would go back to.
@@ -105,26 +98,22 @@ fn keep_wishes(previous: &mut ServiceSpec, old: &ServiceSpec, new: &ServiceSpec)
 }
 
 fn resume(status: &mut UpdateStatus, now: Timestamp) {
+    // At feature level 1 these words are all that says so.
     let (state, message) = match status.state {
-        UpdateState::RollbackPaused => (UpdateState::RollbackStarted, ROLLBACK_RESUMED),
-        _ => (UpdateState::Updating, UPDATE_RESUMED),
+        UpdateState::RollbackPaused => (UpdateState::RollbackStarted, "rollback resumed"),
+        _ => (UpdateState::Updating, "update resumed"),
     };
     *status = UpdateStatus {
         state,
         started_at: now,
         completed_at: Timestamp::ZERO,
         message: message.into(),
+        stated_origin: Some(UpdateOrigin::Resumed),
     };
 }
 
 /// Whether an update is under way that had been paused.
 pub(crate) fn is_resumed(service: &Service) -> bool {
-    service.update_status.as_ref().is_some_and(|s| {
-        let message = match s.state {
-            UpdateState::Updating => UPDATE_RESUMED,
-            UpdateState::RollbackStarted => ROLLBACK_RESUMED,
-            _ => return false,
-        };
-        s.message == message
-    })
+    let status = service.update_status.as_ref();
+    status.and_then(UpdateStatus::origin) == Some(UpdateOrigin::Resumed)
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use store::{Action, Object, Step};
 use types::defaults::UPDATE_MONITOR;
 use types::service::{FailureAction, UpdateConfig, UpdateState, UpdateStatus};
-use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp};
+use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 
 use crate::needs;
 use crate::restart::wait_max;
@@ -58,9 +58,6 @@ pub(crate) fn monitored(config: &UpdateConfig) -> Duration {
         _ => config.monitor.unwrap_or(UPDATE_MONITOR),
     }
 }
-
-/// How the message of a rollback that nobody asked for begins; its reason follows.
-const ROLLED_BACK: &str = "update rolled back ";
 
 /// What an update needs now.
 #[derive(Debug, Default)]
@@ -124,6 +121,7 @@ fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> T
         started_at: service_view.now,
         completed_at: Timestamp::ZERO,
         message: message.to_owned(),
+        stated_origin: Some(UpdateOrigin::Asked),
     });
     Turn::status(service)
 }
@@ -288,7 +286,9 @@ fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> 
             service.previous_spec_version = None;
             status.state = UpdateState::RollbackStarted;
             status.started_at = service_view.now;
-            status.message = format!("{ROLLED_BACK}{reason}");
+            status.stated_origin = Some(UpdateOrigin::Failure);
+            // At feature level 1 these words are all that says so.
+            status.message = format!("update rolled back {reason}");
         }
         (false, FailureAction::Rollback, None, _) => {
             status.state = UpdateState::Paused;
@@ -335,16 +335,14 @@ fn end(service_view: &ServiceView<'_>) -> Turn {
     let status = service.update_status.get_or_insert_default();
     (status.state, status.message) = match service_view.update_state() {
         // Who asks later how the update ended is told why it went back.
-        UpdateState::RollbackStarted => match status.message.strip_prefix(ROLLED_BACK) {
-            Some(reason) => (
-                UpdateState::RollbackCompleted,
-                format!("rollback completed; {ROLLED_BACK}{reason}"),
-            ),
-            None => (
-                UpdateState::RollbackCompleted,
-                "rollback completed".to_owned(),
-            ),
-        },
+        UpdateState::RollbackStarted if status.origin() == Some(UpdateOrigin::Failure) => (
+            UpdateState::RollbackCompleted,
+            format!("rollback completed; {}", status.message),
+        ),
+        UpdateState::RollbackStarted => (
+            UpdateState::RollbackCompleted,
+            "rollback completed".to_owned(),
+        ),
         _ => (UpdateState::Completed, "update completed".to_owned()),
     };
     status.completed_at = service_view.now;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use store::{Change, State};
-use types::{NodeId, ServiceId, Task, TaskState, Timestamp};
+use types::{NodeId, ServiceId, Task, TaskReason, Timestamp};
 
 /// How long a failure counts (SwarmKit's monitor period).
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(5 * 60);
@@ -71,19 +71,19 @@ impl Failures {
 
     /// Counts a task that has just failed.
     pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        if let Some(new) = new.filter(|_| !old.is_some_and(has_failed)) {
+        if let Some(new) = new.filter(|_| !old.is_some_and(|old| old.status.has_failed())) {
             self.record(new);
         }
     }
 
     /// Counts a task that failed or was rejected; others are ignored.
     pub(crate) fn record(&mut self, task: &Task) {
-        let Some(node) = task.node_id.filter(|_| has_failed(task)) else {
+        let Some(node) = task.node_id.filter(|_| task.status.has_failed()) else {
             return;
         };
         let spec = spec_key(task);
         self.recorded += 1;
-        let is_rejection = task.status.state == TaskState::Rejected;
+        let is_rejection = task.status.reason() == Some(TaskReason::Rejected);
         self.log
             .insert((moment(task), self.recorded), (spec, node, is_rejection));
         let nodes = self.counts.entry(spec).or_default();
@@ -166,11 +166,6 @@ pub(crate) fn penalty(failed: Option<&BTreeMap<NodeId, Tally>>, node: NodeId) ->
 /// The spec version that a task's failures count for.
 pub(crate) fn spec_key(task: &Task) -> SpecKey {
     (task.service_id, task.spec_version)
-}
-
-/// Whether a task ended in a way that speaks against its node.
-fn has_failed(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
 }
 
 /// When it failed, by a manager's clock where one recorded it.

@@ -708,6 +708,7 @@ impl<'a> Run<'a> {
         let status = TaskStatus {
             timestamp: self.now,
             err: text.into(),
+            stated_reason: Some(types::TaskReason::Unplaceable),
             ..task.status.clone()
         };
         self.report(task, status);

@@ -4,12 +4,15 @@
 //! The tables never hold a form that is newer than their level, so whoever encodes them need not
 //! know of levels.
 
-use types::level::{NEWEST, OLDEST, TYPED_EVICTIONS};
+use std::sync::Arc;
+
+use types::level::{NEWEST, OLDEST, TYPED_EVICTIONS, TYPED_REASONS};
 use types::task::{DISPLACED, Eviction};
 use types::{Task, TaskStatus};
 
 use crate::action::{Action, Object};
 use crate::error::ApplyError;
+use crate::plan::Step;
 use crate::state::State;
 
 impl State {
@@ -26,10 +29,17 @@ impl State {
         task.eviction.as_deref().copied().or_else(told)
     }
 
-    /// Whether a step is whole without this action, which the level does not allow yet.
-    pub(crate) fn does_without(&self, action: &Action) -> bool {
-        // The report beside it says the same in words.
-        matches!(action, Action::Evict { .. }) && self.feature_level() < TYPED_EVICTIONS
+    /// Takes out of a step what the level does not allow yet. State and sentence say the same.
+    pub(crate) fn fit_to_level(&self, step: &mut Step) {
+        let actions = &mut step.actions;
+        let evicts = |action: &Action| matches!(action, Action::Evict { .. });
+        if actions.iter().any(evicts) && self.feature_level() < TYPED_EVICTIONS {
+            actions.retain(|action| !evicts(action));
+        }
+        if actions.iter().any(states_reason) && self.feature_level() < TYPED_REASONS {
+            let stating = actions.iter_mut().filter(|action| states_reason(action));
+            stating.for_each(forget_reason);
+        }
     }
 
     /// Refuses what some manager of the cluster might not understand.
@@ -48,6 +58,7 @@ impl State {
             {
                 TYPED_EVICTIONS..=NEWEST
             }
+            _ if states_reason(action) => TYPED_REASONS..=NEWEST,
             // No wildcard: a new action does not compile before it has a level.
             Action::Create(_)
             | Action::Update(_)
@@ -83,6 +94,37 @@ impl State {
     }
 }
 
+fn states_reason(action: &Action) -> bool {
+    match action {
+        Action::Report { status, .. } => status.stated_reason.is_some(),
+        Action::Create(object) | Action::Update(object) => match object {
+            Object::Task(task) => task.status.stated_reason.is_some(),
+            Object::Service(service) => {
+                let update = service.update_status.as_ref();
+                update.is_some_and(|update| update.stated_origin.is_some())
+            }
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+fn forget_reason(action: &mut Action) {
+    match action {
+        Action::Report { status, .. } => status.stated_reason = None,
+        Action::Create(object) | Action::Update(object) => match object {
+            Object::Task(task) => Arc::make_mut(task).status.stated_reason = None,
+            Object::Service(service) => {
+                let update = Arc::make_mut(service).update_status.iter_mut();
+                update.for_each(|update| update.stated_origin = None);
+            }
+            _ => {}
+        },
+        _ => {}
+    }
+    debug_assert!(!states_reason(action), "the old form states no reason");
+}
+
 /// The rule of level 1, where the sentence for people is all there is.
 fn eviction_in_words(status: &TaskStatus) -> Option<Eviction> {
     let preemptor = || {
@@ -95,10 +137,14 @@ fn eviction_in_words(status: &TaskStatus) -> Option<Eviction> {
 
 #[cfg(test)]
 mod tests {
-    use types::{Cluster, ClusterId, ClusterSpec, ServiceSpec, TaskId, Timestamp};
+    use types::service::UpdateStatus;
+    use types::{
+        Cluster, ClusterId, ClusterSpec, Service, ServiceId, ServiceSpec, TaskId, TaskReason,
+        TaskState, Timestamp, UpdateOrigin,
+    };
 
     use super::*;
-    use crate::{Draft, Dropped, Step, Transaction};
+    use crate::{Draft, Dropped, Transaction};
 
     const TASK: TaskId = TaskId::MIN;
     const CAUSE: Eviction = Eviction::PreemptedBy(TaskId::MAX);
@@ -179,6 +225,30 @@ mod tests {
         assert_eq!(state.check_level(&EVICT), Err(refused.clone()));
         let written = write(&mut state, &[Action::Update(task.into())]);
         assert_eq!(written.err(), Some(refused.into()));
+    }
+
+    #[test]
+    fn reasons_are_stored_from_level_2_on_and_refused_in_entries_before() {
+        let status = Box::new(TaskStatus {
+            state: TaskState::Shutdown,
+            stated_reason: Some(TaskReason::Interrupted),
+            ..TaskStatus::default()
+        });
+        let service = Service {
+            update_status: Some(UpdateStatus {
+                stated_origin: Some(UpdateOrigin::Resumed),
+                ..UpdateStatus::default()
+            }),
+            ..Service::new(ServiceId::MIN, ServiceSpec::default())
+        };
+        let report = Action::Report { task: TASK, status };
+        for action in [report, Action::Create(service.into())] {
+            let actions = [action];
+            let old = write(&mut at_level(1), &actions).unwrap();
+            assert!(matches!(&old.actions[..], [written] if *written != actions[0]));
+            assert!(at_level(1).check_level(&actions[0]).is_err());
+            assert_eq!(write(&mut at_level(2), &actions).unwrap().actions, actions);
+        }
     }
 
     #[test]

@@ -219,8 +219,7 @@ impl Draft {
     /// If a guard does not hold or an action does not fit.
     pub fn add(&mut self, mut step: Step) -> Result<(), Dropped> {
         // Here and not where it is planned: the level may have risen since.
-        step.actions
-            .retain(|action| !self.state.does_without(action));
+        self.state.fit_to_level(&mut step);
         if let Some(guard) = step.guards.iter().find(|g| !g.holds(&self.state)) {
             return Err(Dropped::Guard(*guard));
         }

@@ -6,6 +6,9 @@ pub const OLDEST: u32 = 1;
 /// The level rises by an action of its own, and why a task was evicted is a field of the task.
 pub const TYPED_EVICTIONS: u32 = 2;
 
+/// Why a task waits or has ended, and what began an update, are fields beside the sentences.
+pub const TYPED_REASONS: u32 = 2;
+
 /// A task may have the address of one before it in its slot that has not ended yet.
 pub const ADDRESS_HANDOVER: u32 = 2;
 

@@ -285,6 +285,8 @@ pub struct UpdateStatus {
     pub completed_at: Timestamp,
     /// What happened, in words.
     pub message: String,
+    /// What began it, from feature level 2 on. [`Self::origin`] knows at any level.
+    pub stated_origin: Option<crate::reason::UpdateOrigin>,
 }
 
 /// State of an update.

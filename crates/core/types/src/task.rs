@@ -9,6 +9,7 @@ use crate::id::{NodeId, ServiceId, TaskId, VolumeId};
 use crate::meta::{Annotations, Driver, Labels, Meta};
 use crate::network::{NetworkAttachment, NetworkAttachmentConfig};
 use crate::node::Platform;
+use crate::reason::TaskReason;
 use crate::resources::{GenericResource, ResourceRequirements, Resources};
 use crate::service::{Endpoint, PortConfig, ServiceSpec};
 use crate::state::TaskState;
@@ -267,6 +268,9 @@ pub struct TaskStatus {
     pub message: Cow<'static, str>,
     /// What is wrong, in words; empty when nothing is.
     pub err: Box<str>,
+    /// Why it waits or has ended, if whoever reported it said so and the feature level keeps it.
+    /// [`Self::reason`] knows in any case.
+    pub stated_reason: Option<TaskReason>,
     /// The container, once there is one.
     pub container: Option<Box<ContainerStatus>>,
     /// Host-mode ports as really published.

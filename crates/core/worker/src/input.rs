@@ -30,6 +30,8 @@ pub enum Input {
     },
     /// Tasks of which the executor found something when the agent started.
     Found(Vec<TaskId>),
+    /// Those of them that were running: what becomes of them from now on, this agent sees.
+    Adopted(Vec<TaskId>),
     /// A report was answered.
     Reported {
         /// Report.
@@ -80,6 +82,8 @@ pub enum CommandOutcome {
     Started(Started),
     /// Has ended.
     Ended(Ended),
+    /// Was ended on its node, for this reason: whatever its exit code, it has failed.
+    Killed(types::TaskReason, Ended),
     /// Has ended because its engine or machine went down.
     Interrupted(Ended),
     /// Has ended, and how is not known: a power cut leaves tasks so.

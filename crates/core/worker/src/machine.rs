@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use types::task::{ContainerStatus, message};
-use types::{Task, TaskState, TaskStatus, Timestamp, defaults};
+use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
 use crate::input::{Attempt, Command, CommandOutcome, Ended, Failure, Started};
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
@@ -43,8 +43,8 @@ pub(crate) struct Machine {
     failures: u32,
     /// It is certain that nothing of it runs.
     stopped: bool,
-    /// This agent prepared or started it, and not one before.
-    handled: bool,
+    /// This agent prepared or started it, or found it running: no reboot has taken it.
+    pub(crate) watched: bool,
     /// Waits for a secret or config.
     pub(crate) holding: bool,
 }
@@ -125,7 +125,7 @@ impl Machine {
             step: Activity::Idle,
             failures: 0,
             stopped: false,
-            handled: false,
+            watched: false,
             holding: false,
         }
     }
@@ -281,9 +281,9 @@ impl Machine {
             Err(Absent::Gone(why)) => {
                 let was_started = self.status.state >= TaskState::Starting;
                 let end = if was_started {
-                    TaskState::Failed
+                    TaskReason::Failed
                 } else {
-                    TaskState::Rejected
+                    TaskReason::Rejected
                 };
                 self.fail(end, why, now);
                 None
@@ -327,7 +327,7 @@ impl Machine {
         if !matches!(outcome, CommandOutcome::Failed(_)) {
             self.failures = 0;
         }
-        self.handled |= matches!(
+        self.watched |= matches!(
             outcome,
             CommandOutcome::Prepared | CommandOutcome::Started(_)
         );
@@ -338,16 +338,18 @@ impl Machine {
             }
             (Doing::Start, CommandOutcome::Started(started)) => self.started(started, now),
             (Doing::Start | Doing::Wait, CommandOutcome::Ended(ended)) => self.ended(ended, now),
-            (Doing::Start | Doing::Wait, CommandOutcome::Lost(ended)) if self.handled => {
-                self.ended(ended, now);
+            (Doing::Start | Doing::Wait, CommandOutcome::Killed(reason, ended)) => {
+                self.cut_off(reason, ended, now);
+            }
+            (Doing::Start | Doing::Wait, CommandOutcome::Lost(ended)) if self.watched => {
+                self.cut_off(TaskReason::Lost, ended, now);
             }
             (
                 Doing::Start | Doing::Wait,
                 CommandOutcome::Interrupted(ended) | CommandOutcome::Lost(ended),
             ) => {
                 // As on a node that was lost: no completion, and no attempt of the restart policy.
-                self.note_end(ended.container);
-                self.fail(TaskState::Shutdown, ended.reason, now);
+                self.cut_off(TaskReason::Interrupted, ended, now);
             }
             (Doing::Stop { .. } | Doing::Kill, _) => self.stopped(now),
             (Doing::Remove, _) => return true,
@@ -372,18 +374,22 @@ impl Machine {
     }
 
     fn ended(&mut self, ended: Ended, now: Timestamp) {
-        self.note_end(ended.container);
-        if ended.success {
-            self.move_to(TaskState::Complete, "finished", now);
-        } else {
-            self.fail(TaskState::Failed, ended.reason, now);
+        if !ended.success {
+            return self.cut_off(TaskReason::Failed, ended, now);
         }
+        self.note_end(ended.container);
+        self.end(TaskReason::Finished, "finished", now);
+    }
+
+    fn cut_off(&mut self, reason: TaskReason, ended: Ended, now: Timestamp) {
+        self.note_end(ended.container);
+        self.fail(reason, ended.reason, now);
     }
 
     fn stopped(&mut self, now: Timestamp) {
         self.stopped = true;
         if self.assigned && !self.status.state.is_terminal() {
-            self.move_to(TaskState::Shutdown, "shutdown", now);
+            self.end(TaskReason::Ordered, "shutdown", now);
         }
     }
 
@@ -398,17 +404,20 @@ impl Machine {
                 }
                 Doing::Remove => return true,
                 Doing::Prepare => (text, false),
-                Doing::Start | Doing::Wait if self.handled => (text, true),
+                Doing::Start | Doing::Wait if self.watched => {
+                    self.fail(TaskReason::Lost, text, now);
+                    return false;
+                }
                 // A prune or a reboot took it, which is no attempt of the restart policy.
                 Doing::Start | Doing::Wait => {
-                    self.fail(TaskState::Shutdown, VANISHED.to_owned(), now);
+                    self.fail(TaskReason::Interrupted, VANISHED.to_owned(), now);
                     return false;
                 }
             },
         };
         match doing {
-            Doing::Prepare if is_final => self.fail(TaskState::Rejected, text, now),
-            Doing::Start | Doing::Wait if is_final => self.fail(TaskState::Failed, text, now),
+            Doing::Prepare if is_final => self.fail(TaskReason::Rejected, text, now),
+            Doing::Start | Doing::Wait if is_final => self.fail(TaskReason::Failed, text, now),
             // It runs on. That its engine does not answer is said of the node.
             Doing::Wait => self.rest(now),
             _ => {
@@ -441,14 +450,24 @@ impl Machine {
         self.stamp(now);
     }
 
+    /// An end at which nothing is wrong.
+    fn end(&mut self, reason: TaskReason, text: &'static str, now: Timestamp) {
+        if reason.state() > self.status.state {
+            self.status.stated_reason = Some(reason);
+            self.move_to(reason.state(), text, now);
+        }
+    }
+
     /// The last message stays: it says what the task was at when it failed.
-    fn fail(&mut self, state: TaskState, reason: String, now: Timestamp) {
+    fn fail(&mut self, reason: TaskReason, text: String, now: Timestamp) {
+        let state = reason.state();
         debug_assert!(state.is_terminal(), "a failure is an end");
         if state <= self.status.state {
             return; // a manager gave the task up meanwhile
         }
         self.status.state = state;
-        self.status.err = reason.into();
+        self.status.stated_reason = Some(reason);
+        self.status.err = text.into();
         self.stamp(now);
     }
 

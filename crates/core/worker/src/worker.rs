@@ -26,6 +26,8 @@ pub struct Worker {
     is_complete: bool,
     /// What the executor found and no manager has claimed yet.
     found: BTreeSet<TaskId>,
+    /// What the executor found running, and of which no machine knows that yet.
+    adopted: BTreeSet<TaskId>,
     /// Tasks to be advanced.
     touched: BTreeSet<TaskId>,
     effects: Vec<Effect>,
@@ -65,6 +67,7 @@ impl Worker {
                 self.found.extend(tasks);
                 self.claim_remains();
             }
+            Input::Adopted(tasks) => self.adopted.extend(tasks),
             Input::Reported { report, accepted } => {
                 let machines = &self.machines;
                 let revision = |id| machines.get(&id).map(|m| m.revision);
@@ -223,6 +226,7 @@ impl Worker {
         let Some(machine) = self.machines.get_mut(&id) else {
             return;
         };
+        machine.watched |= self.adopted.remove(&id);
         let before = machine.revision;
         let is_gone = machine.done(attempt, outcome, now);
         self.touched.insert(id);

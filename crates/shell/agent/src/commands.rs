@@ -6,7 +6,7 @@ use std::sync::Arc;
 use executor::{ExecError, Executor, Exit, ExitCause, NodeFacts, TaskObjects, TaskRun};
 use futures_util::FutureExt;
 use tokio::sync::watch;
-use types::{Config, ConfigId, Secret, SecretId, TaskId};
+use types::{Config, ConfigId, Secret, SecretId, TaskId, TaskReason};
 use worker::{Command, CommandOutcome, Ended, Failure, Run, Started};
 
 /// What all commands of an agent need.
@@ -95,16 +95,19 @@ fn ended(exit: Exit) -> CommandOutcome {
     let reason = exit.to_string();
     let mut container = exit.container.clone();
     container.exit_code = exit.code;
-    let outcome = match exit.cause {
-        ExitCause::Interrupted => CommandOutcome::Interrupted,
-        ExitCause::Lost => CommandOutcome::Lost,
-        _ => CommandOutcome::Ended,
-    };
-    outcome(Ended {
+    let ended = Ended {
         success: exit.is_success(),
         reason,
         container,
-    })
+    };
+    match exit.cause {
+        ExitCause::Ended => CommandOutcome::Ended(ended),
+        ExitCause::OutOfMemory => CommandOutcome::Killed(TaskReason::OutOfMemory, ended),
+        ExitCause::Unhealthy => CommandOutcome::Killed(TaskReason::Unhealthy, ended),
+        ExitCause::Stopped => CommandOutcome::Killed(TaskReason::Stopped, ended),
+        ExitCause::Interrupted => CommandOutcome::Interrupted(ended),
+        ExitCause::Lost => CommandOutcome::Lost(ended),
+    }
 }
 
 fn failed(error: ExecError) -> CommandOutcome {

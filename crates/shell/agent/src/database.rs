@@ -13,7 +13,7 @@ use storage::{Batch, LocalDb, LocalDbError, Tree};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
-use types::{Runtime, Task, TaskStatus};
+use types::{Runtime, Task};
 use wire::api;
 use worker::{StoredTask, Write};
 
@@ -86,8 +86,7 @@ impl Database {
                     tasks.put(task.id.to_bytes(), encode(&task, assigned));
                 }
                 Write::Status { task, status } => {
-                    let message = api::TaskStatus::from(&status);
-                    statuses.put(task.to_bytes(), message.encode_to_vec());
+                    statuses.put(task.to_bytes(), wire::reason::encode_status(&status));
                 }
                 Write::Forget(task) => {
                     tasks.remove(task.to_bytes());
@@ -231,10 +230,9 @@ fn strip_credentials(message: &mut api::Task) {
 fn decode(record: &[u8], status: Option<&[u8]>) -> Option<StoredTask> {
     let (flags, message) = record.split_first()?;
     let task = Task::try_from(api::Task::decode(message).ok()?).ok()?;
-    let status = status.and_then(|s| api::TaskStatus::decode(s).ok());
     Some(StoredTask {
         task: Arc::new(task),
-        status: status.and_then(|s| TaskStatus::try_from(s).ok()),
+        status: status.and_then(wire::reason::decode_status),
         assigned: flags & ASSIGNED != 0,
         incomplete: flags & INCOMPLETE != 0,
     })
@@ -243,6 +241,7 @@ fn decode(record: &[u8], status: Option<&[u8]>) -> Option<StoredTask> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use types::TaskStatus;
     use types::container::PullOptions;
 
     #[test]

@@ -33,7 +33,7 @@ pub(crate) enum Message {
         accepted: bool,
     },
     /// What the executor found at the start.
-    Found(Vec<TaskId>),
+    Found(Vec<executor::Found>),
     /// The node left its cluster: every task is to be stopped and removed, found remains too. The
     /// number of those that are left is told as it falls.
     Vacate(watch::Sender<usize>),
@@ -145,7 +145,14 @@ impl Running {
                 report,
                 accepted,
             } if is_current(link) => self.input(Input::Reported { report, accepted }).await,
-            Message::Found(tasks) => self.input(Input::Found(tasks)).await,
+            Message::Found(found) => {
+                let runs =
+                    |f: &&executor::Found| matches!(f.state, executor::FoundState::Running(_));
+                let running = found.iter().filter(runs).map(|f| f.task_id).collect();
+                self.input(Input::Adopted(running)).await;
+                let all = found.iter().map(|f| f.task_id).collect();
+                self.input(Input::Found(all)).await;
+            }
             Message::Tasks(answer) => {
                 let tasks = self.owner.worker.tasks();
                 let tasks = tasks.map(|(task, status)| (task.clone(), status.state));

@@ -23,9 +23,6 @@ use crate::owner::{Message, Outgoing};
 use crate::peers::Peer;
 use crate::sessions::{ConnectError, SessionFacts};
 
-/// What managers say to a removed node in any call; no code of gRPC says it.
-const REMOVED: &str = "was removed from the cluster";
-
 /// Why there is no session (any more).
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
@@ -85,7 +82,7 @@ impl SessionError {
     pub fn says_removed(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {
-                status.code() == Code::PermissionDenied && status.message().contains(REMOVED)
+                wire::Refusal::of(status) == Some(wire::Refusal::Removed)
             }
             _ => false,
         }
@@ -114,9 +111,11 @@ pub(crate) async fn described(executor: &dyn Executor) -> Result<NodeDescription
 ///
 /// # Errors
 /// Why it does not answer, in one sentence.
-pub(crate) async fn remains(executor: &dyn Executor, node: NodeId) -> Result<Vec<TaskId>, String> {
-    let found = in_time(executor.name(), ADOPT_TIMEOUT, executor.adopt(node)).await?;
-    Ok(found.into_iter().map(|found| found.task_id).collect())
+pub(crate) async fn remains(
+    executor: &dyn Executor,
+    node: NodeId,
+) -> Result<Vec<executor::Found>, String> {
+    in_time(executor.name(), ADOPT_TIMEOUT, executor.adopt(node)).await
 }
 
 async fn in_time<T>(
@@ -315,10 +314,11 @@ impl Session<'_> {
                 }
                 Outgoing::Report { report, statuses } => (report, statuses),
             };
-            let request = api::UpdateTaskStatusRequest {
+            let mut request = tonic::Request::new(api::UpdateTaskStatusRequest {
                 session_id: session.to_owned(),
                 updates: updates(&statuses),
-            };
+            });
+            wire::reason::attach(request.metadata_mut(), statuses.iter().map(|(_, s)| s));
             let accepted = match answer(CALL, client.update_task_status(request)).await {
                 Ok(_) => true,
                 // It could not be written now; the session is good.

@@ -145,7 +145,7 @@ impl pb::lock_server::Lock for LockApi {
         _: Request<pb::GetKeyRequest>,
     ) -> Result<Response<pb::GetKeyResponse>, Status> {
         let Self::Running(vault) = self else {
-            return Err(Status::failed_precondition(LOCKED));
+            return Err(wire::Refusal::Locked.mark(Status::failed_precondition(LOCKED)));
         };
         let key = vault.unlock_key().map(|key| key.expose().to_vec());
         let unlock_key = key.unwrap_or_default().into();

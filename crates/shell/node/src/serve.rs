@@ -134,6 +134,7 @@ pub(crate) async fn no_control(path: &Path, managers: &[String]) -> Result<Servi
     };
     let text = format!("this node is not a manager; {whereabouts}");
     let layer = RefuseLayer {
+        kind: wire::Refusal::NoManager,
         text: text.into(),
         except: None,
     };
@@ -152,6 +153,7 @@ pub(crate) async fn no_control(path: &Path, managers: &[String]) -> Result<Servi
 pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let refuse = RefuseLayer {
+        kind: wire::Refusal::Locked,
         text: LOCKED.into(),
         except: Some("/swarm.v1.Lock/Unlock"),
     };
@@ -166,6 +168,7 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, N
 /// Answers every call, but those of one method, with one refusal.
 #[derive(Clone)]
 struct RefuseLayer {
+    kind: wire::Refusal,
     text: Arc<str>,
     except: Option<&'static str>,
 }
@@ -199,6 +202,7 @@ impl Service<Request<Body>> for Refuse {
             return Box::pin(self.routes.clone().oneshot(request));
         }
         let status = Status::failed_precondition(self.refusal.text.to_string());
+        let status = self.refusal.kind.mark(status);
         Box::pin(std::future::ready(Ok(status.into_http())))
     }
 }

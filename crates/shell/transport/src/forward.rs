@@ -446,11 +446,12 @@ fn not_sent(error: &tonic::transport::Error) -> Status {
 }
 
 fn no_leader(failed: Option<&DialError>) -> Status {
-    Status::unavailable(match failed {
-        None => "the cluster has no leader: a majority of the managers must be running and reach \
-                 each other; try again, or, if that majority is lost for good, start a survivor \
-                 with `swarmd run --force-new-cluster`"
-            .to_owned(),
-        Some(error) => format!("the leader cannot be reached: {error}"),
-    })
+    match failed {
+        None => wire::Refusal::NoQuorum.mark(Status::unavailable(
+            "the cluster has no leader: a majority of the managers must be running and reach \
+             each other; try again, or, if that majority is lost for good, start a survivor \
+             with `swarmd run --force-new-cluster`",
+        )),
+        Some(error) => Status::unavailable(format!("the leader cannot be reached: {error}")),
+    }
 }

@@ -478,7 +478,12 @@ fn status(denied: &Denied) -> Status {
         DeniedKind::Unimplemented => Code::Unimplemented,
         DeniedKind::Unavailable => Code::Unavailable,
     };
-    Status::new(code, denied.to_string())
+    let status = Status::new(code, denied.to_string());
+    match denied {
+        Denied::Removed { .. } => wire::Refusal::Removed.mark(status),
+        Denied::Demoted { .. } => wire::Refusal::NoManager.mark(status),
+        _ => status,
+    }
 }
 
 #[cfg(test)]

@@ -283,6 +283,7 @@ impl TryFrom<api::UpdateStatus> for UpdateStatus {
             started_at: moment(status.started_at),
             completed_at: moment(status.completed_at),
             message: status.message,
+            stated_origin: None,
         })
     }
 }

@@ -155,6 +155,7 @@ impl TryFrom<api::TaskStatus> for TaskStatus {
             state: task_state("state", status.state)?,
             message: status_message(status.message),
             err: status.err.into(),
+            stated_reason: None,
             container: container.map(Box::new),
             ports: list(
                 "port_status.ports",

@@ -3837,6 +3837,9 @@ pub mod exec_server {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObjectRecord {
+    /// Of a service that has an update status.
+    #[prost(enumeration = "UpdateOrigin", tag = "50")]
+    pub update_origin: i32,
     #[prost(oneof = "object_record::Object", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub object: ::core::option::Option<object_record::Object>,
 }
@@ -3959,6 +3962,47 @@ pub struct TaskStatusRecord {
     pub applied_by: ::prost::bytes::Bytes,
     #[prost(fixed64, tag = "8")]
     pub applied_at_ns: u64,
+    #[prost(enumeration = "TaskReason", tag = "50")]
+    pub reason: i32,
+}
+/// Follows SwarmKit's TaskStatus in an agent's database, where older agents skip it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskStatusSuffix {
+    #[prost(enumeration = "TaskReason", tag = "50")]
+    pub reason: i32,
+}
+/// What began an update or a rollback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum UpdateOrigin {
+    Unspecified = 0,
+    Asked = 1,
+    Resumed = 2,
+    Failure = 3,
+}
+impl UpdateOrigin {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "UPDATE_ORIGIN_UNSPECIFIED",
+            Self::Asked => "UPDATE_ORIGIN_ASKED",
+            Self::Resumed => "UPDATE_ORIGIN_RESUMED",
+            Self::Failure => "UPDATE_ORIGIN_FAILURE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "UPDATE_ORIGIN_UNSPECIFIED" => Some(Self::Unspecified),
+            "UPDATE_ORIGIN_ASKED" => Some(Self::Asked),
+            "UPDATE_ORIGIN_RESUMED" => Some(Self::Resumed),
+            "UPDATE_ORIGIN_FAILURE" => Some(Self::Failure),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -4009,6 +4053,66 @@ impl ObjectKind {
             "OBJECT_KIND_VOLUME" => Some(Self::Volume),
             "OBJECT_KIND_EXTENSION" => Some(Self::Extension),
             "OBJECT_KIND_RESOURCE" => Some(Self::Resource),
+            _ => None,
+        }
+    }
+}
+/// Why a task waits for a node or has ended. Numbers stay below 256: agents report one byte each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TaskReason {
+    Unspecified = 0,
+    Unallocated = 1,
+    Unplaceable = 2,
+    Finished = 3,
+    Failed = 4,
+    OutOfMemory = 5,
+    Unhealthy = 6,
+    Stopped = 7,
+    Lost = 8,
+    Rejected = 9,
+    Ordered = 10,
+    Interrupted = 11,
+    Orphaned = 12,
+}
+impl TaskReason {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TASK_REASON_UNSPECIFIED",
+            Self::Unallocated => "TASK_REASON_UNALLOCATED",
+            Self::Unplaceable => "TASK_REASON_UNPLACEABLE",
+            Self::Finished => "TASK_REASON_FINISHED",
+            Self::Failed => "TASK_REASON_FAILED",
+            Self::OutOfMemory => "TASK_REASON_OUT_OF_MEMORY",
+            Self::Unhealthy => "TASK_REASON_UNHEALTHY",
+            Self::Stopped => "TASK_REASON_STOPPED",
+            Self::Lost => "TASK_REASON_LOST",
+            Self::Rejected => "TASK_REASON_REJECTED",
+            Self::Ordered => "TASK_REASON_ORDERED",
+            Self::Interrupted => "TASK_REASON_INTERRUPTED",
+            Self::Orphaned => "TASK_REASON_ORPHANED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TASK_REASON_UNSPECIFIED" => Some(Self::Unspecified),
+            "TASK_REASON_UNALLOCATED" => Some(Self::Unallocated),
+            "TASK_REASON_UNPLACEABLE" => Some(Self::Unplaceable),
+            "TASK_REASON_FINISHED" => Some(Self::Finished),
+            "TASK_REASON_FAILED" => Some(Self::Failed),
+            "TASK_REASON_OUT_OF_MEMORY" => Some(Self::OutOfMemory),
+            "TASK_REASON_UNHEALTHY" => Some(Self::Unhealthy),
+            "TASK_REASON_STOPPED" => Some(Self::Stopped),
+            "TASK_REASON_LOST" => Some(Self::Lost),
+            "TASK_REASON_REJECTED" => Some(Self::Rejected),
+            "TASK_REASON_ORDERED" => Some(Self::Ordered),
+            "TASK_REASON_INTERRUPTED" => Some(Self::Interrupted),
+            "TASK_REASON_ORPHANED" => Some(Self::Orphaned),
             _ => None,
         }
     }

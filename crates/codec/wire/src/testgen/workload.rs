@@ -40,6 +40,7 @@ impl Gen {
             previous_spec_version: self.maybe(Self::number),
             endpoint: self.maybe(Self::endpoint).map(Arc::new),
             update_status: self.maybe(|g| UpdateStatus {
+                stated_origin: None,
                 state: g.pick(&[
                     UpdateState::Unknown,
                     UpdateState::Updating,
@@ -205,6 +206,7 @@ impl Gen {
             state: self.task_state(),
             message: types::task::message(self.text()),
             err: self.text().into(),
+            stated_reason: None,
             container: self.maybe(|g| {
                 Box::new(ContainerStatus {
                     container_id: g.text(),

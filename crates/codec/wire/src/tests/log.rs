@@ -46,7 +46,22 @@ fn eviction(g: &mut Gen) -> Eviction {
 
 fn action(g: &mut Gen, service: ServiceId) -> Action {
     let task = TaskId::random(g.entropy());
-    match g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]) {
+    match g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]) {
+        13 => {
+            let mut service = g.service();
+            let origins = [
+                types::UpdateOrigin::Asked,
+                types::UpdateOrigin::Resumed,
+                types::UpdateOrigin::Failure,
+            ];
+            service.update_status.get_or_insert_default().stated_origin = Some(g.pick(&origins));
+            Action::Update(service.into())
+        }
+        12 => {
+            let mut status = Box::new(g.task_status());
+            status.stated_reason = Some(g.pick(&types::TaskReason::ALL));
+            Action::Report { task, status }
+        }
         11 => Action::Create(
             types::Task {
                 eviction: Some(Box::new(eviction(g))),

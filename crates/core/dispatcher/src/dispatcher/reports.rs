@@ -1,7 +1,7 @@
 //! What nodes report, and the batches it is written in.
 
 use store::{Action, Guard, Plan, Step};
-use types::{NodeId, NodeState, Task, TaskId, TaskState, TaskStatus};
+use types::{NodeId, NodeState, Task, TaskId, TaskReason, TaskState, TaskStatus};
 
 use super::{Context, Dispatcher};
 use crate::batch::{Contents, InFlight};
@@ -83,7 +83,8 @@ impl Dispatcher {
                 continue;
             };
             let mut status = Box::new(status.clone().with_reason_of(&task.status));
-            status.state = recorded_state(task, status.state);
+            status.stated_reason = recorded_reason(task, &status);
+            status.state = status.stated_reason.map_or(status.state, TaskReason::state);
             if !is_news(task, &status) {
                 continue;
             }
@@ -107,6 +108,7 @@ impl Dispatcher {
                 timestamp: cx.now,
                 state: TaskState::Orphaned,
                 message: NODE_LOST.into(),
+                stated_reason: Some(TaskReason::Orphaned),
                 applied_by: Some(self.leader.node),
                 applied_at: cx.now,
                 ..task.status.clone()
@@ -164,13 +166,22 @@ fn news(
     Ok(news)
 }
 
-/// A task that was told to stop did not fail by itself. Stock engines and older agents report what
-/// a power cut ended as failed when they are back, which would use up a restart attempt.
-fn recorded_state(task: &Task, reported: TaskState) -> TaskState {
-    match reported {
-        TaskState::Failed if task.desired_state >= TaskState::Shutdown => TaskState::Shutdown,
-        state => state,
-    }
+/// Why a task has ended, as it is recorded. Stock engines and older agents state no reason, and
+/// when they are back from a reboot they tell only the exit code of what it ended. Of a task that
+/// was told to stop meanwhile, a failure would use up a restart attempt, and a success would stop
+/// the task that does the work by now.
+fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
+    let reason = reported.reason()?;
+    let is_doubtful = match reason {
+        TaskReason::Finished => reported.stated_reason != Some(reason),
+        _ => reason.state() == TaskState::Failed,
+    };
+    Some(
+        match is_doubtful && task.desired_state >= TaskState::Shutdown {
+            true => TaskReason::Ordered,
+            false => reason,
+        },
+    )
 }
 
 /// Whether a report moves a task on, or says more about where it is.

@@ -121,3 +121,33 @@ fn a_task_that_was_told_to_stop_has_not_failed() {
     rig.pass(secs(1));
     assert_eq!(tasks.map(|t| rig.task_state(t)), [state, TaskState::Failed]);
 }
+
+#[test]
+fn success_of_a_task_that_was_given_up_counts_only_where_its_agent_vouches_for_it() {
+    let mut rig = Rig::new(1, NodeState::Unknown);
+    let session = rig.register(node_id(0));
+    let tasks = [task_id(0), task_id(1), task_id(2)];
+    tasks.iter().for_each(|t| rig.add_task(*t, node_id(0), &[]));
+    for task in [tasks[0], tasks[1]] {
+        let state = TaskState::Shutdown;
+        rig.act(Action::Desire { task, state });
+    }
+    let mut updates = tasks.map(|t| (t, status(TaskState::Complete, "finished")));
+    updates[1].1.stated_reason = Some(types::TaskReason::Finished);
+    let (call, node) = (CallId(rig.fresh()), node_id(0));
+    rig.input(Input::UpdateStatus {
+        call,
+        node,
+        session,
+        updates: updates.into(),
+    });
+    rig.pass(secs(1));
+    assert_eq!(
+        tasks.map(|t| rig.task_state(t)),
+        [
+            TaskState::Shutdown,
+            TaskState::Complete,
+            TaskState::Complete
+        ]
+    );
+}

@@ -335,20 +335,51 @@ fn a_task_without_its_credentials_waits_for_a_manager_before_it_is_prepared() {
     assert!(rig.under_way.contains_key(&task_id(1)));
 }
 
+/// Why a running task has ended when the executor answers so, after `meanwhile`.
+fn reason_after(outcome: &CommandOutcome, meanwhile: fn(&mut Rig)) -> Option<types::TaskReason> {
+    let (mut rig, id) = (connected(), task_id(1));
+    rig.assign(task(id, &[]));
+    rig.settle();
+    meanwhile(&mut rig);
+    let attempt = rig.under_way.remove(&id).unwrap().attempt;
+    rig.answer(id, attempt, outcome.clone());
+    let (_, status) = rig.worker.tasks().next().unwrap();
+    assert_eq!(status.stated_reason, status.reason());
+    status.stated_reason
+}
+
 #[test]
-fn what_is_lost_has_failed_only_under_the_agent_that_started_it() {
+fn what_is_lost_has_failed_only_under_an_agent_that_saw_it_run() {
+    use types::TaskReason::{Interrupted, Lost};
     let missing = CommandOutcome::Failed(Failure::Missing("gone".into()));
     for outcome in [missing, CommandOutcome::Lost(Ended::default())] {
-        for (is_restarted, end) in [(false, Failed), (true, Shutdown)] {
-            let (mut rig, id) = (connected(), task_id(1));
-            rig.assign(task(id, &[]));
-            rig.settle();
-            if is_restarted {
-                rig.crash(0, false);
-            }
-            let attempt = rig.under_way.remove(&id).unwrap().attempt;
-            rig.answer(id, attempt, outcome.clone());
-            assert_eq!(rig.state(id), end);
-        }
+        assert_eq!(reason_after(&outcome, |_| {}), Some(Lost));
+        let restart = |rig: &mut Rig| rig.crash(0, false);
+        assert_eq!(reason_after(&outcome, restart), Some(Interrupted));
+        let adopt = |rig: &mut Rig| {
+            rig.crash(0, false);
+            rig.input(Input::Adopted(vec![task_id(1)]));
+        };
+        assert_eq!(reason_after(&outcome, adopt), Some(Lost));
+    }
+}
+
+#[test]
+fn every_end_states_its_reason() {
+    use types::TaskReason as Why;
+    let exit = |success| Ended {
+        success,
+        ..Ended::default()
+    };
+    for (outcome, reason) in [
+        (CommandOutcome::Ended(exit(true)), Why::Finished),
+        (CommandOutcome::Ended(exit(false)), Why::Failed),
+        (CommandOutcome::Interrupted(exit(true)), Why::Interrupted),
+        (
+            CommandOutcome::Killed(Why::Unhealthy, exit(true)),
+            Why::Unhealthy,
+        ),
+    ] {
+        assert_eq!(reason_after(&outcome, |_| {}), Some(reason));
     }
 }

@@ -3,6 +3,7 @@
 use control::ControlError;
 use store::{ApplyError, Dropped};
 use tonic::{Code, Status};
+use wire::Refusal;
 
 use crate::ledger::{ProposeFailure, WriteError};
 
@@ -18,6 +19,12 @@ pub fn refusal(e: ControlError) -> Status {
         ControlError::Unsupported(_) => Code::Unimplemented,
         ControlError::Exists(_) => Code::AlreadyExists,
         ControlError::TooLarge(_) => Code::ResourceExhausted,
+        ControlError::StillInUse(text) => {
+            return Refusal::StillInUse.mark(Status::failed_precondition(text));
+        }
+        ControlError::Immutable(text) => {
+            return Refusal::Immutable.mark(Status::invalid_argument(text));
+        }
         ControlError::Store(dropped) => return store_status(dropped),
         ControlError::Read(_) | ControlError::Unavailable(_) => Code::Unavailable,
     };
@@ -27,7 +34,8 @@ pub fn refusal(e: ControlError) -> Status {
 /// Tools that were written for SwarmKit look for its phrases; they come first in the text.
 fn store_status(dropped: &Dropped) -> Status {
     let Dropped::Action(error) = dropped else {
-        return Status::aborted("the object changed meanwhile; read it again and repeat");
+        let text = "the object changed meanwhile; read it again and repeat";
+        return Refusal::Outdated.mark(Status::aborted(text));
     };
     match error {
         ApplyError::NameTaken { .. } => {
@@ -37,9 +45,9 @@ fn store_status(dropped: &Dropped) -> Status {
             Status::already_exists(error.to_string())
         }
         ApplyError::NotFound { .. } => Status::not_found(error.to_string()),
-        ApplyError::Stale { .. } => Status::failed_precondition(format!(
+        ApplyError::Stale { .. } => Refusal::Outdated.mark(Status::failed_precondition(format!(
             "update out of sequence: {error}; read it again and repeat"
-        )),
+        ))),
         ApplyError::NoKind { .. } => Status::invalid_argument(error.to_string()),
         ApplyError::Backwards { .. } | ApplyError::NoRevision { .. } => {
             Status::aborted(error.to_string())

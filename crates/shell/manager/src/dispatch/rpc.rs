@@ -75,8 +75,10 @@ fn shorten(text: &mut String) {
 /// a stock engine.
 fn readable(
     updates: Vec<api::update_task_status_request::TaskStatusUpdate>,
+    metadata: &tonic::metadata::MetadataMap,
 ) -> Vec<(TaskId, TaskStatus)> {
-    let read = |update: api::update_task_status_request::TaskStatusUpdate| {
+    let reasons = wire::reason::attached(metadata, updates.len());
+    let read = |(update, reason): (api::update_task_status_request::TaskStatusUpdate, _)| {
         let id = update.task_id.parse().ok()?;
         let mut status = update.status?;
         shorten(&mut status.message);
@@ -84,6 +86,7 @@ fn readable(
         match TaskStatus::try_from(status) {
             Ok(mut status) => {
                 once_each(&mut status.ports);
+                status.stated_reason = reason;
                 Some((id, status))
             }
             Err(error) => {
@@ -92,7 +95,7 @@ fn readable(
             }
         }
     };
-    updates.into_iter().filter_map(read).collect()
+    updates.into_iter().zip(reasons).filter_map(read).collect()
 }
 
 /// A Docker Engine reports a published port once for each address family, in equal words.
@@ -179,8 +182,8 @@ impl Dispatcher for DispatchApi {
         request: Request<api::UpdateTaskStatusRequest>,
     ) -> Result<Response<api::UpdateTaskStatusResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
-        let request = request.into_inner();
-        let (session, updates) = (request.session_id, readable(request.updates));
+        let (metadata, _, request) = request.into_parts();
+        let (session, updates) = (request.session_id, readable(request.updates, &metadata));
         self.ask(|reply| Command::Status {
             node,
             session,

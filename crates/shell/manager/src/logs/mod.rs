@@ -142,7 +142,7 @@ impl LogBroker {
         }
         self.parties().forget(node);
         let text = format!("node {node} was removed from the cluster");
-        Err(Status::permission_denied(text))
+        Err(wire::Refusal::Removed.mark(Status::permission_denied(text)))
     }
 
     fn parties(&self) -> MutexGuard<'_, Parties> {

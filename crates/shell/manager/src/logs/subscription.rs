@@ -55,7 +55,8 @@ pub(super) async fn carry(
     carrier.broker.unregister(&carrier.subscription.message.id);
     // It comes as the stream's status, after all lines.
     if let Some(warning) = carrier.relay.warning() {
-        let _gone = carrier.reader.send(Err(Status::unavailable(warning))).await;
+        let end = wire::Refusal::IncompleteLogs.mark(Status::unavailable(warning));
+        let _gone = carrier.reader.send(Err(end)).await;
     }
 }
 

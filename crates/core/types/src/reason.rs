@@ -1,0 +1,221 @@
+//! Why a task waits or has ended, and why an update runs: what decisions read. The sentences beside
+//! them are for people.
+//!
+//! Tables of level 1, stock engines and agents of 0.1.0 have only those sentences. They are read
+//! here and nowhere else, and are quoted as they were released: a better wording elsewhere changes
+//! nothing.
+
+use crate::service::{UpdateState, UpdateStatus};
+use crate::state::TaskState;
+use crate::task::TaskStatus;
+
+/// Why a task waits for a node, or why it has ended. Each belongs to one state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TaskReason {
+    /// It lacks a port, an address or a service that it depends on.
+    Unallocated,
+    /// No node fits it.
+    Unplaceable,
+    /// It ended by itself with success.
+    Finished,
+    /// It ended by itself with an error, or could not be started.
+    Failed,
+    /// The kernel killed it at its memory limit.
+    OutOfMemory,
+    /// Its health check failed and it was stopped.
+    Unhealthy,
+    /// Somebody on its node stopped it, so its exit code does not say that its work is done.
+    Stopped,
+    /// It vanished while its agent watched.
+    Lost,
+    /// Its node cannot run it.
+    Rejected,
+    /// A manager no longer wanted it.
+    Ordered,
+    /// Its engine or machine went down under it.
+    Interrupted,
+    /// Its node was given up.
+    Orphaned,
+}
+
+impl TaskReason {
+    /// All of them.
+    pub const ALL: [Self; 12] = [
+        Self::Unallocated,
+        Self::Unplaceable,
+        Self::Finished,
+        Self::Failed,
+        Self::OutOfMemory,
+        Self::Unhealthy,
+        Self::Stopped,
+        Self::Lost,
+        Self::Rejected,
+        Self::Ordered,
+        Self::Interrupted,
+        Self::Orphaned,
+    ];
+
+    /// The state that a task is in for this reason.
+    pub fn state(self) -> TaskState {
+        match self {
+            Self::Unallocated => TaskState::New,
+            Self::Unplaceable => TaskState::Pending,
+            Self::Finished => TaskState::Complete,
+            Self::Failed | Self::OutOfMemory | Self::Unhealthy | Self::Stopped | Self::Lost => {
+                TaskState::Failed
+            }
+            Self::Rejected => TaskState::Rejected,
+            Self::Ordered | Self::Interrupted => TaskState::Shutdown,
+            Self::Orphaned => TaskState::Orphaned,
+        }
+    }
+
+    /// Whether the end counts against the task: as an attempt of its restart policy, in an update,
+    /// and when its node is ranked.
+    pub fn is_failure(self) -> bool {
+        match self {
+            Self::Failed | Self::OutOfMemory | Self::Unhealthy | Self::Stopped | Self::Lost => true,
+            Self::Rejected => true,
+            Self::Unallocated | Self::Unplaceable | Self::Finished => false,
+            Self::Ordered | Self::Interrupted | Self::Orphaned => false,
+        }
+    }
+
+    /// What a status says that has a state and a sentence only.
+    fn of_old_form(status: &TaskStatus) -> Option<Self> {
+        let says = |words: &str| status.err.starts_with(words);
+        Some(match status.state {
+            TaskState::New if !status.err.is_empty() => Self::Unallocated,
+            TaskState::Pending if !status.err.is_empty() => Self::Unplaceable,
+            TaskState::Complete => Self::Finished,
+            TaskState::Failed if says("killed for using more memory") => Self::OutOfMemory,
+            TaskState::Failed if says("its health check failed") => Self::Unhealthy,
+            TaskState::Failed if status.err.ends_with("dockerexec: unhealthy container") => {
+                Self::Unhealthy
+            }
+            TaskState::Failed => Self::Failed,
+            TaskState::Rejected => Self::Rejected,
+            TaskState::Shutdown => Self::Ordered,
+            TaskState::Orphaned => Self::Orphaned,
+            _ => return None,
+        })
+    }
+}
+
+impl TaskStatus {
+    /// Why the task waits for a node or has ended, at any feature level.
+    pub fn reason(&self) -> Option<TaskReason> {
+        let stated = self.stated_reason.filter(|r| r.state() == self.state);
+        stated.or_else(|| TaskReason::of_old_form(self))
+    }
+
+    /// Whether the task has done its work.
+    pub fn has_finished(&self) -> bool {
+        self.reason() == Some(TaskReason::Finished)
+    }
+
+    /// Whether the task has ended in a way that counts against it.
+    pub fn has_failed(&self) -> bool {
+        self.reason().is_some_and(TaskReason::is_failure)
+    }
+}
+
+/// What began the present update or rollback.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UpdateOrigin {
+    /// Somebody asked for it.
+    Asked,
+    /// It was paused, and somebody asked for the same tasks again.
+    Resumed,
+    /// An update failed, and its failure action is to roll back.
+    Failure,
+}
+
+impl UpdateStatus {
+    /// What began it, while it is under way; at any feature level.
+    pub fn origin(&self) -> Option<UpdateOrigin> {
+        let old_form = || match self.message.as_str() {
+            "update resumed" | "rollback resumed" => UpdateOrigin::Resumed,
+            text if text.starts_with("update rolled back ") => UpdateOrigin::Failure,
+            _ => UpdateOrigin::Asked,
+        };
+        matches!(
+            self.state,
+            UpdateState::Updating | UpdateState::RollbackStarted
+        )
+        .then(|| self.stated_origin.unwrap_or_else(old_form))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(state: TaskState, err: &str, stated_reason: Option<TaskReason>) -> TaskStatus {
+        TaskStatus {
+            state,
+            err: err.into(),
+            stated_reason,
+            ..TaskStatus::default()
+        }
+    }
+
+    #[test]
+    fn what_is_stated_holds_whatever_the_sentence_says() {
+        for reason in TaskReason::ALL {
+            for err in ["", "its health check failed"] {
+                let status = status(reason.state(), err, Some(reason));
+                assert_eq!(status.reason(), Some(reason));
+            }
+        }
+    }
+
+    #[test]
+    fn managers_of_level_1_judge_every_end_alike() {
+        for reason in TaskReason::ALL {
+            let new = status(reason.state(), "why", Some(reason));
+            let old = status(reason.state(), "why", None);
+            let judged = |s: &TaskStatus| (s.has_failed(), s.has_finished());
+            assert_eq!(judged(&new), judged(&old), "{reason:?}");
+        }
+    }
+
+    #[test]
+    fn sentences_of_stock_engines_and_released_programs_are_understood() {
+        let stock = "task: non-zero exit (137): dockerexec: unhealthy container";
+        let memory = "killed for using more memory than its limit (137)";
+        for (state, err, reason) in [
+            (TaskState::Failed, stock, Some(TaskReason::Unhealthy)),
+            (TaskState::Failed, memory, Some(TaskReason::OutOfMemory)),
+            (TaskState::Failed, "exit (3)", Some(TaskReason::Failed)),
+            (TaskState::Pending, "no node", Some(TaskReason::Unplaceable)),
+            (TaskState::Pending, "", None),
+            (TaskState::Preparing, memory, None),
+        ] {
+            assert_eq!(status(state, err, None).reason(), reason, "{err}");
+        }
+    }
+
+    #[test]
+    fn a_reason_of_another_state_is_not_believed() {
+        let status = status(TaskState::Failed, "", Some(TaskReason::Finished));
+        assert_eq!(status.reason(), Some(TaskReason::Failed));
+    }
+
+    #[test]
+    fn the_message_of_an_update_decides_only_where_no_origin_is_stated() {
+        let origin = |state, stated_origin| {
+            let status = UpdateStatus {
+                state,
+                stated_origin,
+                message: "update resumed".into(),
+                ..UpdateStatus::default()
+            };
+            status.origin()
+        };
+        let (asked, resumed) = (Some(UpdateOrigin::Asked), Some(UpdateOrigin::Resumed));
+        assert_eq!(origin(UpdateState::Updating, None), resumed);
+        assert_eq!(origin(UpdateState::Updating, asked), asked);
+        assert_eq!(origin(UpdateState::Paused, resumed), None);
+    }
+}
