@@ -8,11 +8,11 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, FromArgMatches, Parser, Subcommand};
 
 use crate::client::Client;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::payload::Kind;
 use crate::{
-    ca, cluster, completion, exec, help, hints, join_token, network, node, payload, service, ssh,
-    stack, task, version,
+    ca, cluster, completion, exec, help, hints, join_token, leave, network, node, payload, service,
+    ssh, stack, task, version,
 };
 
 /// Where swarmd serves its control socket unless told otherwise.
@@ -70,6 +70,8 @@ pub(crate) enum Command {
     Cluster(cluster::Command),
     /// Show how a machine joins, or make the token for it anew
     JoinToken(join_token::JoinTokenArgs),
+    /// Stop the daemon and the tasks of this machine, and make it forget its cluster
+    Leave(leave::LeaveArgs),
     /// Show the root certificate, or replace it
     Ca(ca::CaArgs),
     /// Create, list and remove secrets
@@ -191,6 +193,11 @@ impl Cli {
         };
         match self.command {
             Command::DialStdio => return ssh::serve(&self.socket).await,
+            Command::Leave(_) if self.host.is_some() => {
+                let text = "a node leaves on its own machine: run `swarmctl leave` there";
+                return Err(CliError::Usage(text.into()));
+            }
+            Command::Leave(args) => return leave::run(&self.socket, &args).await,
             Command::Completion { shell } => return completion::print(shell),
             Command::Man { dir } => return completion::manual(&dir),
             Command::Version(args) => return version::run(connect().await, &args).await,
@@ -223,6 +230,7 @@ impl Cli {
             Command::Version(_)
             | Command::Completion { .. }
             | Command::Man { .. }
+            | Command::Leave(_)
             | Command::DialStdio => Ok(()),
         }
     }

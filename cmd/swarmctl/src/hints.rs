@@ -13,7 +13,7 @@ use crate::help;
 const COMMANDS: [(&[&str], &str); 14] = [
     (&["swarm init", "init"], "swarmd init"),
     (&["swarm join", "join"], "swarmd join"),
-    (&["swarm leave", "leave"], "swarmd leave"),
+    (&["swarm leave"], "swarmctl leave"),
     (&["swarm join-token"], "swarmctl join-token"),
     (&["swarm update"], "swarmctl cluster update"),
     (&["swarm", "info", "status"], "swarmctl cluster status"),

@@ -2,8 +2,9 @@
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tonic::Code;
 use types::network::OVERLAY;
-use wire::api;
+use wire::{Refusal, api};
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
@@ -38,6 +39,19 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "NETWORK")]
         networks: Vec<String>,
     },
+    /// Remove all networks that no service uses
+    Prune(PruneArgs),
+}
+
+/// Flags of `network prune`.
+#[derive(Debug, Args)]
+pub(crate) struct PruneArgs {
+    /// Only those with a label: label=KEY[=VALUE] (may be repeated)
+    #[arg(long, value_name = "FILTER")]
+    filter: Vec<String>,
+    /// Do not ask
+    #[arg(short, long)]
+    force: bool,
 }
 
 /// Flags of `network create`.
@@ -92,6 +106,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create(client, args).await,
         Command::Ls(args) => ls(client, &args.list).await,
+        Command::Prune(args) => prune(client, &args).await,
         Command::Inspect { networks, args } => {
             let mut found = Vec::new();
             for name in &networks {
@@ -207,6 +222,40 @@ pub(crate) async fn remove(client: &Client, name: &str) -> Result<()> {
     let attempt = format!("remove network {name}");
     let removed = call(&attempt, client.control().remove_network(request)).await;
     removed.map(drop)
+}
+
+async fn prune(client: &Client, args: &PruneArgs) -> Result<()> {
+    let filters = api::list_networks_request::Filters {
+        labels: Filters::parse(&args.filter, &["label"])?.labels("label")?,
+        ..Default::default()
+    };
+    if !args.force {
+        out::note("This removes all networks that no service uses. Go on? [y/N]");
+        let answer = std::io::stdin().lines().next().and_then(|line| line.ok());
+        if !answer.is_some_and(|word| ["y", "yes"].contains(&&*word.trim().to_lowercase())) {
+            return Err(CliError::Failed(
+                "nothing removed; --force does not ask".into(),
+            ));
+        }
+    }
+    let mut errors = Vec::new();
+    for network in list::networks(client, filters).await? {
+        if network.spec.as_ref().is_some_and(|spec| spec.ingress) {
+            continue;
+        }
+        // The leader alone knows whether it is in use at the moment of its removal.
+        match remove(client, &network.id).await {
+            Ok(()) => out::print(network.name())?,
+            Err(CliError::Call {
+                code: Code::FailedPrecondition | Code::NotFound,
+                refusal,
+                ..
+            }) if refusal.is_none_or(|kind| kind == Refusal::StillInUse) => {}
+            Err(CliError::NoSuch { .. }) => {}
+            Err(error) => errors.push(error),
+        }
+    }
+    all_of(errors)
 }
 
 async fn ls(client: &Client, args: &ListArgs) -> Result<()> {

@@ -1,13 +1,10 @@
 //! `secret …` and `config …`: named pieces of data that tasks get as files.
 
-mod entry;
-
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-pub(crate) use self::entry::{Entry, Kind, New};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out::inspect::{self, InspectArgs, all_of};
@@ -16,6 +13,7 @@ use crate::out::{self, human, object};
 use crate::parse::filter::Filters;
 use crate::parse::keyed;
 use crate::{input, show};
+pub(crate) use manager_client::payload::{Entry, Kind, New};
 
 /// More than the cluster takes of either kind.
 const DATA_BYTES_MAX: usize = 2 << 20;

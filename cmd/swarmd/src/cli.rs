@@ -31,7 +31,7 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Found a cluster with this machine as its first manager
+    /// Create a cluster with this machine as its first manager
     Init(InitArgs),
     /// Join a cluster as a worker or a manager, whichever the token says
     Join(JoinArgs),

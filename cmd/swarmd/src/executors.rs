@@ -169,8 +169,9 @@ fn process(state_dir: &Path) -> anyhow::Result<ProcessExecutor> {
     config
         .shim
         .extend(open_files::inherited().map(|limit| limit.to_string()));
-    ProcessExecutor::open(config)
-        .with_context(|| format!("cannot keep tasks as processes in {shown}"))
+    ProcessExecutor::open(config).with_context(|| {
+        format!("cannot use {shown} (run swarmd as root, or give another --state-dir)")
+    })
 }
 
 fn sim(args: &NodeArgs) -> SimExecutor {

@@ -2,6 +2,7 @@
 
 mod absence;
 mod admission;
+mod advice;
 mod audit;
 mod backups;
 mod clocks;

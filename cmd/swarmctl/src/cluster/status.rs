@@ -55,7 +55,7 @@ fn text(s: &StatusResponse) -> String {
         "Cluster:   {}\nAnswering: {} (version {})\nLeader:    {leader}, term {}\n\
          Quorum:    {}\nLog:       {} committed, {} applied\nTables:    {}\nDisk:      {}\n\
          Objects:   {} nodes, {} services, {} tasks, {} secrets, {} configs\n\
-         Features:  {}\n\n",
+         Features:  {}\nMargin:    {}\n\n",
         s.cluster_id,
         s.node_id,
         s.version,
@@ -75,6 +75,7 @@ fn text(s: &StatusResponse) -> String {
         counts.secrets,
         counts.configs,
         out::escape::line(&level(s)),
+        margin(s),
     );
     let header = [
         "MANAGER",
@@ -91,6 +92,32 @@ fn text(s: &StatusResponse) -> String {
     text.push_str(&align(&rows));
     text.extend(problems(s).map(|problem| format!("\n{}", out::escape::line(&problem))));
     text
+}
+
+/// How many more managers may fail before writes stop; a follower of 0.1.0 cannot tell.
+fn can_lose(s: &StatusResponse) -> Option<usize> {
+    let is_silent = |m: &Member| m.version.is_empty();
+    if s.has_quorum && s.leader_node_id != s.node_id && s.members.iter().all(is_silent) {
+        return None;
+    }
+    let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);
+    // A follower hears of the others only by asking them for their versions.
+    let is_there = |m: &&Member| match m.reachability() {
+        Reachability::Unspecified => !is_silent(m),
+        known => known == Reachability::Reachable,
+    };
+    let there = voters().filter(is_there).count();
+    let spare = there.saturating_sub(voters().count() / 2 + 1);
+    Some(if s.has_quorum { spare } else { 0 })
+}
+
+fn margin(s: &StatusResponse) -> String {
+    match can_lose(s) {
+        None => "unknown".into(),
+        Some(0) => "can lose no manager".into(),
+        Some(1) => "can lose 1 manager".into(),
+        Some(n) => format!("can lose {n} managers"),
+    }
 }
 
 fn level(s: &StatusResponse) -> String {
@@ -251,6 +278,7 @@ fn value(s: &StatusResponse) -> Value {
         "LeaderNodeID": s.leader_node_id,
         "Term": s.term,
         "HasQuorum": s.has_quorum,
+        "CanLose": can_lose(s),
         "CommitIndex": s.commit_index,
         "AppliedIndex": s.applied_index,
         "FeatureLevel": s.feature_level,
@@ -294,6 +322,43 @@ mod tests {
             text.contains("alpha     10.0.0.1:2377   candidate   yes         -"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn the_margin_counts_voters_that_are_there() {
+        let member = |letter| Member {
+            role: if letter == 'l' {
+                Role::Learner
+            } else {
+                Role::Follower
+            }
+            .into(),
+            reachability: match letter {
+                'v' | 'l' => Reachability::Reachable,
+                'x' => Reachability::Unreachable,
+                _ => Reachability::Unspecified,
+            }
+            .into(),
+            version: if letter == 'a' { "1" } else { "" }.into(),
+            ..Member::default()
+        };
+        // Voter, learner, unreachable; on a follower: answers, is silent.
+        let cases = [
+            ("v", 0),
+            ("vvl", 0),
+            ("vvv", 1),
+            ("vvvv", 1),
+            ("vvvvv", 2),
+            ("vvvvx", 1),
+        ];
+        for (members, margin) in cases.into_iter().chain([("vva", 1), ("vvs", 0)]) {
+            let status = StatusResponse {
+                has_quorum: true,
+                members: members.chars().map(member).collect(),
+                ..<_>::default()
+            };
+            assert_eq!(can_lose(&status), Some(margin), "{members}");
+        }
     }
 
     #[test]

@@ -168,7 +168,7 @@ impl Source {
             .header(HOST, "docker")
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body.unwrap_or_default())))?;
-        let stream = TokioIo::new(UnixStream::connect(&self.0).await?);
+        let stream = TokioIo::new(UnixStream::connect(&self.0).await.map_err(unreachable)?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         tokio::spawn(connection);
         let (head, body) = sender.send_request(request).await?.into_parts();
@@ -180,6 +180,18 @@ impl Source {
         let what = path.split(['/', '?']).nth(1).unwrap_or_default();
         CliError::Failed(format!("cannot ask {self} for /{what}: {why}"))
     }
+}
+
+/// Why a socket cannot be opened, with what to do.
+fn unreachable(error: std::io::Error) -> String {
+    let remedy = match error.kind() {
+        std::io::ErrorKind::PermissionDenied => "run this as root or in the group docker",
+        _ => {
+            "run this on a manager of the swarm while its dockerd runs, or name that one's socket \
+             with --from (`ssh -L /tmp/swarm.sock:/var/run/docker.sock HOST` brings it here)"
+        }
+    };
+    format!("{error}; {remedy}")
 }
 
 impl fmt::Display for Source {

@@ -1,11 +1,11 @@
-//! What can be done about a task that waits, in sentences with the command to type. Says nothing
-//! of tasks that wait for nothing, and changes nothing.
+//! What can be done about a task that waits or has failed, in sentences with the command to type.
+//! Changes nothing.
 
 use allocator::Missing;
 use scheduler::Filter;
 use scheduler::explain::{Exhausted, Explanation, Nearest};
 use store::State;
-use types::{Availability, Node, NodeId, NodeState, Task, TaskState};
+use types::{Availability, Node, NodeId, NodeState, SlotKey, Task, TaskReason, TaskState};
 
 use crate::explain::amount;
 
@@ -39,6 +39,34 @@ pub(crate) fn on(view: &State, task: &Task, seen: &Explanation) -> Vec<String> {
         .chain(displacing(view, seen))
         .chain(rule)
         .collect()
+}
+
+/// What can be done about the way a task has ended, or the one before it while it does not run.
+pub(crate) fn on_end(view: &State, task: &Task) -> Option<String> {
+    let ended = match task.status.state {
+        TaskState::Running => return None,
+        state if state.is_terminal() => task,
+        _ => {
+            let slot = view.tasks().of_slot(task.service_id?, task.slot);
+            let slot = slot.filter(|t| t.id != task.id && SlotKey::of(t) == SlotKey::of(task));
+            slot.max_by_key(|t| t.meta.created_at)?
+        }
+    };
+    let service = &task.service_annotations().name;
+    Some(match ended.status.reason()? {
+        TaskReason::OutOfMemory => {
+            format!("`swarmctl service update --limit-memory SIZE {service}` allows it more memory")
+        }
+        TaskReason::Unhealthy => format!(
+            "if it is only slow to start, `swarmctl service update --health-start-period DURATION \
+             {service}` gives it time"
+        ),
+        TaskReason::Stopped | TaskReason::Lost => format!(
+            "something on its node ended it, which counts as a failure; \
+             `swarmctl service update --force {service}` replaces tasks in order"
+        ),
+        _ => return None,
+    })
 }
 
 /// Where constraints hold only on nodes that are down or take no tasks, those nodes are the remedy.

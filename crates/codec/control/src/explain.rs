@@ -59,6 +59,7 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
             .collect();
     }
     reply.hints.splice(..0, network_advice::on(state, task));
+    reply.hints.extend(advice::on_end(state, task));
     reply.hints.extend(left_out(state, task));
     reply
 }

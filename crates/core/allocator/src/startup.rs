@@ -167,6 +167,8 @@ pub(crate) fn has_started_before(view: &State, task: &Task) -> bool {
         t.id != task.id
             && SlotKey::of(t) == SlotKey::of(task)
             && t.job_iteration == task.job_iteration
+            // Kept for people from before the service was scaled to 0.
+            && !(t.desired_state == TaskState::Remove && t.status.has_failed())
     });
     earlier.any(was_let_through)
 }

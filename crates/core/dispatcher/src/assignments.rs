@@ -4,6 +4,7 @@
 //! node costs a set of ids and never a queue of messages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use store::State;
 use types::task::{ResourceKind, Task};
@@ -152,14 +153,14 @@ impl AssignmentSet {
         }
     }
 
-    fn tell(&mut self, view: &State, task: &std::sync::Arc<Task>, message: &mut Message) {
+    fn tell(&mut self, view: &State, task: &Arc<Task>, message: &mut Message) {
         self.hold(view, task, message);
         debug_assert!(
             is_for_node(task),
             "a node sees only what was committed to it"
         );
         self.told.insert(task.id);
-        let update = AssignmentChange::Update(Item::Task(task.clone()));
+        let update = AssignmentChange::Update(Item::Task(as_told(view, task)));
         message.tasks.push(update);
     }
 
@@ -203,6 +204,22 @@ impl AssignmentSet {
             }
         }
     }
+}
+
+/// A task as its node is told it: one that is to stop has the grace period that holds by now.
+fn as_told(view: &State, task: &Arc<Task>) -> Arc<Task> {
+    let stops = task.desired_state >= TaskState::Shutdown && task.is_active();
+    let service = task.service_id.filter(|_| stops);
+    let service = service.and_then(|id| view.services().get(id));
+    let grace = service.map(|service| task.stop_grace_period(&service.spec));
+    let mut told = task.clone();
+    if grace.is_some_and(|grace| grace != task.spec().stop_grace_period()) {
+        let spec = Arc::make_mut(&mut Arc::make_mut(&mut told).service_spec);
+        if let Some(container) = spec.task.container_mut() {
+            container.stop_grace_period = grace;
+        }
+    }
+    told
 }
 
 impl Message {

@@ -1,7 +1,8 @@
 //! Deletes the records of tasks that nobody needs any more.
 //!
 //! A record goes at once when its task is to be removed and nothing of it can still run, or when
-//! it has no service and ended. Otherwise a slot keeps the cluster's retention limit of records,
+//! it has no service and ended; but a service that is scaled to 0 keeps the last failure of each
+//! slot. Otherwise a slot keeps the cluster's retention limit of records,
 //! and beyond it only those that decisions are still made from: the newest one, the one that a
 //! task held back takes its delay from, the attempts that a restart policy counts, the tasks an
 //! update under way is judged by, and a job's completions. Of a job with a schedule each run
@@ -13,7 +14,9 @@ use std::sync::Arc;
 
 use store::{Action, Change, Guard, Key, Plan, State, Step};
 use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
-use types::{Cluster, Service, ServiceId, SlotKey, Task, TaskId, TaskState, Timestamp};
+use types::{
+    Cluster, Service, ServiceId, ServiceMode, SlotKey, Task, TaskId, TaskState, Timestamp,
+};
 
 use crate::budget::{Budget, Guarded};
 use crate::schedule::{is_of_open_run, schedule};
@@ -26,7 +29,7 @@ use crate::slot_index::was_stopped;
 pub struct Reaper {
     slots: BTreeSet<(ServiceId, SlotKey)>,
     strays: BTreeSet<TaskId>,
-    /// Services whose update ended: it needs its records no more.
+    /// Services whose update ended, or that had no replicas: they may need their records no more.
     updated: BTreeSet<ServiceId>,
     /// Tasks that the latest plan deletes: whatever moves one of them may have kept it.
     planned: BTreeSet<TaskId>,
@@ -113,6 +116,9 @@ impl Reaper {
                 if diff.old.as_ref().is_some_and(|s| is_updating(s))
                     && diff.new.as_ref().is_some_and(ended)
                 {
+                    self.updated.insert(diff.latest().id);
+                }
+                if diff.old.as_ref().is_some_and(|s| is_scaled_to_zero(s)) {
                     self.updated.insert(diff.latest().id);
                 }
                 let runs = |s: &Arc<Service>| Some((iteration(s), schedule(s)?.history));
@@ -215,6 +221,10 @@ pub(crate) fn retention(view: &State) -> Option<usize> {
     usize::try_from(limit).ok()
 }
 
+fn is_scaled_to_zero(service: &Service) -> bool {
+    service.spec.mode == ServiceMode::Replicated { replicas: 0 }
+}
+
 /// The records of a slot to delete.
 fn disposable(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) -> Vec<&Arc<Task>> {
     let mut all = records(view, id, key);
@@ -222,6 +232,13 @@ fn disposable(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) -> Vec<
     let (mut out, rest): (Vec<_>, Vec<_>) = all.into_iter().partition(|t| is_removable(view, t));
     let limit = retention(view).unwrap_or(usize::MAX);
     let service = view.services().get(id);
+    // People stop a crash loop by scaling to 0, and look for its error and its output next.
+    if limit > 0
+        && service.is_some_and(|s| is_scaled_to_zero(s))
+        && let Some(last) = out.iter().rposition(|t| t.status.has_failed())
+    {
+        out.remove(last);
+    }
     let service_view = service.map(|s| ServiceView::new(view, s, now));
     let service_view = service_view.as_ref();
     let Some((service, schedule)) = service.and_then(|s| Some((s, schedule(s)?))) else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::State;
-use types::defaults::{OLD_TASK_WAIT_MAX, RESTART_DELAY, STOP_GRACE_PERIOD, STOP_WAIT_SLACK};
+use types::defaults::{OLD_TASK_WAIT_MAX, RESTART_DELAY, STOP_WAIT_SLACK};
 use types::task::{RestartCondition, RestartPolicy};
 use types::{NodeId, ServiceSpec, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp};
 
@@ -189,7 +189,7 @@ pub(crate) fn start_at(
     let others = slot.records.iter();
     let patience = others
         .filter(|t| Some(t.id) != candidate.id && service_view.occupies(t))
-        .map(|t| wait_max(t))
+        .map(|t| wait_max(t, &service_view.service.spec))
         .max();
     match patience {
         None => after_delay,
@@ -199,10 +199,8 @@ pub(crate) fn start_at(
 
 /// How long a replacement waits for a task to end. SwarmKit waits one minute; a task whose stop
 /// may lawfully take longer is given that, or two tasks would run in one slot.
-pub(crate) fn wait_max(task: &Task) -> Duration {
-    let container = task.spec().container();
-    let grace = container.and_then(|c| c.stop_grace_period);
-    let grace = grace.unwrap_or(STOP_GRACE_PERIOD);
+pub(crate) fn wait_max(task: &Task, present: &ServiceSpec) -> Duration {
+    let grace = task.stop_grace_period(present);
     OLD_TASK_WAIT_MAX.max(grace.saturating_add(STOP_WAIT_SLACK))
 }
 
@@ -235,10 +233,13 @@ mod tests {
             };
             let mut spec = types::ServiceSpec::default();
             spec.task.runtime = types::Runtime::Container(Box::new(container));
-            wait_max(&Task::new(types::TaskId::from_u128(1).unwrap(), spec))
+            let raised = wait_max(&Task::new(TaskId::MIN, ServiceSpec::default()), &spec);
+            let own = wait_max(&Task::new(TaskId::MIN, spec), &ServiceSpec::default());
+            assert_eq!(raised, own, "the longer of the two periods counts");
+            own
         };
         for grace in [None, Some(0), Some(70), Some(3_600)] {
-            let by_itself = grace.map_or(STOP_GRACE_PERIOD, Duration::from_secs);
+            let by_itself = grace.map_or(types::defaults::STOP_GRACE_PERIOD, Duration::from_secs);
             let killed = by_itself + types::defaults::STOP_SLACK;
             assert!(waits(grace) >= killed + Duration::from_secs(5), "{grace:?}");
         }

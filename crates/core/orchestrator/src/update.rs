@@ -43,7 +43,10 @@ pub(crate) fn patience(
         UNPLACED_DEADLINE
     };
     let stops = |t: &&&Arc<Task>| t.desired_state >= TaskState::Shutdown;
-    let stopped_after = old.last().filter(stops).map(|t| wait_max(t));
+    let stopped_after = old
+        .last()
+        .filter(stops)
+        .map(|t| wait_max(t, &service_view.service.spec));
     let after_stop = stopped_after.map_or(default, |stop| stop.saturating_add(default / 2));
     match service_view.service.spec.options.progress_deadline {
         Some(Duration::ZERO) => Duration::MAX,

@@ -4,6 +4,7 @@
 
 use types::container::MountKind;
 use types::node::NETWORK_PLUGIN;
+pub(crate) use types::node::normal_arch;
 use types::options::{Concurrency, Strategy};
 use types::resources::count_by_kind;
 use types::service::{Protocol, PublishMode};
@@ -139,15 +140,6 @@ pub(crate) fn displaceable(task: &Task) -> Option<u8> {
         && policy.is_none_or(|p| p.condition != RestartCondition::None)
         && task.desired_state <= TaskState::Complete;
     moves.then_some(spec.options.priority)
-}
-
-/// Architecture names of the kernel as image platforms write them; others stay, in lower case.
-pub(crate) fn normal_arch(arch: &str) -> String {
-    match arch.to_lowercase().as_str() {
-        "x86_64" => "amd64".to_owned(),
-        "aarch64" => "arm64".to_owned(),
-        other => other.to_owned(),
-    }
 }
 
 /// Ports the task publishes on its node under a fixed number.

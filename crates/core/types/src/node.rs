@@ -159,6 +159,15 @@ pub struct Platform {
     pub os: String,
 }
 
+/// Architecture names of the kernel as image platforms write them; others stay, in lower case.
+pub fn normal_arch(arch: &str) -> String {
+    match arch.to_lowercase().as_str() {
+        "x86_64" => "amd64".to_owned(),
+        "aarch64" => "arm64".to_owned(),
+        other => other.to_owned(),
+    }
+}
+
 /// A container engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineDescription {

@@ -80,6 +80,12 @@ impl TaskSpec {
         }
     }
 
+    /// How long a task may take to end after its stop signal.
+    pub fn stop_grace_period(&self) -> Duration {
+        let own = self.container().and_then(|c| c.stop_grace_period);
+        own.unwrap_or(crate::defaults::STOP_GRACE_PERIOD)
+    }
+
     /// What the scheduler sets aside, if anything.
     pub fn reservations(&self) -> Option<&Resources> {
         self.resources.reservations.as_ref()
@@ -234,6 +240,13 @@ impl Task {
     /// What it runs and under which rules.
     pub fn spec(&self) -> &TaskSpec {
         &self.service_spec.task
+    }
+
+    /// How long it may take to end when its service is as `present` says. Who raises the grace
+    /// period has seen tasks killed, and means those that this very update stops too.
+    pub fn stop_grace_period(&self, present: &ServiceSpec) -> Duration {
+        let own = self.spec().stop_grace_period();
+        own.max(present.task.stop_grace_period())
     }
 
     /// Name and labels of its service.

@@ -291,6 +291,11 @@ impl Machine {
         }
     }
 
+    /// The grace period that a manager named last.
+    pub(crate) fn stop_grace_period(&self) -> Option<Duration> {
+        Some(self.order.as_ref()?.spec().stop_grace_period())
+    }
+
     /// The way down: ask first, kill if even that hangs.
     fn stop(&self, now: Timestamp) -> (Doing, Command) {
         let hangs = matches!(
@@ -303,8 +308,7 @@ impl Machine {
         if hangs {
             return (Doing::Kill, Command::Kill);
         }
-        let container = self.order.as_ref().and_then(|t| t.spec().container());
-        let grace = container.and_then(|c| c.stop_grace_period);
+        let grace = self.stop_grace_period();
         let until = now
             .plus(grace.unwrap_or(defaults::STOP_GRACE_PERIOD))
             .plus(defaults::STOP_SLACK);

@@ -98,6 +98,11 @@ impl Worker {
         assigned.filter_map(|m| Some((m.order.as_ref()?, &m.status)))
     }
 
+    /// How long a task may take to end; `None` for remains that no manager knows of.
+    pub fn stop_grace_period(&self, task: TaskId) -> Option<std::time::Duration> {
+        self.machines.get(&task)?.stop_grace_period()
+    }
+
     /// How many tasks are known, those being removed included.
     pub fn len(&self) -> usize {
         self.machines.len()

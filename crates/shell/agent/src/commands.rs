@@ -2,6 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::time::Duration;
 
 use executor::{ExecError, Executor, Exit, ExitCause, NodeFacts, TaskObjects, TaskRun};
 use futures_util::FutureExt;
@@ -19,22 +20,32 @@ pub(crate) struct CommandRunner {
 
 impl CommandRunner {
     /// Carries out a command. A panic of the executor is a failure of this command only.
-    pub(crate) async fn execute(&mut self, task: TaskId, command: Command) -> CommandOutcome {
-        let work = AssertUnwindSafe(self.call(task, command)).catch_unwind();
+    pub(crate) async fn execute(
+        &mut self,
+        task: TaskId,
+        command: Command,
+        grace: Option<Duration>,
+    ) -> CommandOutcome {
+        let work = AssertUnwindSafe(self.call(task, command, grace)).catch_unwind();
         work.await.unwrap_or_else(|_| {
             let text = format!("executor {} failed by a bug", self.executor.name());
             CommandOutcome::Failed(Failure::Retry(text))
         })
     }
 
-    async fn call(&mut self, task: TaskId, command: Command) -> CommandOutcome {
+    async fn call(
+        &mut self,
+        task: TaskId,
+        command: Command,
+        grace: Option<Duration>,
+    ) -> CommandOutcome {
         let result = match command {
             Command::Prepare(run) => self.prepare(run).await,
             Command::Start(run) => self.start(run).await,
             Command::Wait => self.executor.wait(task).await.map(ended),
             Command::Stop => self
                 .executor
-                .stop(task)
+                .stop_within(task, grace)
                 .await
                 .map(|()| CommandOutcome::Stopped),
             Command::Kill => self

@@ -224,11 +224,12 @@ impl Running {
         }
         let mut runner = self.owner.runner.clone();
         let outcomes = self.outcomes.clone();
+        let grace = self.owner.worker.stop_grace_period(task);
         let work = async move {
             if let Some(older) = older {
                 let _abandoned = older.await;
             }
-            let outcome = runner.execute(task, command).await;
+            let outcome = runner.execute(task, command, grace).await;
             // The owner is gone only when the agent stops.
             let _gone = outcomes.send((task, attempt, outcome)).await;
         };

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription, OWN_AGENT_LABEL};
-use types::{NodeId, TaskId};
+use types::NodeId;
 use wire::api::{self, dispatcher_client::DispatcherClient};
 
 use crate::convert::{MessageError, SpecCache, unreadable, updates};

@@ -1,7 +1,7 @@
 //! Getting images onto the node.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -38,6 +38,8 @@ pub enum PullPolicy {
 pub(crate) struct Images {
     /// One lock per image that is being pulled: ten tasks of one service make one pull.
     pulls: Mutex<HashMap<String, Arc<Turn>>>,
+    /// The engine's architecture, as images name it.
+    architecture: OnceLock<String>,
 }
 
 /// Held while an image is pulled; tells those who waited for it how the last pull went.
@@ -53,21 +55,46 @@ struct Pulled {
 }
 
 impl Images {
-    /// Pulls before the container is created, where the policy says so. A failure is not fatal
-    /// here: it is returned as words for the case that the image is not on the node either.
+    /// Notes the architecture of the engine's machine, as its kernel names it.
+    pub(crate) fn runs_on(&self, machine: &str) {
+        // Of other machines the kernel's name does not tell that of their images.
+        let name = types::node::normal_arch(machine);
+        if ["amd64", "arm64", "ppc64le", "riscv64", "s390x"].contains(&name.as_str()) {
+            self.architecture.get_or_init(|| name);
+        }
+    }
+
+    /// Whether the image on the node is for another architecture.
+    async fn is_foreign(&self, engine: &Engine, image: &str) -> bool {
+        let Some(own) = self.architecture.get() else {
+            return false;
+        };
+        let found = engine.docker().inspect_image(image).await.ok();
+        let found = found.and_then(|found| found.architecture);
+        found.is_some_and(|theirs| !theirs.is_empty() && theirs != *own)
+    }
+
+    /// Pulls before the container is created, where the policy says so or the image on the node is
+    /// for another architecture. A failure is not fatal here, since the node may emulate that one:
+    /// it is returned as words for the case that the image is not on the node either.
     pub(crate) async fn refresh(
         &self,
         engine: &Engine,
         spec: &ContainerSpec,
         policy: PullPolicy,
     ) -> Option<String> {
-        if policy == PullPolicy::Missing {
+        let is_pinned = spec.image.contains('@');
+        let is_due = match policy {
+            PullPolicy::Missing => !is_pinned && self.is_foreign(engine, &spec.image).await,
+            PullPolicy::Always => !is_pinned || !is_present(engine, &spec.image).await,
+        };
+        if !is_due {
             return None;
         }
-        if spec.image.contains('@') && is_present(engine, &spec.image).await {
-            return None;
-        }
-        let error = self.pull_once(engine, spec, policy).await.err()?;
+        let error = self
+            .pull_once(engine, spec, PullPolicy::Always)
+            .await
+            .err()?;
         tracing::warn!(
             image = spec.image,
             %error,

@@ -164,7 +164,15 @@ impl Executor for DockerExecutor {
     }
 
     fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
-        Box::pin(self.lifecycle.stop(task))
+        self.stop_within(task, None)
+    }
+
+    fn stop_within(
+        &self,
+        task: TaskId,
+        grace: Option<std::time::Duration>,
+    ) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.stop(task, grace))
     }
 
     fn kill(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {

@@ -126,6 +126,8 @@ impl Lifecycle {
         self.is_rootless
             .store(describe::is_rootless(&info), Ordering::Relaxed);
         self.files.set_offset(describe::id_offset(&info));
+        self.images
+            .runs_on(info.architecture.as_deref().unwrap_or_default());
         Ok(info)
     }
 
@@ -483,16 +485,24 @@ impl Lifecycle {
 
     // === end ===
 
-    pub(crate) async fn stop(&self, task: TaskId) -> Result<(), ExecError> {
+    pub(crate) async fn stop(
+        &self,
+        task: TaskId,
+        grace: Option<Duration>,
+    ) -> Result<(), ExecError> {
         self.networks.drain(task).await;
-        self.signal(task).await
+        self.signal(task, grace).await
     }
 
-    /// Sends the stop signal, and kills after the grace period.
-    async fn signal(&self, task: TaskId) -> Result<(), ExecError> {
+    /// Sends the stop signal, and kills after the grace period: the container's, if none is given.
+    async fn signal(&self, task: TaskId, grace: Option<Duration>) -> Result<(), ExecError> {
         if let Some(id) = self.after_start(task).await? {
             let docker = self.engine.docker_for_stop();
-            let stop = docker.stop_container(&id, None::<StopContainerOptions>);
+            let options = grace.map(|_| StopContainerOptions {
+                t: i32::try_from(spec::stop_timeout_secs(grace)).ok(),
+                signal: None,
+            });
+            let stop = docker.stop_container(&id, options);
             self.accepted("cannot stop the container", stop.await)?;
         }
         self.ended(task).await
@@ -515,7 +525,7 @@ impl Lifecycle {
     async fn end_unhealthy(&self, task: TaskId, grace: Duration) -> Result<(), ExecError> {
         self.note_unhealthy(task).await?;
         let patience = grace.saturating_add(defaults::STOP_SLACK);
-        if let Ok(stopped) = timeout(patience, self.signal(task)).await {
+        if let Ok(stopped) = timeout(patience, self.signal(task, None)).await {
             return stopped;
         }
         let Err(error) = self.kill(task).await else {

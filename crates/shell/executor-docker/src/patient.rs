@@ -68,6 +68,14 @@ impl Executor for PatientDocker {
         Box::pin(async move { self.get().await?.stop(task).await })
     }
 
+    fn stop_within(
+        &self,
+        task: TaskId,
+        grace: Option<std::time::Duration>,
+    ) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(async move { self.get().await?.stop_within(task, grace).await })
+    }
+
     fn kill(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
         Box::pin(async move { self.get().await?.kill(task).await })
     }

@@ -105,7 +105,7 @@ fn signal(name: &str) -> Result<Option<String>, ExecError> {
 }
 
 /// The engine counts whole seconds; a fraction is rounded up so that nobody gets less.
-fn stop_timeout_secs(grace: Option<std::time::Duration>) -> i64 {
+pub(crate) fn stop_timeout_secs(grace: Option<std::time::Duration>) -> i64 {
     let grace = grace.unwrap_or(defaults::STOP_GRACE_PERIOD);
     let secs = grace.as_secs() + u64::from(grace.subsec_nanos() > 0);
     i64::try_from(secs).unwrap_or(i64::MAX)

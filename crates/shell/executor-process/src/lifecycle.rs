@@ -231,7 +231,11 @@ impl Lifecycle {
         }
     }
 
-    pub(crate) async fn stop(&self, task: TaskId) -> Result<(), ExecError> {
+    pub(crate) async fn stop(
+        &self,
+        task: TaskId,
+        grace: Option<Duration>,
+    ) -> Result<(), ExecError> {
         let dir = self.dir_of(task);
         let Some(child) = self.running(task, &dir).await? else {
             return Ok(());
@@ -240,13 +244,13 @@ impl Lifecycle {
         let number = launch
             .as_ref()
             .map_or(Signal::SIGTERM as i32, |l| l.stop_signal);
-        let grace = launch.map_or(types::defaults::STOP_GRACE_PERIOD, |launch| {
+        let own = launch.map_or(types::defaults::STOP_GRACE_PERIOD, |launch| {
             Duration::from_millis(launch.stop_grace_ms)
         });
         let signal = Signal::try_from(number).unwrap_or(Signal::SIGTERM);
         // All of its group, so that a shell's children hear of it. Gone already is fine.
         let _ = killpg(Pid::from_raw(child.process.pid), signal);
-        match tokio::time::timeout(grace, self.wait(task)).await {
+        match tokio::time::timeout(grace.unwrap_or(own), self.wait(task)).await {
             Ok(Ok(_) | Err(ExecError::NotFound(_))) => Ok(()),
             Ok(Err(error)) => Err(error),
             Err(_) => self.kill(task).await,

@@ -116,6 +116,20 @@ pub trait Executor: Send + Sync + 'static {
     /// [`ExecError::Retry`] when the engine cannot be reached.
     fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>>;
 
+    /// As [`Self::stop`], with another grace period than it was prepared with, where the executor
+    /// can change that.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::stop`].
+    fn stop_within(
+        &self,
+        task: TaskId,
+        _grace: Option<std::time::Duration>,
+    ) -> BoxFuture<'_, Result<(), ExecError>> {
+        self.stop(task)
+    }
+
     /// Ends the task at once. Returns when it has ended. A task that is not there has ended.
     ///
     /// # Errors

@@ -284,3 +284,34 @@ fn who_ends_after_the_one_that_was_to_take_over_counts_as_an_attempt() {
     c.run(60 * SECOND);
     assert_eq!(c.created.len(), 2, "one attempt is allowed");
 }
+
+#[test]
+fn the_last_failure_of_a_slot_is_kept_while_its_service_has_no_replicas() {
+    let scale = |c: &mut Cluster, replicas| {
+        c.update(|spec| spec.mode = types::ServiceMode::Replicated { replicas });
+        c.run(30 * SECOND);
+    };
+    for is_removed in [false, true] {
+        let mut c = Cluster::new(2, replicated(2));
+        c.run(30 * SECOND);
+        let mut failed = Vec::new();
+        for _ in 0..2 {
+            let first = c.running().iter().find(|t| t.slot == 1).unwrap().id;
+            failed = vec![first];
+            c.fail(first);
+            c.run(30 * SECOND);
+        }
+        scale(&mut c, 0);
+        c.change_leader();
+        c.run(30 * SECOND);
+        assert_eq!(c.tasks().iter().map(|t| t.id).collect::<Vec<_>>(), failed);
+        if is_removed {
+            c.remove_service();
+            c.run(30 * SECOND);
+            assert!(c.tasks().is_empty());
+        } else {
+            scale(&mut c, 2);
+            assert_eq!((c.tasks().len(), c.running().len()), (2, 2));
+        }
+    }
+}

@@ -952,6 +952,25 @@ async fn tasks_that_want_an_image_at_once_share_one_pull() {
 }
 
 #[tokio::test]
+async fn an_image_for_another_architecture_is_pulled_and_used_if_that_fails() {
+    for (architecture, pulls) in [("amd64", 0), ("arm64", 1)] {
+        let node = TestNode::new();
+        let engine = FakeEngine::open(move |call| match call {
+            "GET /info" => Some((200, r#"{"Architecture":"x86_64"}"#.into())),
+            "GET /events" => None,
+            PULL => Some((500, r#"{"message":"the registry is away"}"#.to_owned())),
+            "POST /containers/create" => created("c1"),
+            "GET /images/json" | "GET /plugins" | "GET /networks" => Some((200, "[]".into())),
+            _ => Some((200, format!(r#"{{"Architecture":"{architecture}"}}"#))),
+        });
+        let executor = engine.executor(&node).await;
+        executor.describe().await.unwrap();
+        within(executor.prepare(&node.run(|_| {}))).await.unwrap();
+        assert_eq!(engine.count(PULL), pulls, "{architecture}");
+    }
+}
+
+#[tokio::test]
 async fn an_engine_that_is_not_there_gives_one_clear_sentence() {
     for address in ["unix:///no/such/docker.sock", "tcp://127.0.0.1:1"] {
         let config = DockerConfig {

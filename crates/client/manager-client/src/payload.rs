@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use docker_cli::parse::filter::Filters;
+use docker_cli::show;
 use serde_json::Value;
 use types::Timestamp;
 use wire::Refusal;
@@ -12,12 +14,11 @@ use wire::api;
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out::human;
-use crate::parse::filter::Filters;
-use crate::{list, resolve, show};
+use crate::{list, resolve};
 
 /// Which of the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Never shown again.
     Secret,
     /// Can be read.
@@ -26,7 +27,7 @@ pub(crate) enum Kind {
 
 /// One to be created.
 #[derive(Default)]
-pub(crate) struct New {
+pub struct New {
     /// Name.
     pub name: String,
     /// Labels.
@@ -41,7 +42,7 @@ pub(crate) struct New {
 
 impl New {
     /// As a config.
-    pub(crate) fn config(&self) -> api::ConfigSpec {
+    pub fn config(&self) -> api::ConfigSpec {
         api::ConfigSpec {
             annotations: Some(api::Annotations {
                 name: self.name.clone(),
@@ -54,7 +55,7 @@ impl New {
     }
 
     /// As a secret.
-    pub(crate) fn secret(&self) -> api::SecretSpec {
+    pub fn secret(&self) -> api::SecretSpec {
         let config = self.config();
         api::SecretSpec {
             annotations: config.annotations,
@@ -66,7 +67,7 @@ impl New {
 }
 
 /// One that exists.
-pub(crate) struct Entry {
+pub struct Entry {
     /// Id.
     pub id: String,
     /// Name.
@@ -131,7 +132,7 @@ fn driver(name: String) -> api::Driver {
 
 impl Entry {
     /// The object as JSON. For people the value of a config is its text, not base64.
-    pub(crate) fn shown(&self, for_people: bool) -> Value {
+    pub fn shown(&self, for_people: bool) -> Value {
         let mut spec = self.spec.clone();
         if for_people
             && let Some(Value::String(data)) = spec.get_mut("Data")
@@ -150,7 +151,7 @@ impl Kind {
     ///
     /// # Errors
     /// If there is none or several.
-    pub(crate) async fn find(self, client: &Client, name: &str) -> Result<Entry> {
+    pub async fn find(self, client: &Client, name: &str) -> Result<Entry> {
         match self {
             Self::Secret => resolve::secret(client, name).await.map(Entry::from),
             Self::Config => resolve::config(client, name).await.map(Entry::from),
@@ -161,7 +162,7 @@ impl Kind {
     ///
     /// # Errors
     /// If the cluster cannot be asked.
-    pub(crate) async fn list(self, client: &Client, filters: &Filters) -> Result<Vec<Entry>> {
+    pub async fn list(self, client: &Client, filters: &Filters) -> Result<Vec<Entry>> {
         let ids = filters.get("id").to_vec();
         let names = filters.get("name").to_vec();
         let labels = filters.labels("label")?;
@@ -197,7 +198,7 @@ impl Kind {
     ///
     /// # Errors
     /// If the cluster refuses.
-    pub(crate) async fn create(self, client: &Client, new: &New) -> Result<String> {
+    pub async fn create(self, client: &Client, new: &New) -> Result<String> {
         let attempt = format!("create {} {}", self.name(), new.name);
         match self {
             Self::Secret => {
@@ -222,7 +223,7 @@ impl Kind {
     ///
     /// # Errors
     /// If the cluster cannot be asked.
-    pub(crate) async fn has_value(self, client: &Client, found: &Entry, new: &New) -> Result<bool> {
+    pub async fn has_value(self, client: &Client, found: &Entry, new: &New) -> Result<bool> {
         match self
             .update(client, &found.id, Some(api::Version { index: 0 }), new)
             .await
@@ -237,7 +238,7 @@ impl Kind {
     ///
     /// # Errors
     /// If its value is another one: that cannot change.
-    pub(crate) async fn relabel(self, client: &Client, found: &Entry, new: &New) -> Result<()> {
+    pub async fn relabel(self, client: &Client, found: &Entry, new: &New) -> Result<()> {
         if found.labels == new.labels {
             return Ok(());
         }
@@ -278,7 +279,7 @@ impl Kind {
     ///
     /// # Errors
     /// If there is none, or services use it.
-    pub(crate) async fn remove(self, client: &Client, name: &str) -> Result<()> {
+    pub async fn remove(self, client: &Client, name: &str) -> Result<()> {
         let id = self.find(client, name).await?.id;
         let attempt = format!("remove {} {name}", self.name());
         match self {
@@ -298,7 +299,7 @@ impl Kind {
     }
 
     /// What users call it.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Secret => "secret",
             Self::Config => "config",
