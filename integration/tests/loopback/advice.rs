@@ -180,6 +180,14 @@ fn a_grace_period_that_is_raised_holds_for_the_tasks_that_the_update_stops() -> 
 fn a_manager_leaves_by_the_advice_that_it_is_given() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(2, 0)?;
+    has(
+        ctl(&cluster, "cluster status")?.ok()?,
+        "can lose no manager",
+    );
+    has(
+        ctl(&cluster, "node ls --format={{.Agent}}")?.ok()?,
+        "swarmd ",
+    );
     let dirs = [0, 1].map(|node| format!("--state-dir={}", cluster.node(node).state_dir.display()));
     has(
         cluster

@@ -83,6 +83,7 @@ fn listing(nodes: &[Node], own: &str) -> Listing {
             ("TLSStatus", "TLS STATUS"),
             ("Addr", "ADDRESS"),
             ("NetworkTrouble", "NETWORK TROUBLE"),
+            ("Agent", "AGENT"),
         ],
         table: Some(TABLE),
         rows: nodes.iter().map(|node| row(node, own)).collect(),
@@ -112,6 +113,11 @@ fn row(node: &Node, own: &str) -> Row {
         "EngineVersion".into(),
         engine.map_or("", |e| e.engine_version.as_str()).into(),
     );
+    let agent = engine.map(|e| match e.labels.get(types::node::OWN_AGENT_LABEL) {
+        Some(version) => format!("swarmd {version}"),
+        None => "dockerd".to_owned(),
+    });
+    row.insert("Agent".into(), agent.unwrap_or_default().into());
     row.insert("Self".into(), itself.into());
     let issued = node
         .certificate

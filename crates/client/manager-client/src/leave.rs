@@ -45,6 +45,7 @@ pub async fn run(socket: &Path, args: &LeaveArgs) -> Result<()> {
     }
     if !args.force {
         check_is_worker(&Client::connect(socket).await?).await?;
+        check_has_no_managers_certificate(&args.state_dir)?;
     }
     swarmd(&["stop"], &args.state_dir)?;
     match args.force {
@@ -70,6 +71,17 @@ async fn check_is_worker(client: &Client) -> Result<()> {
             status.node_id
         ),
     }))
+}
+
+/// A node that is demoted stops managing before it has a worker's certificate.
+fn check_has_no_managers_certificate(state_dir: &Path) -> Result<()> {
+    let page = std::fs::read_to_string(state_dir.join("status")).unwrap_or_default();
+    let mut roles = page.lines().filter_map(|line| line.strip_prefix("Role:"));
+    if roles.any(|role| role.trim() == types::NodeRole::Manager.name()) {
+        let text = "this node is changing its role; try again when `swarmd status` says worker";
+        return Err(CliError::Failed(text.into()));
+    }
+    Ok(())
 }
 
 /// Runs the `swarmd` beside this program, or else that of the path.

@@ -9,8 +9,8 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
-use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription, OWN_AGENT_LABEL};
 use types::NodeId;
+use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription, OWN_AGENT_LABEL};
 use wire::api::{self, dispatcher_client::DispatcherClient};
 
 use crate::convert::{MessageError, SpecCache, unreadable, updates};
