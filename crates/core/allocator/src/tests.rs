@@ -5,7 +5,7 @@ mod startup;
 
 use std::sync::Arc;
 
-use store::{Action, NewTask, Object, Plan, State, Transaction};
+use store::{Action, Draft, NewTask, Object, Plan, State, Step};
 use types::entropy::SeededEntropy;
 use types::service::{EndpointSpec, PortConfig, PublishMode};
 use types::{Annotations, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, Timestamp};
@@ -32,12 +32,10 @@ impl Bench {
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
-        let tx = Transaction {
-            digest: None,
-            version: self.state.version() + 1,
-            at: Timestamp::from_secs(1),
-            actions,
-        };
+        // A draft fits what the stage plans to the feature level.
+        let mut draft = Draft::new(&self.state, Timestamp::from_secs(1));
+        draft.add(Step::together(actions)).unwrap();
+        let (tx, ..) = draft.finish();
         let commit = self.state.apply(&tx).unwrap();
         commit.changes.iter().for_each(|c| self.stage.observe(c));
     }
