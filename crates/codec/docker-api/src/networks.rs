@@ -78,7 +78,7 @@ fn is_unused(state: &State, network: &Network) -> bool {
 pub fn is_draining(state: &State, network: &Network) -> bool {
     let mut draft = Draft::new(state, state.time());
     let removed = control::objects::remove_network(&mut draft, &network.id.to_string(), "");
-    is_unused(state, network) && matches!(removed, Err(ControlError::Precondition(_)))
+    is_unused(state, network) && matches!(removed, Err(ControlError::StillInUse(_)))
 }
 
 /// Whose network a path names.
