@@ -138,7 +138,16 @@ async fn a_service_has_failed_when_its_last_attempt_has_and_not_before() {
         ..Default::default()
     });
     let made = create(&mut control, failing).await.unwrap();
-    let last = settled(&mut watcher, &made.id).await;
+    // An attempt may be seen while it runs, and the service has converged for that moment.
+    let not_converged = async {
+        loop {
+            let last = settled(&mut watcher, &made.id).await;
+            if !last.converged {
+                return last;
+            }
+        }
+    };
+    let last = soon("the last attempt to end", not_converged).await;
     assert_eq!(
         last.phase(),
         pb::service_progress::Phase::Failed,
