@@ -13,23 +13,62 @@ const MEMORY: Duration = Duration::from_secs(60);
 /// Nodes that are remembered at one time, and so admitted in one transaction.
 const NODES_MAX: usize = 2_000;
 
+/// How often old calls are looked for: the gate notes every call of every stranger.
+const PRUNE_PERIOD: Duration = Duration::from_secs(1);
+
 /// Who has called lately.
 #[derive(Debug, Default)]
-pub struct Knocks(Mutex<BTreeMap<NodeId, Instant>>);
+pub struct Knocks(Mutex<Calls>);
+
+#[derive(Debug, Default)]
+struct Calls {
+    newest: BTreeMap<NodeId, Instant>,
+    pruned_at: Option<Instant>,
+}
+
+impl Calls {
+    fn note(&mut self, node: NodeId, now: Instant) {
+        if self.pruned_at.is_none_or(|at| now >= at + PRUNE_PERIOD) {
+            self.newest.retain(|_, at| now < *at + MEMORY);
+            self.pruned_at = Some(now);
+        }
+        if self.newest.len() < NODES_MAX || self.newest.contains_key(&node) {
+            self.newest.insert(node, now);
+        }
+    }
+}
 
 impl Knocks {
     /// Remembers a call.
     pub fn note(&self, node: NodeId) {
         let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        calls.retain(|_, at| at.elapsed() < MEMORY);
-        if calls.len() < NODES_MAX || calls.contains_key(&node) {
-            calls.insert(node, Instant::now());
-        }
+        calls.note(node, Instant::now());
     }
 
     pub(crate) fn recent(&self) -> Vec<NodeId> {
         let calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = calls.iter().filter(|(_, at)| at.elapsed() < MEMORY);
+        let recent = calls.newest.iter().filter(|(_, at)| at.elapsed() < MEMORY);
         recent.map(|(node, _)| *node).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_calls_make_room_and_are_looked_for_once_in_a_period() {
+        let (mut calls, start) = (Calls::default(), Instant::now());
+        for number in 0..=NODES_MAX as u128 {
+            let node = NodeId::from_u128(number + 1).unwrap();
+            calls.note(node, start);
+        }
+        let mut after = |time| {
+            calls.note(NodeId::MAX, start + time);
+            calls.newest.len()
+        };
+        assert_eq!(after(MEMORY - PRUNE_PERIOD / 2), NODES_MAX);
+        assert_eq!(after(MEMORY), NODES_MAX);
+        assert_eq!(after(MEMORY + PRUNE_PERIOD), 1);
     }
 }
