@@ -5,7 +5,7 @@
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
-//! - [`member`]: what the group of managers bears.
+//! - [`member`]: what the group of managers bears; [`recovery`]: what follows when it is lost.
 //!
 //! Nothing here reads a clock, draws a random number or waits; who serves the calls does that,
 //! and commits what was drafted.
@@ -26,6 +26,7 @@ pub mod pages;
 pub mod plan;
 pub mod progress;
 pub mod rebalance;
+pub mod recovery;
 pub mod removal;
 pub mod rotation;
 pub mod service;

@@ -1,18 +1,12 @@
-//! The file with a manager's data keys.
+//! The file with a manager's data keys. What is in it and when that changes is for [`Ring`] to say.
 //!
-//! ```text
-//! format u8 | locked u8 | resealing u8 | version u64 | keys, the newest first
-//! ```
-//!
-//! In a locked file the keys are one record, sealed with the unlock key. Every change is one atomic
-//! replacement, so a crash leaves the keys of before or of after. Two rules make both enough: a key
-//! is in the file before anything is sealed with it, and stays until nothing is.
+//! Every change is one atomic replacement, so a crash leaves the keys of before or of after.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use seal::{KEY_BYTES, Key, Opener, Protection, Sealer};
+use seal::{Key, Protection, Ring};
 
 use crate::disk::{self, SmallFileError};
 use crate::keys::Keys;
@@ -20,9 +14,6 @@ use crate::state_dir::{self, StateDirError};
 
 /// Name of the file in a state directory.
 pub const KEYS_FILE: &str = "keys";
-
-const FORMAT: u8 = 1;
-const HEADER_BYTES: usize = 11;
 
 /// The first format of a state directory that may have sealed data.
 const SEALED_FORMAT: u32 = 2;
@@ -47,15 +38,6 @@ enum Content {
     Open(Ring),
 }
 
-/// What the file says. There is no file for a ring without keys.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Ring {
-    keys: Vec<Key>,
-    protection: Protection,
-    /// Something may still be in clear, or sealed with another key than the first.
-    is_resealing: bool,
-}
-
 /// The unlock key is not the one that the vault was locked with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -68,72 +50,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-// === impl Ring ===
-
-impl Ring {
-    fn encode(&self) -> Vec<u8> {
-        let unlock_key = self.protection.unlock_key.as_ref();
-        let mut file = vec![
-            FORMAT,
-            unlock_key.is_some().into(),
-            self.is_resealing.into(),
-        ];
-        file.extend(self.protection.version.to_be_bytes());
-        let keys: Vec<u8> = self.keys.iter().flat_map(|key| *key.expose()).collect();
-        match unlock_key {
-            Some(key) => Sealer::new(key).seal(&file.clone(), &keys, &mut file),
-            None => file.extend(keys),
-        }
-        file
-    }
-
-    fn decode(file: &[u8], unlock_key: Option<&Key>) -> Option<Self> {
-        let (header, body) = file.split_first_chunk::<HEADER_BYTES>()?;
-        let [FORMAT, locked, resealing, version @ ..] = *header else {
-            return None;
-        };
-        let keys = match (locked, unlock_key) {
-            (0, None) => body.to_vec(),
-            (1, Some(key)) => Opener::new(vec![key.clone()]).open(header, body).ok()?,
-            _ => return None,
-        };
-        let keys = keys.chunks(KEY_BYTES).map(Key::from_slice);
-        Some(Self {
-            keys: keys.collect::<Option<_>>()?,
-            protection: Protection {
-                unlock_key: unlock_key.cloned(),
-                version: u64::from_be_bytes(version),
-            },
-            is_resealing: resealing != 0,
-        })
-    }
-
-    /// Whether tables that ask for `wanted` are to be obeyed. Tables that catch up pass through
-    /// states that are older than the ring; those of a leader are right whatever their version,
-    /// which goes back where a cluster goes on with a shorter log.
-    fn yields_to(&self, wanted: &Protection, leads: bool) -> bool {
-        let held = &self.protection;
-        match wanted.unlock_key == held.unlock_key {
-            _ if self.keys.is_empty() => true,
-            true => leads && wanted.version < held.version,
-            false => leads || wanted.version > held.version,
-        }
-    }
-
-    /// The ring under another protection. A new unlock key brings a new data key: the old one may
-    /// be known to whoever has read the file before.
-    fn under(mut self, wanted: &Protection, has_data: bool) -> Self {
-        let is_new_lock =
-            wanted.unlock_key.is_some() && wanted.unlock_key != self.protection.unlock_key;
-        if self.keys.is_empty() || is_new_lock {
-            self.is_resealing = has_data || !self.keys.is_empty();
-            self.keys.insert(0, Key::generate());
-        }
-        self.protection = wanted.clone();
-        self
-    }
-}
-
 // === impl Vault ===
 
 impl Vault {
@@ -142,7 +58,7 @@ impl Vault {
     pub fn open(root: &Path) -> Result<Self, StateDirError> {
         let (content, keys) = (Self::read(&root.join(KEYS_FILE))?, Keys::default());
         if let Content::Open(ring) = &content {
-            keys.set(ring.keys.clone());
+            keys.set(ring.keys().to_vec());
         }
         Ok(Self(Arc::new(Shared {
             root: root.to_owned(),
@@ -155,7 +71,7 @@ impl Vault {
     fn read(path: &Path) -> Result<Content, StateDirError> {
         let ring = match disk::read_small_file(path) {
             Ok(None) => Some(Ring::default()),
-            Ok(Some(file)) if file.starts_with(&[FORMAT, 1]) => return Ok(Content::Locked(file)),
+            Ok(Some(file)) if Ring::is_locked(&file) => return Ok(Content::Locked(file)),
             Ok(Some(file)) => Ring::decode(&file, None),
             Err(SmallFileError::Damaged { .. }) => None,
             Err(SmallFileError::Io { path, source }) => {
@@ -185,7 +101,7 @@ impl Vault {
         let mut content = lock(&self.0.content);
         if let Content::Locked(file) = &*content {
             let ring = Ring::decode(file, Some(key)).ok_or(WrongKey)?;
-            self.0.keys.set(ring.keys.clone());
+            self.0.keys.set(ring.keys().to_vec());
             *content = Content::Open(ring);
         }
         Ok(())
@@ -193,12 +109,12 @@ impl Vault {
 
     /// The key that the file of an open vault is locked with.
     pub fn unlock_key(&self) -> Option<Key> {
-        self.ring().ok()?.protection.unlock_key
+        self.ring().ok()?.unlock_key().cloned()
     }
 
     /// Takes on a protection that is known to be the cluster's present one.
     pub fn adopt(&self, wanted: &Protection) -> io::Result<()> {
-        self.change(|ring| ring.under(wanted, state_dir::has_logs(self.root())))
+        self.change(|ring| ring.adopt(wanted, state_dir::has_logs(self.root()), Key::generate))
             .map(drop)
     }
 
@@ -206,31 +122,19 @@ impl Vault {
     /// changed anything.
     pub fn follow(&self, wanted: &Protection, leads: bool) -> io::Result<bool> {
         self.change(|ring| {
-            // A manager that was demoted this moment must not lock its worker.
             let has_data = state_dir::has_logs(self.root());
-            match (has_data || !ring.keys.is_empty()) && ring.yields_to(wanted, leads) {
-                true => ring.under(wanted, has_data),
-                false => ring,
-            }
+            ring.follow(wanted, leads, has_data, Key::generate)
         })
     }
 
     /// The key that everything has to be sealed with anew, while that is not done.
     pub fn resealing(&self) -> Option<Key> {
-        let ring = self.ring().ok().filter(|ring| ring.is_resealing)?;
-        ring.keys.into_iter().next()
+        self.ring().ok()?.resealing().cloned()
     }
 
     /// Everything is sealed with `key`: the others are given up, unless a newer one has come.
     pub fn resealed(&self, key: &Key) -> io::Result<()> {
-        let settle = |mut ring: Ring| {
-            if ring.keys.first() == Some(key) {
-                ring.keys.truncate(1);
-                ring.is_resealing = false;
-            }
-            ring
-        };
-        self.change(settle).map(drop)
+        self.change(|ring| ring.resealed(key)).map(drop)
     }
 
     /// Removes the file, locked or not. What is sealed with its keys is lost.
@@ -268,7 +172,7 @@ impl Vault {
         if after == before {
             return Ok(false);
         }
-        debug_assert!(after.is_resealing || after.keys.len() == 1);
+        debug_assert!(after.resealing().is_some() || after.keys().len() == 1);
         // An older program would take what is sealed for damage.
         state_dir::raise_format(self.root(), SEALED_FORMAT).map_err(io::Error::other)?;
         disk::write_atomic(&self.root().join(KEYS_FILE), &after.encode())?;
@@ -277,7 +181,7 @@ impl Vault {
     }
 
     fn publish(&self, ring: Ring) {
-        self.0.keys.set(ring.keys.clone());
+        self.0.keys.set(ring.keys().to_vec());
         *lock(&self.0.content) = Content::Open(ring);
     }
 }

@@ -46,5 +46,5 @@ pub use config::{
 };
 pub use member::Consensus;
 pub use stall::STALL_TICKS;
-pub use start::{ForceError, StartError, bootstrap, force_new_cluster};
+pub use start::{ForceError, StartError, bootstrap, force_new_cluster, import};
 pub use types::*;

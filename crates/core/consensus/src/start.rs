@@ -11,7 +11,7 @@ use crate::convert;
 use crate::log::MemLog;
 use crate::types::{
     Entry, EntryKind, HardState, LogPosition, Member, MemberChange, Membership, Persist, RaftId,
-    Restored,
+    Restored, SnapshotMeta,
 };
 use crate::validate;
 
@@ -97,6 +97,23 @@ pub fn bootstrap(founder: &Member) -> (Restored, Persist) {
         },
         persist,
     )
+}
+
+/// The state of the first member of a cluster that begins in `term` with tables from elsewhere:
+/// those are its snapshot, and its log is empty.
+pub fn import(founder: &Member, term: u64) -> (SnapshotMeta, HardState) {
+    let (founded, _) = bootstrap(founder);
+    let snapshot = SnapshotMeta {
+        index: founded.hard_state.commit,
+        term,
+        membership: last_membership(&founded),
+    };
+    debug_assert!(term > 0 && snapshot.membership.is_last_voter(founder.raft_id));
+    let hard_state = HardState {
+        term,
+        ..founded.hard_state
+    };
+    (snapshot, hard_state)
 }
 
 /// Rebuilds a cluster from one member that lost all others for good: every other member is removed

@@ -29,7 +29,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 type Creation = (Timestamp, Option<u64>);
 
 /// What has to be remembered of the past to judge the present. Feed it every commit in order.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Checker {
     /// Every task that ever was: version and number of its creation.
     pub(crate) born: BTreeMap<TaskId, (u64, u64)>,

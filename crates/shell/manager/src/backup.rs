@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use control::{ControlError, crud};
+use control::{ControlError, recovery};
 use replica::Storage;
 use storage::StateDir;
-use store::{Action, Draft, Key, State};
+use store::State;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use types::{Cluster, NodeId};
+use types::NodeId;
 use wire::backup::Header;
 use wire::swarm::v1::BackupChunk;
 
@@ -53,24 +53,10 @@ pub fn adopted(
     own: &pki::files::NodeCredentials,
     availability: types::Availability,
 ) -> Result<State, ControlError> {
-    let mut draft = Draft::new(state, clock::now());
-    if let Some((old, seed)) = state.cluster().zip(seed) {
-        let Cluster { id, root_ca, .. } = seed::cluster(seed);
-        let cluster = Cluster {
-            id,
-            root_ca,
-            ..Cluster::clone(old)
-        };
-        crud::run(&mut draft, Action::Remove(Key::Cluster(old.id)))?;
-        crud::run(&mut draft, Action::Create(cluster.into()))?;
-    }
-    let node = seed::own_node(
-        own.identity.node_id,
-        own.chain.pem().as_bytes(),
-        availability,
-    );
-    crud::run(&mut draft, Action::Create(node.into()))?;
-    Ok(draft.finish().2)
+    let drill = seed.map(seed::cluster).map(|c| (c.id, c.root_ca));
+    let (id, chain) = (own.identity.node_id, own.chain.pem().as_bytes());
+    let manager = recovery::first_manager(id, chain, availability);
+    recovery::restored(state, manager, drill, clock::now())
 }
 
 /// Writes a log that holds these tables and has `own` at `addr` as its only member.

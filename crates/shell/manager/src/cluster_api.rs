@@ -23,6 +23,7 @@ use control::Member;
 use control::crud;
 use control::progress;
 use control::rebalance::{self, Asked};
+use control::recovery::has_quorum;
 use control::removal::Removal;
 
 /// Messages waiting for a slow reader.
@@ -58,17 +59,6 @@ impl ClusterApi {
             node_id,
         }
     }
-}
-
-/// Whether a majority agrees, as far as the manager on `own` knows: a leader hears of everybody,
-/// and steps down when it hears of too few; others know that they hear of a leader.
-fn has_quorum(members: &[Member], own: NodeId) -> bool {
-    let Some(leader) = members.iter().find(|m| m.leader) else {
-        return false;
-    };
-    let voters = members.iter().filter(|m| m.voter);
-    let reachable = voters.clone().filter(|m| m.reachable).count();
-    leader.node_id != own || reachable > voters.count() / 2
 }
 
 fn member(member: &Member, report: Report, state: &State, by_leader: bool) -> pb::Member {

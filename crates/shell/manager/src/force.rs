@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use consensus::{LogPosition, RaftId};
+use control::recovery;
+pub use control::recovery::Alive;
 use futures_util::future::join_all;
 use replica::Storage;
 use replica::net::Forks;
@@ -31,22 +33,6 @@ pub struct Force {
     pub managers: Vec<String>,
     /// Whether it holds although the cluster lives.
     pub allow_second_cluster: bool,
-}
-
-/// Why a cluster is not lost.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Alive {
-    /// It has a leader.
-    #[error("{name:?} at {addr} leads this cluster with a majority")]
-    Led {
-        /// Its host name.
-        name: String,
-        /// Its address.
-        addr: String,
-    },
-    /// It has gone on without this manager.
-    #[error("the manager at {0} says that this node is no manager of its cluster (any more)")]
-    Excluded(String),
 }
 
 /// What the managers at these addresses say against a cluster of node `own` alone.
@@ -78,21 +64,14 @@ async fn ask(dialer: &Dialer, addr: &str, own: NodeId) -> Answer {
     let Ok(channel) = dialer.connect_lazily(addr, None) else {
         return Answer::Silence;
     };
-    let excluded = || Answer::Objection(Alive::Excluded(addr.to_owned()));
-    let status = match survey::ask(channel).await {
-        Ok(status) => status,
-        Err(refusal) if refusal.code() == Code::PermissionDenied => return excluded(),
+    let objection = match survey::ask(channel).await {
+        Ok(status) => recovery::objection(&status, addr, own),
+        Err(refusal) if refusal.code() == Code::PermissionDenied => {
+            Some(Alive::Excluded(addr.to_owned()))
+        }
         Err(_) => return Answer::Silence,
     };
-    let member = |id: &str| status.members.iter().find(|member| member.node_id == id);
-    match member(&status.leader_node_id).filter(|_| status.has_quorum) {
-        None => Answer::Leaderless,
-        Some(_) if member(&own.to_string()).is_none() => excluded(),
-        Some(leader) => Answer::Objection(Alive::Led {
-            name: leader.hostname.clone(),
-            addr: leader.addr.clone(),
-        }),
-    }
+    objection.map_or(Answer::Leaderless, Answer::Objection)
 }
 
 /// Asks the others, then notes where this log parts from theirs. A refusal changes nothing.

@@ -4,18 +4,17 @@ use std::sync::Arc;
 
 use store::{Action, Draft, State};
 use types::cluster::{CLUSTER_NAME, RootCa};
-use types::node::{Availability, Certificate, IssuanceState};
+use types::node::Availability;
 use types::{
-    Annotations, Cluster, ClusterId, ClusterOptions, ClusterSpec, NodeId, NodeRole, SecretBytes,
-    defaults,
+    Annotations, Cluster, ClusterId, ClusterOptions, ClusterSpec, NodeId, SecretBytes, defaults,
 };
 
 use crate::entropy::SystemEntropy;
 use crate::ledger::Ledger;
 use control::ControlError;
-use control::certificate::new_node;
 use control::cluster::fresh_token;
 use control::crud;
+use control::recovery::first_manager;
 
 /// What `init` made before there was a cluster.
 #[derive(Clone)]
@@ -59,24 +58,12 @@ pub async fn bootstrap(
         if of_seed && draft.state().nodes().is_empty() {
             crud::run(
                 draft,
-                Action::Create(own_node(own, &seed.own_chain, seed.availability).into()),
+                Action::Create(first_manager(own, &seed.own_chain, seed.availability).into()),
             )?;
         }
         Ok(())
     };
     ledger.write(edit).await.map_err(|e| e.to_string())
-}
-
-pub(crate) fn own_node(own: NodeId, chain: &[u8], availability: Availability) -> types::Node {
-    let certificate = Certificate {
-        role: NodeRole::Manager,
-        csr: Vec::new(),
-        state: IssuanceState::Issued,
-        err: String::new(),
-        certificate: chain.to_vec(),
-        cn: own.to_string(),
-    };
-    new_node(own, NodeRole::Manager, availability, certificate, 0)
 }
 
 pub(crate) fn cluster(seed: &Seed) -> Cluster {

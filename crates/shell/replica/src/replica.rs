@@ -185,22 +185,13 @@ impl Storage {
         if !self.is_new {
             return Err(StartError::NotEmpty);
         }
-        let (end, membership) = consensus::bootstrap(&founder).0.end()?;
-        let index = end.index;
-        let meta = consensus::SnapshotMeta {
-            index,
-            term,
-            membership,
-        };
+        let (meta, hard_state) = consensus::import(&founder, term);
+        let index = meta.index;
         crate::snapshotter::write_file(&self.snapshots, meta, state)?;
         Ok(self.log.append(LogBatch {
             installed: Some(storage::SnapshotMark { index, term }),
             entries: &[],
-            hard_state: Some(consensus::HardState {
-                term,
-                vote: None,
-                commit: index,
-            }),
+            hard_state: Some(hard_state),
         })?)
     }
 

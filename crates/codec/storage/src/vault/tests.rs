@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 
 use consensus::{Entry, EntryKind, SnapshotMeta};
+use seal::KEY_BYTES;
 
 use super::*;
 use crate::{DiskBudget, EngineLog, EngineLogConfig, LogBatch, LogStore, SnapshotStore};
