@@ -7,6 +7,7 @@ use pki::comeback::{self, Proof};
 use pki::rotation::{Signer, signs_alike};
 use pki::{JoinTokens, NodeChain, RootBundle};
 use store::{Draft, State};
+use types::level::PREVIOUS_KEYS;
 use types::node::{Availability, Certificate, IssuanceState, Membership};
 use types::{Annotations, Cluster, Node, NodeId, NodeRole, NodeSpec, Timestamp, defaults};
 
@@ -150,6 +151,7 @@ pub fn issued(id: NodeId, role: NodeRole, csr: Vec<u8>, chain: Vec<u8>) -> Certi
         err: String::new(),
         certificate: chain,
         cn: id.to_string(),
+        previous_key: Vec::new(),
     }
 }
 
@@ -162,6 +164,21 @@ pub fn store(draft: &mut Draft, id: NodeId, certificate: Certificate) -> Result<
         ..Node::clone(found)
     };
     crud::update(draft, node, State::nodes)
+}
+
+/// Keeps a certificate for a new key, and the key that its node has until the answer arrives.
+pub fn renew(
+    draft: &mut Draft,
+    id: NodeId,
+    mut certificate: Certificate,
+    now: Timestamp,
+) -> Result<Arc<Node>> {
+    let state = draft.state();
+    let node = state.nodes().get(id);
+    if let Some(node) = node.filter(|_| state.feature_level() >= PREVIOUS_KEYS) {
+        certificate.previous_key = comeback::held_key(&node.certificate, now);
+    }
+    store(draft, id, certificate)
 }
 
 /// Adds a node. A machine that got no answer asks again with the same request, and is given the

@@ -101,7 +101,7 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
 
     let record = match object {
         Object::Cluster(row) => Record::Cluster(cluster(row)),
-        Object::Node(row) => Record::Node((&**row).into()),
+        Object::Node(row) => node(row),
         Object::Service(row) => Record::Service((&**row).into()),
         Object::Task(row) => Record::Task(task(row, known(row))),
         Object::Network(row) => Record::Network((&**row).into()),
@@ -155,6 +155,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         _ if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
         Record::Cluster(row) => read_cluster(row)?.into(),
         Record::Node(row) => types::Node::try_from(row)?.into(),
+        Record::NodeRecord(row) => read_node(row)?.into(),
         Record::Task(row) => read_task(row, shared)?.into(),
         Record::Network(row) => types::Network::try_from(row)?.into(),
         Record::Secret(row) => types::Secret::try_from(row)?.into(),
@@ -194,6 +195,22 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
         feature_level: record.feature_level,
         ..Cluster::try_from(cluster)?
     })
+}
+
+fn node(node: &types::Node) -> object_record::Object {
+    match &node.certificate.previous_key[..] {
+        [] => object_record::Object::Node(node.into()),
+        key => object_record::Object::NodeRecord(v1::NodeRecord {
+            node: Some(node.into()),
+            previous_key: Bytes::copy_from_slice(key),
+        }),
+    }
+}
+
+fn read_node(record: v1::NodeRecord) -> Result<types::Node> {
+    let mut node = types::Node::try_from(record.node.ok_or(RecordError::Unknown("node"))?)?;
+    node.certificate.previous_key = record.previous_key.into();
+    Ok(node)
 }
 
 /// Writes an id with its kind.

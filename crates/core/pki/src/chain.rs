@@ -252,6 +252,11 @@ impl NodeChain {
         self.certificates.iter().position(is_signed)
     }
 
+    /// The key of the leaf, DER.
+    pub(crate) fn public_key(&self) -> Option<Vec<u8>> {
+        Some(read(self.leaf()).ok()?.public_key().raw.to_vec())
+    }
+
     fn split(&self) -> (&CertificateDer<'static>, &[CertificateDer<'static>]) {
         self.certificates
             .split_first()

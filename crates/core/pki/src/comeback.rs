@@ -7,11 +7,13 @@
 use std::time::Duration;
 
 use types::meta::Labels;
-use types::{Node, NodeRole, Timestamp};
+use types::node::{Certificate, IssuanceState};
+use types::{Node, NodeRole, NodeState, Timestamp};
 
 use crate::chain::{ChainError, NodeChain, RootBundle, Usage};
 use crate::csr::{CheckedCsr, Csr, CsrError, PrivateKeyPem};
 use crate::identity::Identity;
+use crate::renewal::renew_at;
 use crate::time::human;
 
 /// Label of the cluster: for how many seconds after its certificate's end a worker may come back.
@@ -71,6 +73,27 @@ pub fn request(key: &PrivateKeyPem) -> Result<Csr, CsrError> {
     Csr::signed(key, name)
 }
 
+fn recorded(certificate: &Certificate) -> Option<NodeChain> {
+    NodeChain::parse(&String::from_utf8_lossy(&certificate.certificate)).ok()
+}
+
+/// The key that a node has when it renews the certificate of its record, and keeps if the answer is
+/// lost. One that comes unasked and before its time does so because it lost the last answer too.
+#[must_use]
+pub fn held_key(certificate: &Certificate, now: Timestamp) -> Vec<u8> {
+    let Some(chain) = recorded(certificate) else {
+        return Vec::new();
+    };
+    let is_early = |own: Identity| now < renew_at(own.not_before, own.not_after, 0);
+    let repeats = certificate.state == IssuanceState::Issued
+        && !certificate.previous_key.is_empty()
+        && chain.claimed_identity().is_ok_and(is_early);
+    match repeats {
+        true => certificate.previous_key.clone(),
+        false => chain.public_key().unwrap_or_default(),
+    }
+}
+
 /// A caller that holds the key of a certificate which the cluster once issued.
 #[derive(Clone, Debug)]
 pub struct Proof {
@@ -105,13 +128,15 @@ impl Proof {
     /// [`Refused`] with the reason.
     pub fn admits(&self, node: &Node, grace: Duration, now: Timestamp) -> Result<(), Refused> {
         debug_assert_eq!(node.id, self.identity.node_id);
-        let recorded = NodeChain::parse(&String::from_utf8_lossy(&node.certificate.certificate));
+        // A node that is connected has got its last certificate.
+        let lost_answer = node.status.state != NodeState::Ready
+            && self.csr.has_key(&node.certificate.previous_key);
         // The record is the older of the two after a restore, and where a manager signed its own.
         let supersedes = |chain: NodeChain| {
             let is_older = |recorded: Identity| recorded.not_before < self.identity.not_before;
             !self.csr.is_for(chain.leaf()) && !chain.claimed_identity().is_ok_and(is_older)
         };
-        if recorded.is_ok_and(supersedes) {
+        if !lost_answer && recorded(&node.certificate).is_some_and(supersedes) {
             return Err(Refused::Superseded);
         }
         let by = now.since(self.identity.not_after);

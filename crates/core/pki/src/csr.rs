@@ -156,8 +156,12 @@ impl CheckedCsr {
 
     /// Whether a certificate, DER, is for the key of this request.
     pub(crate) fn is_for(&self, certificate: &[u8]) -> bool {
-        let key = self.public_key.subject_public_key_info();
-        X509Certificate::from_der(certificate).is_ok_and(|(_, c)| c.public_key().raw == key)
+        X509Certificate::from_der(certificate).is_ok_and(|(_, c)| self.has_key(c.public_key().raw))
+    }
+
+    /// Whether this is its key, DER.
+    pub(crate) fn has_key(&self, key: &[u8]) -> bool {
+        self.public_key.subject_public_key_info() == key
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use pki::comeback::{Proof, Refused, request};
+use pki::comeback::{Proof, Refused, held_key, request};
 use pki::csr::CheckedCsr;
 use pki::{CertificateOrder, ChainError, Csr, NodeChain, PrivateKeyPem, RootCa, Serial};
-use types::{ClusterId, Node, NodeId, NodeRole, NodeSpec, Timestamp};
+use types::node::IssuanceState;
+use types::{ClusterId, Node, NodeId, NodeRole, NodeSpec, NodeState, Timestamp};
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
@@ -73,5 +74,26 @@ fn the_limit_holds_for_all_but_managers_and_an_old_copy_is_refused() -> Outcome 
         on(Manager, &issued(&root, Manager, 6)?.0, 7),
         Err(Refused::Superseded)
     );
+    Ok(())
+}
+
+#[test]
+fn a_node_that_lost_the_answers_to_its_last_renewal_is_no_old_copy() -> Outcome {
+    let root = RootCa::generate(day(0), Serial::new([2; 16]))?;
+    let (chain, _, key) = issued(&root, NodeRole::Worker, 5)?;
+    let proof = Proof::check(root.bundle(), &chain, request(&key)?.pem().as_bytes())?;
+    let renewed = |node: &Node, on| -> Outcome<Node> {
+        let mut next = record(NodeRole::Worker, &issued(&root, NodeRole::Worker, on)?.0);
+        next.certificate.state = IssuanceState::Issued;
+        next.certificate.previous_key = held_key(&node.certificate, day(on));
+        Ok(next)
+    };
+    let admits = |node: &Node| proof.admits(node, GRACE, day(9));
+    let mut once = renewed(&record(NodeRole::Worker, &chain), 6)?;
+    assert_eq!(admits(&once), Ok(()));
+    assert_eq!(admits(&renewed(&once, 6)?), Ok(()), "it tried again");
+    assert_eq!(admits(&renewed(&once, 7)?), Err(Refused::Superseded));
+    once.status.state = NodeState::Ready;
+    assert_eq!(admits(&once), Err(Refused::Superseded), "it is connected");
     Ok(())
 }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use types::level::{NEWEST, OLDEST, TYPED_EVICTIONS, TYPED_REASONS};
+use types::level::{NEWEST, OLDEST, PREVIOUS_KEYS, TYPED_EVICTIONS, TYPED_REASONS};
 use types::task::{DISPLACED, Eviction};
 use types::{Task, TaskStatus};
 
@@ -59,6 +59,11 @@ impl State {
                 TYPED_EVICTIONS..=NEWEST
             }
             _ if states_reason(action) => TYPED_REASONS..=NEWEST,
+            Action::Create(Object::Node(node)) | Action::Update(Object::Node(node))
+                if !node.certificate.previous_key.is_empty() =>
+            {
+                PREVIOUS_KEYS..=NEWEST
+            }
             // No wildcard: a new action does not compile before it has a level.
             Action::Create(_)
             | Action::Update(_)

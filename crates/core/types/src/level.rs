@@ -28,6 +28,9 @@ pub const LOCALHOST_PORTS_REFUSAL: &str = "a port on 127.0.0.1 needs feature lev
 /// The root may be replaced, and external authorities may sign: a leader of level 1 does neither.
 pub const ROOT_ROTATION: u32 = 2;
 
+/// A node's record names the key of its certificate before the last.
+pub const PREVIOUS_KEYS: u32 = 2;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = TYPED_EVICTIONS;
 

@@ -283,6 +283,8 @@ pub struct Certificate {
     pub certificate: Vec<u8>,
     /// Common name: the node id.
     pub cn: String,
+    /// The key that the node still has if this certificate never reached it, DER; or empty.
+    pub previous_key: Vec<u8>,
 }
 
 /// Where the issuance of a certificate stands.

@@ -91,7 +91,11 @@ impl<H: Host> Authority<H> {
         let role = certificate::next_role(&self.host.tables(), id).map_err(H::refusal)?;
         certificate::check_suits(role, is_own).map_err(H::refusal)?;
         let signed = self.sign(&cluster, id, role, csr).await?;
-        let node = self.store(&cluster, id, signed).await?;
+        let renew = |draft: &mut Draft| {
+            certificate::check_signer(draft.state(), &cluster)?;
+            certificate::renew(draft, id, signed, H::now())
+        };
+        let node = self.host.commit(renew).await?;
         tracing::info!(node = %id, role = role.name(), "certificate renewed");
         Ok(node)
     }
@@ -123,19 +127,6 @@ impl<H: Host> Authority<H> {
         })?;
         Ok(certificate::issued(id, role, csr, chain.into_bytes()))
     }
-
-    async fn store(
-        &self,
-        signed_in: &Cluster,
-        id: NodeId,
-        signed: Certificate,
-    ) -> Result<Arc<Node>, Status> {
-        let store = |draft: &mut Draft| {
-            certificate::check_signer(draft.state(), signed_in)?;
-            certificate::store(draft, id, signed)
-        };
-        self.host.commit(store).await
-    }
 }
 
 #[tonic::async_trait]
@@ -157,7 +148,11 @@ impl<H: Host> pb::authority_server::Authority for Authority<H> {
         if record == Some(IssuanceState::Rotate) {
             signed.state = IssuanceState::Rotate;
         }
-        let node = self.store(&cluster, id, signed).await?;
+        let store = |draft: &mut Draft| {
+            certificate::check_signer(draft.state(), &cluster)?;
+            certificate::store(draft, id, signed)
+        };
+        let node = self.host.commit(store).await?;
         tracing::info!(node = %id, "a node whose certificate had expired is back");
         let chain = String::from_utf8_lossy(&node.certificate.certificate).into_owned();
         Ok(Response::new(pb::ComeBackResponse { chain }))

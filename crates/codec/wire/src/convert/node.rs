@@ -256,6 +256,7 @@ impl TryFrom<api::Certificate> for Certificate {
             err: status.err,
             certificate: certificate.certificate,
             cn: certificate.cn,
+            previous_key: Vec::new(),
         })
     }
 }

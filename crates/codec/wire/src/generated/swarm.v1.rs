@@ -3840,7 +3840,7 @@ pub struct ObjectRecord {
     /// Of a service that has an update status.
     #[prost(enumeration = "UpdateOrigin", tag = "50")]
     pub update_origin: i32,
-    #[prost(oneof = "object_record::Object", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "object_record::Object", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40")]
     pub object: ::core::option::Option<object_record::Object>,
 }
 /// Nested message and enum types in `ObjectRecord`.
@@ -3867,6 +3867,9 @@ pub mod object_record {
         Extension(super::super::super::docker::swarmkit::v1::Extension),
         #[prost(message, tag = "10")]
         Resource(super::super::super::docker::swarmkit::v1::Resource),
+        /// In place of `node`, where that cannot say it all.
+        #[prost(message, tag = "40")]
+        NodeRecord(super::NodeRecord),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3883,6 +3886,15 @@ pub struct ClusterRecord {
     pub cluster: ::core::option::Option<super::super::docker::swarmkit::v1::Cluster>,
     #[prost(uint32, tag = "2")]
     pub feature_level: u32,
+}
+/// A node with what SwarmKit's message has no field for.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeRecord {
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<super::super::docker::swarmkit::v1::Node>,
+    /// The key that it still has if its last certificate never reached it: SubjectPublicKeyInfo, DER.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub previous_key: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskRecord {

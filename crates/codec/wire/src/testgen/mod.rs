@@ -408,6 +408,7 @@ impl Gen {
             err: self.text(),
             certificate: self.bytes(),
             cn: self.text(),
+            previous_key: Vec::new(),
         }
     }
 }

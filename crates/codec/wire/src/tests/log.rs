@@ -15,7 +15,11 @@ fn object(g: &mut Gen) -> Object {
     let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
     match kind {
         0 => g.cluster().into(),
-        1 => g.node().into(),
+        1 => {
+            let mut node = g.node();
+            node.certificate.previous_key = node.certificate.csr.clone();
+            node.into()
+        }
         2 => g.service().into(),
         3 => g.task().into(),
         4 => g.network().into(),
