@@ -76,6 +76,8 @@ impl Ring {
         let held = &self.protection;
         match wanted.unlock_key == held.unlock_key {
             _ if self.keys.is_empty() => true,
+            // A lock that came and went unseen must not come back when the log is replayed.
+            true if held.unlock_key.is_none() && wanted.version > held.version => true,
             true => leads && wanted.version < held.version,
             false => leads || wanted.version > held.version,
         }

@@ -65,6 +65,18 @@ fn tables_that_catch_up_do_not_bring_an_old_key_back_and_a_leader_is_always_righ
 }
 
 #[test]
+fn a_lock_that_came_and_went_unseen_does_not_come_back_with_a_replay() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate());
+    let vault = Vault::open(dir.path()).unwrap();
+    vault.adopt(&protection(None, 10)).unwrap();
+    vault.follow(&protection(None, 30), false).unwrap();
+    let restarted = Vault::open(dir.path()).unwrap();
+    let passing = protection(Some(&key), 20);
+    restarted.follow(&passing, false).unwrap();
+    assert!(!Vault::open(dir.path()).unwrap().is_locked());
+}
+
+#[test]
 fn no_key_is_given_up_for_a_resealing_that_was_overtaken() {
     let dir = tempfile::tempdir().unwrap();
     let vault = Vault::open(dir.path()).unwrap();
