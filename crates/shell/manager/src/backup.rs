@@ -1,6 +1,7 @@
 //! Takes a backup of the tables, and makes the log of a first manager from one.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use control::{ControlError, recovery};
 use replica::Storage;
@@ -12,6 +13,7 @@ use types::NodeId;
 use wire::backup::Header;
 use wire::swarm::v1::BackupChunk;
 
+use crate::ledger::Ledger;
 use crate::machine::Captured;
 use crate::manager::StartError;
 use crate::quorum::Quorum;
@@ -21,10 +23,39 @@ use crate::{clock, raft};
 /// Pieces that wait for a slow reader; most have 256 KiB.
 const QUEUE: usize = 4;
 
+/// Beside writes, a backup rests this many times as long as it works: it takes a twentieth of one
+/// processor.
+const REST_FACTOR: u32 = 19;
+
+/// A piece that took long has waited for a processor, and its reader does not wait for ever.
+const REST_MAX: Duration = Duration::from_millis(500);
+
+/// The tables count as written to for so long after their last change: longer than a commit takes.
+const BUSY_FOR: Duration = Duration::from_millis(100);
+
 pub(crate) type Chunks = ReceiverStream<Result<BackupChunk, tonic::Status>>;
 
-/// The backup of a state, written as fast as it is read. A state never changes, so no write waits.
-pub(crate) fn chunks(state: Arc<State>, quorum: &dyn Quorum) -> Chunks {
+/// Makes a backup leave the processors to writes.
+struct Pace {
+    version: u64,
+    changed_at: Option<Instant>,
+}
+
+impl Pace {
+    /// How long to rest after a piece that took from `began` to `now`, with the tables at `version`.
+    fn rest(&mut self, began: Instant, now: Instant, version: u64) -> Duration {
+        if std::mem::replace(&mut self.version, version) != version {
+            self.changed_at = Some(now);
+        }
+        match self.changed_at {
+            Some(at) if now < at + BUSY_FOR => ((now - began) * REST_FACTOR).min(REST_MAX),
+            _ => Duration::ZERO,
+        }
+    }
+}
+
+/// The backup of a state, written as it is read. A state never changes, so no write waits.
+pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quorum) -> Chunks {
     let header = Header {
         taken_at: clock::now(),
         term: quorum.standing().term,
@@ -36,8 +67,20 @@ pub(crate) fn chunks(state: Arc<State>, quorum: &dyn Quorum) -> Chunks {
             .collect(),
     };
     let (out, chunks) = mpsc::channel(QUEUE);
-    // The only error is a reader that has gone.
-    let send = move |data| out.blocking_send(Ok(BackupChunk { data })).map_err(drop);
+    let mut pace = Pace {
+        version: state.version(),
+        changed_at: None,
+    };
+    // A reader that stands still keeps no stopped manager's log open.
+    let (ledger, mut began) = (Arc::downgrade(ledger), Instant::now());
+    // The only errors are a reader and a manager that have gone.
+    let send = move |data| {
+        let version = ledger.upgrade().ok_or(())?.state().version();
+        std::thread::sleep(pace.rest(began, Instant::now(), version));
+        let sent = out.blocking_send(Ok(BackupChunk { data })).map_err(drop);
+        began = Instant::now();
+        sent
+    };
     tokio::task::spawn_blocking(move || wire::backup::write(&header, &state, send));
     ReceiverStream::new(chunks)
 }
@@ -77,4 +120,25 @@ pub fn write_log(
     };
     let storage = Storage::open(&dir.raft(), founder.raft_id, dir.vault().keys())?;
     Ok(storage.import(founder, header.term.max(1), &Captured(Arc::new(state)))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_rests_while_the_tables_change_and_only_then() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let mut pace = Pace {
+            version: 7,
+            changed_at: None,
+        };
+        let mut rest = |began, now, version| pace.rest(at(began), at(now), version).as_millis();
+        assert_eq!(rest(0, 2, 7), 0);
+        assert_eq!(rest(2, 4, 8), 38);
+        assert_eq!(rest(42, 43, 8), 19, "the next commit is under way");
+        assert_eq!(rest(200, 202, 8), 0);
+        assert_eq!(rest(202, 900, 9), 500);
+    }
 }

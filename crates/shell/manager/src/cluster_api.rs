@@ -228,7 +228,11 @@ impl pb::cluster_server::Cluster for ClusterApi {
         _: Request<pb::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
         let state = self.control.read().await?;
-        Ok(Response::new(backup::chunks(state, &*self.quorum)))
+        Ok(Response::new(backup::chunks(
+            state,
+            &self.ledger,
+            &*self.quorum,
+        )))
     }
 
     async fn transfer_leadership(
