@@ -11,6 +11,9 @@ use wire::swarm::v1::{StatusRequest, StatusResponse, cluster_client::ClusterClie
 /// Largest answer accepted: the list of all that a benchmark has written.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
+/// Longest wait for the tasks that a benchmark begins with.
+const POPULATE_TIME_MAX: Duration = Duration::from_secs(600);
+
 /// An empty testbed for nodes with pretended containers.
 pub(crate) fn with_executor(executor: &str) -> anyhow::Result<Cluster> {
     Cluster::loopback_with(Binaries::beside_this_program()?, executor)
@@ -121,4 +124,32 @@ pub(crate) async fn running(
         .statuses
         .first()
         .map_or(0, |status| status.running_tasks))
+}
+
+/// A config of 256 bytes.
+pub(crate) fn small_config(name: &str) -> api::ConfigSpec {
+    let annotations = api::Annotations {
+        name: name.to_owned(),
+        ..Default::default()
+    };
+    api::ConfigSpec {
+        annotations: Some(annotations),
+        data: vec![7; 256].into(),
+        ..Default::default()
+    }
+}
+
+/// Forms a cluster whose managers take no tasks, and whose two agents run so many.
+pub(crate) async fn populate(
+    testbed: &mut Cluster,
+    managers: usize,
+    tasks: u64,
+) -> anyhow::Result<()> {
+    testbed.form_with(managers, 2, &["--availability", "drain"])?;
+    let mut client = control(testbed.node(0)).await?;
+    let service = create(&mut client, sleepers("many", "pretended", tasks)).await?;
+    until("all tasks to run", POPULATE_TIME_MAX, async || {
+        Ok((running(&mut client, &service).await? == tasks).then_some(()))
+    })
+    .await
 }

@@ -3,24 +3,18 @@
 //! With `--power-cut` every node is a host of its own on this machine, with its own network link,
 //! and the leader's host loses power: the link falls silent and no connection is closed. That is
 //! the harder case, for nobody is told.
-//!
-//! Each manager gets a write every few milliseconds whether the one before was answered or not,
-//! as many independent clients would send them. Every write has a name of its own, so that at the
-//! end each acknowledged one can be looked for.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use integration::{Cluster, Node};
 use serde::Serialize;
-use tokio::task::JoinSet;
-use tonic::transport::Channel;
-use wire::api::{self, control_client::ControlClient};
+use wire::api;
 
 use crate::cluster::until;
 use crate::figures;
+use crate::steady::{Kept, SteadyWrites};
 use crate::{Format, cluster};
 
 /// Managers; all of them run tasks too.
@@ -28,12 +22,6 @@ const MANAGERS: usize = 3;
 
 /// Tasks of the service whose life is watched.
 const TASKS: u64 = 12;
-
-/// Time between two writes through one manager.
-const WRITE_PERIOD: Duration = Duration::from_millis(20);
-
-/// A write that is not answered by then is given up; it may still be done.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Longest wait for anything in a round; far above every promise, so that misses are measured.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(60);
@@ -80,16 +68,6 @@ struct Report {
     disturbed_tasks: usize,
 }
 
-/// A write that was acknowledged.
-#[derive(Debug, Clone)]
-struct Acknowledged {
-    name: String,
-    sent: Instant,
-    answered: Instant,
-}
-
-type Journal = Arc<Mutex<Vec<Acknowledged>>>;
-
 /// Runs the benchmark and prints what it found.
 ///
 /// # Errors
@@ -107,21 +85,15 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         Ok((cluster::running(&mut client, &service).await? == TASKS).then_some(()))
     })
     .await?;
-    let journal = Journal::default();
-    let mut writers = JoinSet::new();
-    for node in testbed.nodes() {
-        let client = cluster::control(node).await?;
-        writers.spawn(write(client, node.name.clone(), journal.clone()));
-    }
+    let writes = SteadyWrites::start(testbed.nodes()).await?;
     let mut rounds = Vec::new();
     for n in 0..args.rounds {
-        let round = round(&mut testbed, &service, &journal).await;
+        let round = round(&mut testbed, &service, &writes).await;
         let round = round.with_context(|| format!("round {}", n + 1))?;
         eprintln!("round {:>2}: {round:?}", n + 1);
         rounds.push(round);
     }
-    writers.shutdown().await;
-    let mut report = report(rounds, &testbed, &journal).await?;
+    let mut report = report(rounds, writes.finish(testbed.node(0)).await?);
     report.power_cut = args.power_cut;
     figures::print(&report, format, print_table)?;
     ensure!(
@@ -137,46 +109,11 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sends a write every now and then, until the task is aborted.
-async fn write(client: ControlClient<Channel>, writer: String, journal: Journal) {
-    let mut ticks = tokio::time::interval(WRITE_PERIOD);
-    let mut in_flight = JoinSet::new();
-    for number in 0_u64.. {
-        ticks.tick().await;
-        while in_flight.try_join_next().is_some() {}
-        let name = format!("{writer}-{number}");
-        in_flight.spawn(write_one(client.clone(), name, journal.clone()));
-    }
-}
-
-async fn write_one(mut client: ControlClient<Channel>, name: String, journal: Journal) {
-    let annotations = api::Annotations {
-        name: name.clone(),
-        ..Default::default()
-    };
-    let spec = api::ConfigSpec {
-        annotations: Some(annotations),
-        data: vec![7; 256].into(),
-        ..Default::default()
-    };
-    let sent = Instant::now();
-    let request = client.create_config(api::CreateConfigRequest { spec: Some(spec) });
-    if let Ok(Ok(_)) = tokio::time::timeout(WRITE_TIME_MAX, request).await {
-        let done = Acknowledged {
-            name,
-            sent,
-            answered: Instant::now(),
-        };
-        lock(&journal).push(done);
-    }
-}
-
-/// The journal is only ever appended to, so a writer that panicked left it whole.
-fn lock(journal: &Journal) -> std::sync::MutexGuard<'_, Vec<Acknowledged>> {
-    journal.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-async fn round(testbed: &mut Cluster, service: &str, journal: &Journal) -> anyhow::Result<Round> {
+async fn round(
+    testbed: &mut Cluster,
+    service: &str,
+    writes: &SteadyWrites,
+) -> anyhow::Result<Round> {
     let dead = until("a leader that all agree on", ROUND_TIME_MAX, async || {
         let leader = cluster::leader(testbed, 0).await?;
         let agree = cluster::leader(testbed, 1).await? == leader;
@@ -192,15 +129,7 @@ async fn round(testbed: &mut Cluster, service: &str, journal: &Journal) -> anyho
     let is_dead = Instant::now();
 
     let written = until("a write after the death", ROUND_TIME_MAX, async || {
-        let after = |a: &&Acknowledged| a.sent > is_dead;
-        let answers = lock(journal)
-            .iter()
-            .rev()
-            .take(1_000)
-            .filter(after)
-            .map(|a| a.answered)
-            .min();
-        Ok(answers)
+        Ok(writes.first_answer_after(is_dead))
     })
     .await?;
     let moved = until(
@@ -259,40 +188,22 @@ async fn tasks(via: &Node, service: &str) -> anyhow::Result<BTreeMap<String, Str
         .collect())
 }
 
-async fn report(
-    rounds: Vec<Round>,
-    testbed: &Cluster,
-    journal: &Journal,
-) -> anyhow::Result<Report> {
-    let acknowledged: BTreeSet<_> = lock(journal).iter().map(|a| a.name.clone()).collect();
-    let stored = until("the list of all writes", ROUND_TIME_MAX, async || {
-        let mut client = cluster::control(testbed.node(0)).await?;
-        let listed = client
-            .list_configs(api::ListConfigsRequest::default())
-            .await?
-            .into_inner();
-        let names = listed
-            .configs
-            .into_iter()
-            .filter_map(|c| Some(c.spec?.annotations?.name));
-        Ok(Some(names.collect::<BTreeSet<_>>()))
-    })
-    .await?;
+fn report(rounds: Vec<Round>, kept: Kept) -> Report {
     let writes = spread(rounds.iter().map(|r| r.write_secs));
     // A leader without tasks has none to move: it had just come back.
     let moving = rounds.iter().filter(|r| r.moved_tasks > 0);
     let moves = spread(moving.map(|r| r.moved_secs));
-    Ok(Report {
+    Report {
         power_cut: false,
         write_secs_median: writes.0,
         write_secs_max: writes.1,
         moved_secs_median: moves.0,
         moved_secs_max: moves.1,
-        acknowledged: acknowledged.len(),
-        lost: acknowledged.difference(&stored).count(),
+        acknowledged: kept.acknowledged,
+        lost: kept.lost,
         disturbed_tasks: rounds.iter().map(|r| r.disturbed_tasks).sum(),
         rounds,
-    })
+    }
 }
 
 /// Median and longest.

@@ -4,16 +4,20 @@
 //! processes of the directory where `swarm-bench` is, on loopback, in bounded time, and leaves
 //! nothing behind.
 
+mod backup;
 mod cluster;
 mod converge;
 mod docker;
 mod etcd;
 mod failover;
 mod figures;
+mod restore;
 mod scale;
 mod scheduler;
 mod sealing;
 mod stages;
+mod steady;
+mod upgrade;
 mod writes;
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -56,6 +60,12 @@ enum Benchmark {
     Scale(scale::Args),
     /// Kills the leader again and again under steady writes.
     Failover(failover::Args),
+    /// Takes backups of a large cluster, in turns with none: what they cost the writes.
+    Backup(backup::Args),
+    /// Restores a large cluster, in turns with a start of the manager that gave the backup.
+    Restore(restore::Args),
+    /// Replaces the managers of the last release one at a time: how long writes pause.
+    Upgrade(upgrade::Args),
     /// Starts containers through a service, and through the engine's API alone.
     Docker(docker::Args),
 }
@@ -74,6 +84,9 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Converge(args) => runtime.block_on(Box::pin(converge::run(&args, cli.format))),
         Benchmark::Scale(args) => runtime.block_on(Box::pin(scale::run(&args, cli.format))),
         Benchmark::Failover(args) => runtime.block_on(Box::pin(failover::run(&args, cli.format))),
+        Benchmark::Backup(args) => runtime.block_on(Box::pin(backup::run(&args, cli.format))),
+        Benchmark::Restore(args) => runtime.block_on(Box::pin(restore::run(&args, cli.format))),
+        Benchmark::Upgrade(args) => runtime.block_on(Box::pin(upgrade::run(&args, cli.format))),
         Benchmark::Docker(args) => runtime.block_on(Box::pin(docker::run(&args, cli.format))),
     }
 }

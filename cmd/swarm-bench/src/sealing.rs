@@ -14,7 +14,8 @@ use seal::{Key, Sealer};
 use serde::Serialize;
 use storage::{EngineLog, EngineLogConfig, Keys, LogBatch, LogStore};
 
-use crate::{Format, figures};
+use crate::Format;
+use crate::figures::{self, median};
 
 /// Appends of one turn.
 const APPENDS: u32 = 100;
@@ -67,12 +68,6 @@ fn append(log: &mut EngineLog, entry: &mut Entry) -> anyhow::Result<()> {
         entries: std::slice::from_ref(entry),
         ..LogBatch::default()
     })?)
-}
-
-fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<_> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
 /// Runs it in the directory for temporary files.

@@ -1,0 +1,155 @@
+//! Steady writes through every manager, and when each was acknowledged.
+//!
+//! Each manager gets a write every few milliseconds whether the one before was answered or not,
+//! as many independent clients would send them. Every write has a name of its own, so that at the
+//! end each acknowledged one can be looked for.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use integration::Node;
+use tokio::task::JoinSet;
+use tonic::transport::Channel;
+use wire::api::{self, control_client::ControlClient};
+
+use crate::cluster::{self, until};
+
+/// Time between two writes through one manager.
+const WRITE_PERIOD: Duration = Duration::from_millis(20);
+
+/// A write that is not answered by then is given up; it may still be done.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Longest wait for the list of all writes.
+const LIST_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// A write that was acknowledged.
+#[derive(Debug, Clone)]
+struct Acknowledged {
+    name: String,
+    sent: Instant,
+    answered: Instant,
+}
+
+type Journal = Arc<Mutex<Vec<Acknowledged>>>;
+
+/// What has become of the writes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Kept {
+    pub(crate) acknowledged: usize,
+    /// Acknowledged, and not there at the end.
+    pub(crate) lost: usize,
+}
+
+/// Writes that go on until they are finished.
+pub(crate) struct SteadyWrites {
+    journal: Journal,
+    writers: JoinSet<()>,
+}
+
+impl SteadyWrites {
+    /// Begins to write through these managers.
+    pub(crate) async fn start(managers: &[Node]) -> anyhow::Result<Self> {
+        let (journal, mut writers) = (Journal::default(), JoinSet::new());
+        for node in managers {
+            let client = cluster::control(node).await?;
+            writers.spawn(write(client, node.name.clone(), journal.clone()));
+        }
+        Ok(Self { journal, writers })
+    }
+
+    /// When the first of the writes that were sent after `moment` was acknowledged.
+    pub(crate) fn first_answer_after(&self, moment: Instant) -> Option<Instant> {
+        let journal = lock(&self.journal);
+        let recent = journal.iter().rev().take_while(|a| a.answered > moment);
+        recent.filter(|a| a.sent > moment).map(|a| a.answered).min()
+    }
+
+    /// The longest time without an acknowledgement between `since` and now.
+    pub(crate) fn longest_pause(&self, since: Instant) -> Duration {
+        let answers = lock(&self.journal).iter().map(|a| a.answered).collect();
+        longest_gap(since, answers, Instant::now())
+    }
+
+    /// Stops writing, and looks for all that was acknowledged.
+    pub(crate) async fn finish(mut self, via: &Node) -> anyhow::Result<Kept> {
+        self.writers.shutdown().await;
+        let stored = until("the list of all writes", LIST_TIME_MAX, async || {
+            let mut client = cluster::control(via).await?;
+            let listed = client.list_configs(api::ListConfigsRequest::default());
+            let configs = listed.await?.into_inner().configs.into_iter();
+            let names = configs.filter_map(|c| Some(c.spec?.annotations?.name));
+            Ok(Some(names.collect::<BTreeSet<_>>()))
+        })
+        .await?;
+        let journal = lock(&self.journal);
+        Ok(Kept {
+            acknowledged: journal.len(),
+            lost: journal.iter().filter(|a| !stored.contains(&a.name)).count(),
+        })
+    }
+}
+
+fn longest_gap(since: Instant, mut moments: Vec<Instant>, until: Instant) -> Duration {
+    moments.retain(|moment| (since..until).contains(moment));
+    moments.extend([since, until]);
+    moments.sort_unstable();
+    let gaps = moments.windows(2).map(|pair| pair[1] - pair[0]);
+    gaps.max().unwrap_or_default()
+}
+
+/// Sends a write every now and then, until the task is aborted.
+async fn write(client: ControlClient<Channel>, writer: String, journal: Journal) {
+    let mut ticks = tokio::time::interval(WRITE_PERIOD);
+    let mut in_flight = JoinSet::new();
+    for number in 0_u64.. {
+        ticks.tick().await;
+        while in_flight.try_join_next().is_some() {}
+        let name = format!("{writer}-{number}");
+        in_flight.spawn(write_one(client.clone(), name, journal.clone()));
+    }
+}
+
+async fn write_one(mut client: ControlClient<Channel>, name: String, journal: Journal) {
+    let spec = Some(cluster::small_config(&name));
+    let sent = Instant::now();
+    let request = client.create_config(api::CreateConfigRequest { spec });
+    if let Ok(Ok(_)) = tokio::time::timeout(WRITE_TIME_MAX, request).await {
+        // Timed under the lock, so that the journal is in the order of the answers.
+        let mut journal = lock(&journal);
+        journal.push(Acknowledged {
+            name,
+            sent,
+            answered: Instant::now(),
+        });
+    }
+}
+
+/// The journal is only ever appended to, so a writer that panicked left it whole.
+fn lock(journal: &Journal) -> MutexGuard<'_, Vec<Acknowledged>> {
+    journal.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_counts_at_the_beginning_in_the_middle_and_at_the_end() {
+        let start = Instant::now();
+        let at = |secs| start + Duration::from_secs(secs);
+        let gap = |answers: &[u64]| {
+            longest_gap(
+                at(10),
+                answers.iter().map(|secs| at(*secs)).collect(),
+                at(20),
+            )
+            .as_secs()
+        };
+        assert_eq!(gap(&[1, 16, 18]), 6);
+        assert_eq!(gap(&[11, 18]), 7);
+        assert_eq!(gap(&[12, 99]), 8);
+        assert_eq!(gap(&[]), 10);
+    }
+}
