@@ -153,3 +153,9 @@ pub(crate) async fn populate(
     })
     .await
 }
+
+/// CPU time of all nodes so far.
+pub(crate) fn cpu_secs(testbed: &Cluster) -> anyhow::Result<f64> {
+    let pids = (0..testbed.nodes().len()).map(|node| testbed.pid(node));
+    pids.map(|pid| integration::cpu_secs(pid?)).sum()
+}

@@ -96,7 +96,7 @@ async fn step(
     limit: Duration,
 ) -> anyhow::Result<Step> {
     let entries = cluster::status(testbed.node(leader)).await?.commit_index;
-    let cpu = cpu_secs(testbed)?;
+    let cpu = cluster::cpu_secs(testbed)?;
     let start = Instant::now();
     let service = cluster::create(client, cluster::sleepers(name, "pretended", tasks)).await?;
     let created = start.elapsed();
@@ -112,16 +112,10 @@ async fn step(
         created_secs: created.as_secs_f64(),
         running_secs: running.as_secs_f64(),
         tasks_per_sec: tasks as f64 / running.as_secs_f64(),
-        cpu_secs: cpu_secs(testbed)? - cpu,
+        cpu_secs: cluster::cpu_secs(testbed)? - cpu,
         leader_rss_mib: mib(resident_bytes(testbed.pid(leader)?)?),
         log_entries: cluster::status(testbed.node(leader)).await?.commit_index - entries,
     })
-}
-
-/// CPU time of all nodes so far.
-fn cpu_secs(testbed: &Cluster) -> anyhow::Result<f64> {
-    let pids = (0..testbed.nodes().len()).map(|node| testbed.pid(node));
-    pids.map(|pid| integration::cpu_secs(pid?)).sum()
 }
 
 fn print_table(r: &Report) {

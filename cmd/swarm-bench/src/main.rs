@@ -4,6 +4,7 @@
 //! processes of the directory where `swarm-bench` is, on loopback, in bounded time, and leaves
 //! nothing behind.
 
+mod api;
 mod backup;
 mod cluster;
 mod converge;
@@ -11,6 +12,7 @@ mod docker;
 mod etcd;
 mod failover;
 mod figures;
+mod fleet;
 mod restore;
 mod scale;
 mod scheduler;
@@ -66,6 +68,8 @@ enum Benchmark {
     Restore(restore::Args),
     /// Replaces the managers of the last release one at a time: how long writes pause.
     Upgrade(upgrade::Args),
+    /// Asks Docker's Engine API of a large cluster, as many docker commands do.
+    Api(api::Args),
     /// Starts containers through a service, and through the engine's API alone.
     Docker(docker::Args),
 }
@@ -87,6 +91,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Backup(args) => runtime.block_on(Box::pin(backup::run(&args, cli.format))),
         Benchmark::Restore(args) => runtime.block_on(Box::pin(restore::run(&args, cli.format))),
         Benchmark::Upgrade(args) => runtime.block_on(Box::pin(upgrade::run(&args, cli.format))),
+        Benchmark::Api(args) => runtime.block_on(Box::pin(api::run(&args, cli.format))),
         Benchmark::Docker(args) => runtime.block_on(Box::pin(docker::run(&args, cli.format))),
     }
 }

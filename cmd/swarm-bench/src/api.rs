@@ -1,0 +1,222 @@
+//! `swarm-bench api`: Docker's Engine API of three managers with many pretended nodes.
+//!
+//! First many commands create a service each and wait for it. Then there are many services of one
+//! task, and the long lists are read. The requests are the docker command's; the command itself
+//! would take more of the processors than the managers do.
+
+mod client;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use clap::ValueEnum;
+use futures_util::future::try_join_all;
+use integration::{Cluster, Rig};
+use serde::Serialize;
+use serde::de::IgnoredAny;
+
+use crate::figures::{self, median};
+use crate::{Format, cluster, fleet};
+use client::{Client, POLL_PERIOD};
+
+const MANAGERS: usize = 3;
+
+/// Tasks of each service that is waited for.
+const REPLICAS: usize = 3;
+
+/// Clients that make the many services.
+const CREATORS: usize = 6;
+
+/// How often each list is read.
+const TURNS: usize = 7;
+
+/// Longest wait for the containers of all services.
+const RUNNING_TIME_MAX: Duration = Duration::from_secs(600);
+
+const SERVICE_LS: &str = "/services?status=true";
+const PS: &str = "/containers/json";
+
+/// Arguments.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Pretended nodes.
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..))]
+    nodes: u16,
+    /// Commands that wait at once, spread over the managers.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    commands: u16,
+    /// Further services, of one task each.
+    #[arg(long, default_value_t = 10_000)]
+    services: usize,
+    /// Read the list of services from this too, in turns.
+    #[arg(long, value_enum)]
+    peer: Option<Peer>,
+}
+
+/// What is measured beside it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Peer {
+    /// A stock engine in swarm mode on a host of its own, whose services have no tasks. Needs root.
+    Docker,
+}
+
+/// What the waiting commands cost the managers together.
+#[derive(Debug, Serialize)]
+struct Waiting {
+    looks_per_sec: f64,
+    cores: f64,
+    /// Had every answer come at once, so that each command looked five times a second.
+    cores_at_full_rate: f64,
+}
+
+/// A list, from the request to the last byte; the median of the turns.
+#[derive(Debug, Serialize)]
+struct List {
+    what: &'static str,
+    rows: usize,
+    secs: f64,
+}
+
+/// What was measured.
+#[derive(Debug, Serialize)]
+struct Report {
+    nodes: u16,
+    commands: u16,
+    waiting: Waiting,
+    lists: Vec<List>,
+}
+
+/// Runs the benchmark and prints what it found.
+///
+/// # Errors
+/// If the cluster does not form, a request is refused, or tasks do not run in time.
+pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
+    let mut testbed = cluster::with_executor("sim")?;
+    let sockets = form(&mut testbed)?;
+    let fleet = fleet::join(&testbed, args.nodes).await?;
+    let waiting = wait_at_once(&testbed, &sockets, args.commands).await?;
+    create_many(&sockets[0], args.services, 1).await?;
+    let containers = args.services + usize::from(args.commands) * REPLICAS;
+    cluster::until("all containers", RUNNING_TIME_MAX, async || {
+        Ok((read(&sockets[0], PS).await?.1 == containers).then_some(()))
+    })
+    .await?;
+    let stock = match args.peer {
+        Some(Peer::Docker) => Some(stock_engine(args.services).await?),
+        None => None,
+    };
+    let leader = cluster::leader(&testbed, 0).await?;
+    let [leader, follower] = [leader, leader + 1].map(|n| sockets[n % MANAGERS].as_path());
+    let mut lists = vec![
+        ("service ls, leader", leader, SERVICE_LS),
+        ("service ls, follower", follower, SERVICE_LS),
+        ("ps, leader", leader, PS),
+        ("ps, follower", follower, PS),
+    ];
+    if let Some((_, socket)) = &stock {
+        lists.push(("service ls, stock engine", socket, SERVICE_LS));
+    }
+    let report = Report {
+        nodes: args.nodes,
+        commands: args.commands,
+        waiting,
+        lists: read_in_turns(&lists).await?,
+    };
+    fleet.stop().await;
+    figures::print(&report, format, print_table)
+}
+
+/// Managers that take no tasks; returns their sockets, which have the cluster view.
+fn form(testbed: &mut Cluster) -> anyhow::Result<Vec<PathBuf>> {
+    let mut sockets = Vec::new();
+    for n in 0..MANAGERS {
+        let socket = testbed.dir().join(format!("view{n}.sock"));
+        let api = format!("--api=unix://{},cluster", socket.display());
+        let flags = ["--availability=drain", &api];
+        match n {
+            0 => testbed.form_with(1, 0, &flags)?,
+            _ => drop(testbed.join(0, integration::Role::Manager, &flags)?),
+        }
+        sockets.push(socket);
+    }
+    Ok(sockets)
+}
+
+async fn wait_at_once(
+    testbed: &Cluster,
+    sockets: &[PathBuf],
+    commands: u16,
+) -> anyhow::Result<Waiting> {
+    let command = async |(number, socket): (u16, &PathBuf)| {
+        let mut client = Client::connect(socket).await?;
+        let id = client.create(&format!("w{number}"), REPLICAS).await?;
+        client.wait(&id, REPLICAS).await
+    };
+    let (start, before) = (Instant::now(), cluster::cpu_secs(testbed)?);
+    let looks = try_join_all((0..commands).zip(sockets.iter().cycle()).map(command)).await?;
+    let (took, used) = (start.elapsed(), cluster::cpu_secs(testbed)? - before);
+    let looks = f64::from(looks.iter().sum::<u32>());
+    Ok(Waiting {
+        looks_per_sec: looks / took.as_secs_f64(),
+        cores: used / took.as_secs_f64(),
+        cores_at_full_rate: used / looks * f64::from(commands) / POLL_PERIOD.as_secs_f64(),
+    })
+}
+
+async fn create_many(socket: &Path, services: usize, replicas: usize) -> anyhow::Result<()> {
+    let creator = async |first: usize| {
+        let mut client = Client::connect(socket).await?;
+        for number in (first..services).step_by(CREATORS) {
+            client.create(&format!("s{number}"), replicas).await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all((0..CREATORS).map(creator)).await.map(drop)
+}
+
+/// A swarm of one stock engine with so many services, and its socket.
+async fn stock_engine(services: usize) -> anyhow::Result<(Rig, PathBuf)> {
+    let missing = Rig::missing().unwrap_or_default();
+    ensure!(missing.is_empty(), "a stock engine {missing}");
+    let rig = Rig::up(1)?;
+    let (engine, addr) = (rig.engine(1)?, rig.address(1));
+    engine.ok(&format!("docker swarm init --advertise-addr {addr}"))?;
+    create_many(&engine.0, services, 0).await?;
+    Ok((rig, engine.0))
+}
+
+/// Seconds until a list is there, and its rows.
+async fn read(socket: &Path, path: &str) -> anyhow::Result<(f64, usize)> {
+    let start = Instant::now();
+    let list = Client::connect(socket).await?.get(path).await?;
+    let took = start.elapsed();
+    let rows: Vec<IgnoredAny> = serde_json::from_slice(&list)?;
+    Ok((took.as_secs_f64(), rows.len()))
+}
+
+async fn read_in_turns(lists: &[(&'static str, &Path, &str)]) -> anyhow::Result<Vec<List>> {
+    let mut times = vec![Vec::new(); lists.len()];
+    for _ in 0..TURNS {
+        for ((_, socket, path), times) in lists.iter().zip(&mut times) {
+            times.push(read(socket, path).await?);
+        }
+    }
+    let list = |(&(what, ..), times): (&(&'static str, _, _), Vec<(f64, usize)>)| List {
+        what,
+        rows: times.last().map_or(0, |(_, rows)| *rows),
+        secs: median(times.iter().map(|(secs, _)| *secs)),
+    };
+    Ok(lists.iter().zip(times).map(list).collect())
+}
+
+fn print_table(r: &Report) {
+    println!("{MANAGERS} managers, {} pretended nodes", r.nodes);
+    println!(
+        "{} waiting commands: {:.2} cores at {:.0} looks a second, {:.2} at their full rate",
+        r.commands, r.waiting.cores, r.waiting.looks_per_sec, r.waiting.cores_at_full_rate
+    );
+    for List { what, rows, secs } in &r.lists {
+        println!("{what:26}{secs:6.3} s for {rows} rows");
+    }
+}
