@@ -68,6 +68,13 @@ fn leader_changes_repeat_no_slot_of_a_job_and_none_of_an_update() {
     assert_eq!(times, (Some(&12), Some(&2)));
 }
 
+/// Six tasks before the backup and four after it; only the three on lost managers are placed again.
+#[test]
+fn workers_keep_the_tasks_that_a_restored_backup_knows() {
+    let text = scenario!(all_managers_are_lost_and_a_backup_is_restored);
+    assert_eq!(run(text, text).get("task assigned"), Some(&13));
+}
+
 /// Histories shift with what takes part in them: each scenario must still reach its situation.
 #[test]
 fn scenarios_reach_what_they_are_about() {
@@ -112,6 +119,40 @@ fn scenarios_reach_what_they_are_about() {
             &["container never healthy", "update completes"],
         ),
     ];
+    reach(situations);
+}
+
+#[test]
+fn scenarios_of_upkeep_reach_what_they_are_about() {
+    reach(&[
+        (
+            scenario!(the_root_is_replaced_while_machines_are_away),
+            &[
+                "a rotation is taken back",
+                "a rotation replaces one that settles",
+                "a rotation ends",
+            ],
+        ),
+        (
+            scenario!(the_unlock_key_changes_while_a_manager_is_off),
+            &[
+                "a manager is unlocked with the key from before",
+                "crash during a change of keys",
+            ],
+        ),
+        (
+            scenario!(all_managers_are_lost_and_a_backup_is_restored),
+            &[
+                "a restore is refused",
+                "a restore loses writes",
+                "a locked cluster is restored",
+                "nodes that a backup did not know are admitted",
+            ],
+        ),
+    ]);
+}
+
+fn reach(situations: &[(&str, &[&str])]) {
     for (text, marks) in situations {
         let reached = run(text, text);
         for mark in *marks {
@@ -152,6 +193,7 @@ scenarios! {
     a_manager_that_lost_its_log_joins_as_another_member,
     a_port_goes_from_one_service_to_another,
     a_sick_leader_stops_nothing,
+    all_managers_are_lost_and_a_backup_is_restored,
     all_managers_restart_at_once,
     an_update_goes_on_over_leader_changes,
     an_update_that_cannot_run_is_rolled_back,
@@ -167,5 +209,7 @@ scenarios! {
     nodes_that_were_away_follow_an_update_one_after_another,
     nothing_is_made_twice_when_no_node_fits,
     tasks_of_a_worker_that_was_cut_off_are_replaced_and_cleared_away,
+    the_root_is_replaced_while_machines_are_away,
+    the_unlock_key_changes_while_a_manager_is_off,
     two_of_three_managers_are_away,
 }

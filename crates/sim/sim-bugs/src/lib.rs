@@ -142,6 +142,28 @@ bugs! {
     AdmitAnyProgram,
     /// A forced manager is taken to have had the whole log.
     BelieveForced,
+    /// A rotation of the root does not wait for nodes that are away.
+    RotatePastAbsent,
+    /// A rotation ends when trust changes, before every node has heard of that.
+    NeverSettle,
+    /// A second rotation forgets the bridge of the first.
+    OneBridge,
+    /// A node reports a certificate and a root that its disk did not take.
+    ReportUnstored,
+    /// A locked manager starts without its keys.
+    StartLocked,
+    /// Old data keys are given up before everything is sealed with the new one.
+    DropKeyEarly,
+    /// Tables that catch up bring an older unlock key back.
+    FollowOldTables,
+    /// A new unlock key brings no new data key.
+    KeepDataKey,
+    /// A backup holds what the leader has only proposed.
+    BackUpHead,
+    /// A restore asks only the first manager of its backup whether the cluster lives.
+    AskOneManager,
+    /// Nodes give up their tasks when their cluster is restored.
+    ForgetOnRestore,
 }
 
 #[cfg(test)]

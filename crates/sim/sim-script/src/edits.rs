@@ -320,6 +320,21 @@ pub fn rotate(draft: &mut Draft, rng: &mut Rng) -> Edited {
     settings::update(draft, &id, version, Some(spec), rotation, rng).map(drop)
 }
 
+/// Managers are locked with a new key, or no more.
+pub fn autolock(draft: &mut Draft, locks: bool, rng: &mut Rng) -> Edited {
+    let Some(cluster) = draft.state().cluster().cloned() else {
+        return Ok(());
+    };
+    let mut spec = cluster.spec.clone();
+    spec.auto_lock_managers = locks;
+    let rotation = KeyRotation {
+        manager_unlock_key: locks,
+        ..KeyRotation::default()
+    };
+    let (id, version) = (cluster.id.to_string(), cluster.meta.version);
+    settings::update(draft, &id, version, Some(spec), rotation, rng).map(drop)
+}
+
 // Secrets and configs.
 
 /// How a service names a secret.

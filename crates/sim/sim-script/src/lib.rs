@@ -9,6 +9,7 @@ pub mod rng;
 pub mod scenario;
 pub mod schedule;
 pub mod spec_text;
+mod upkeep;
 
 pub use params::Params;
 pub use rng::Rng;

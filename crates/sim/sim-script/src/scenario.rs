@@ -16,6 +16,7 @@ use std::str::FromStr;
 use crate::params::Params;
 use crate::rng::{Rng, mix};
 use crate::schedule::{self, Step};
+use crate::upkeep;
 
 /// A cluster and what is done to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +42,12 @@ impl Scenario {
             chaos: chaos.unwrap_or(params.chaos),
             ..params
         };
-        let steps = schedule::from_seed(&mut Rng::new(mix(seed) ^ 0xfa01), &params);
+        let mut steps = schedule::from_seed(&mut Rng::new(mix(seed) ^ 0xfa01), &params);
+        steps.extend(upkeep::from_seed(
+            &mut Rng::new(mix(seed) ^ 0xfa02),
+            &params,
+        ));
+        steps.sort_by_key(|s| s.at);
         Self {
             seed,
             params,

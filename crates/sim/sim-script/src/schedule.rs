@@ -164,6 +164,21 @@ acts! {
     RotateConfig = "rotate-config",
     /// A service as the text says: `NAME key=value …`.
     Service = "service",
+    /// The cluster is given a new root. Every manager must be an agent too.
+    RotateRoot = "rotate-root",
+    /// A rotation of the root is taken back.
+    AbortRotation = "abort-rotation",
+    /// Managers are locked with a new unlock key. One that starts waits a while for its operator.
+    NewUnlockKey = "new-unlock-key",
+    /// Managers are locked no more.
+    EndAutolock = "end-autolock",
+    /// A backup is taken.
+    BackUp = "back-up",
+    /// Somebody tries to restore the newest backup although the managers are there.
+    TryRestore = "try-restore",
+    /// The machines of all managers are lost, and after `ms` the newest backup is restored. Nothing
+    /// happens without one whose root the nodes can follow.
+    Restore = "restore",
 }
 
 /// Something that is done at a moment.

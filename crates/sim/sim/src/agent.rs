@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dispatcher::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId};
+use sim_keys::Identity;
 use sim_script::params::{MS, SEC};
 use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
 use types::{Node, NodeId, Resources, TaskId, TaskState, TaskStatus};
 use worker::{Attempt, Change, Command, Effect, Input, StoredTask, Worker, Write};
 
 use crate::bugs::Bug;
-use crate::identity::Identity;
 use crate::node::Thing;
 use crate::show::short;
 use crate::world::{AgentEvent, Event, World};
@@ -34,8 +34,8 @@ pub(crate) enum ToManager {
 /// What a manager sends to an agent over a link.
 #[derive(Debug)]
 pub(crate) enum ToAgent {
-    /// A session message of the session of this name, with the node's record.
-    Session(String, Arc<Node>),
+    /// A session message of the session of this name, with the node's record and the root.
+    Session(String, Arc<Node>, Vec<u8>),
     Certificate(Identity),
     /// Assignments of a stream, which has this number among those of the link, made when the
     /// tables were at this version.
@@ -115,7 +115,7 @@ pub(crate) struct Agent {
     unsynced: Vec<Write>,
     back_off: u64,
     wake: Option<u64>,
-    description: Arc<NodeDescription>,
+    pub(crate) description: Arc<NodeDescription>,
 }
 
 impl Agent {
@@ -158,6 +158,7 @@ impl World {
             },
             resources,
             engine: own_engine(),
+            tls_info: self.identities.trust.as_ref().and_then(|t| t.report(node)),
             ..NodeDescription::default()
         };
         self.agents.push(Agent {
@@ -189,6 +190,12 @@ impl World {
     }
 
     pub(crate) fn boot_agent(&mut self, at: usize) {
+        if self
+            .host_on(at)
+            .is_some_and(|h| self.hosts[h].safe.is_locked())
+        {
+            return;
+        }
         let agent = &mut self.agents[at];
         if agent.worker.is_some() || agent.removed || (agent.lost && self.calm) {
             return;
@@ -210,6 +217,7 @@ impl World {
     /// The agent's process ends; what it started goes on.
     pub(crate) fn kill_agent(&mut self, at: usize) {
         self.drop_link(at, false);
+        self.forget_credentials(at);
         let half = self.rng.chance(5_000);
         let agent = &mut self.agents[at];
         agent.worker = None;
@@ -443,7 +451,7 @@ impl World {
     }
 
     /// Plants a bug: an empty complete set.
-    fn forget_everything(&mut self, at: usize) {
+    pub(crate) fn forget_everything(&mut self, at: usize) {
         let message = worker::Assignments {
             complete: true,
             results_in: "1".into(),
@@ -473,14 +481,15 @@ impl World {
             return;
         };
         match answer {
-            ToAgent::Session(name, record) => match &side.session {
-                Some(known) if *known != name => self.drop_link(at, true),
-                Some(_) => self.hear_of_itself(at, &record),
-                None => {
-                    self.session_opens(at, name);
-                    self.hear_of_itself(at, &record);
+            ToAgent::Session(name, record, root) => {
+                match &side.session {
+                    Some(known) if *known != name => return self.drop_link(at, true),
+                    Some(_) => {}
+                    None => self.session_opens(at, name),
                 }
-            },
+                self.hear_of_root(at, &root);
+                self.hear_of_itself(at, &record);
+            }
             ToAgent::Certificate(new) => self.new_certificate(at, new),
             ToAgent::Assignments { .. } => {}
             ToAgent::Heartbeat(period) => {
@@ -621,7 +630,7 @@ impl World {
         let wanted = truth.is_some_and(|t| {
             t.node_id == Some(agent.node) && t.is_active() && t.desired_state < TaskState::Shutdown
         });
-        if wanted && !ended {
+        if wanted && !ended && !self.oracle.is_overtaken(task) {
             let text = format!("a{at} stops task {task}, which is to run there");
             self.violate("O6", text);
         }

@@ -30,6 +30,14 @@ struct Watcher {
     seen: u64,
 }
 
+impl Clients {
+    /// They begin anew with a cluster that was restored at this version.
+    pub(crate) fn rewind(&mut self, version: u64) {
+        self.read = version;
+        self.watchers.iter_mut().for_each(|w| w.seen = version);
+    }
+}
+
 impl World {
     pub(crate) fn start_clients(&mut self) {
         self.after(SEC, Event::Read);
@@ -57,12 +65,12 @@ impl World {
         }
     }
 
-    fn read_from(&mut self, at: usize) {
+    pub(crate) fn read_from(&mut self, at: usize) -> ReadId {
         let id = ReadId(self.number());
         let floor = self.oracle.newest_ack.max(self.clients.read);
         let trusting = self.bug == Some(Bug::StaleRead);
         let Some(process) = self.process(at) else {
-            return;
+            return id;
         };
         process.reads.insert(id, floor);
         if trusting {
@@ -70,6 +78,7 @@ impl World {
         } else {
             self.raft(at, Input::ReadIndex { id });
         }
+        id
     }
 
     /// A read barrier of a client was answered; false if it was of somebody else.
@@ -91,6 +100,9 @@ impl World {
         }
         self.clients.read = self.clients.read.max(version);
         self.mark("read");
+        if self.recovery.asked == Some(id) {
+            self.back_up(at);
+        }
         true
     }
 

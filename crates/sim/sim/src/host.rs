@@ -14,6 +14,8 @@ use consensus::{
 use invariants::Position;
 use leadership::HISTORY_CHANGES_MAX;
 use sim_disk::{Disk, changes_members};
+use sim_keys::{Identity, Safe};
+use sim_oracle::hash_of;
 use sim_script::params::{MS, SEC};
 use sim_script::rng::{fold, mix};
 use store::{Commit, History, State, Transaction};
@@ -22,9 +24,7 @@ use types::NodeId;
 use crate::bugs::Bug;
 use crate::clock::Clock;
 use crate::damage::StateCopy;
-use crate::identity::Identity;
 use crate::leader::{LeadershipId, Leading};
-use crate::oracle::hash_of;
 use crate::world::{Event, ManagerEvent, TICK, World};
 
 /// How often a full disk is looked at again, as the shell does.
@@ -39,6 +39,7 @@ pub(crate) struct Host {
     pub(crate) node: NodeId,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
+    pub(crate) safe: Safe,
     pub(crate) process: Option<Process>,
     /// Counts starts, so that events of an earlier process are not delivered to a later one.
     pub(crate) start: u64,
@@ -147,6 +148,7 @@ impl Host {
             node,
             clock,
             disk: Disk::default(),
+            safe: Safe::default(),
             process: None,
             start: 0,
             paused_until: 0,
@@ -215,10 +217,10 @@ impl World {
 
     pub(crate) fn boot_manager(&mut self, at: usize) {
         let (seed, bug, now) = (self.seed, self.bug, self.now);
-        let host = &mut self.hosts[at];
-        if host.process.is_some() || host.gone || (host.lost && self.calm) {
+        if !self.is_to_start(at) || !self.read_keys(at) {
             return;
         }
+        let host = &mut self.hosts[at];
         host.start += 1;
         host.level_max = host
             .level_max
@@ -271,6 +273,7 @@ impl World {
         let Some(process) = host.process.take() else {
             return;
         };
+        self.close_safe(at);
         if !process.waiting.is_empty() {
             self.mark("crash with writes that wait");
         }
@@ -392,6 +395,8 @@ impl World {
             self.roles(at);
             self.raise_level(at);
             self.hear_of_forced(at);
+            self.protect(at);
+            self.drive_rotation(at);
         }
         let full = self.hosts[at].full_until > self.now;
         if full && (self.now / TICK).is_multiple_of(10) && self.leads(at) {
@@ -568,6 +573,7 @@ impl World {
             persist.absorb(later);
         }
         process.writing = Some(persist);
+        self.seal(at);
         let mut delay = self.rng.between(0, disk_max);
         if slow && !calm {
             delay += self.rng.between(SEC, 4 * SEC);

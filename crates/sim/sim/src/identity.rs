@@ -1,20 +1,20 @@
 //! Certificates of machines: how they get them, and what they show with every call.
 //!
-//! Nothing is signed: a certificate is what it says, and its serial number stands for the
-//! signature. Who gets which and what it is let do are decided by the functions of the real
-//! authority and the real gate. Validity goes by true time, as it does where clocks are right:
-//! machines whose clocks are wrong are told so before they join.
+//! Who gets which and what it is let do are decided by the functions of the real authority and the
+//! real gate. Validity goes by true time, as it does where clocks are right: machines whose clocks
+//! are wrong are told so before they join.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use control::certificate;
-use invariants::{Certificate, Certificates, Hearsay, Proof, admitted};
+use invariants::{Proof, admitted};
 use policy::{Call, ClusterFacts, Decision, Forwarded, Peer, Standing, Subject};
+use sim_keys::Identity;
+use sim_script::edits::Edited;
 use sim_script::params::SEC;
 use store::{Draft, State};
 use types::node::IssuanceState;
-use types::{ClusterId, Entropy, Node, NodeId, NodeRole, Timestamp, defaults};
+use types::{ClusterId, Entropy, Node, NodeId, NodeRole, defaults};
 
 use crate::agent::{ToAgent, ToManager};
 use crate::bugs::Bug;
@@ -24,12 +24,6 @@ use crate::world::{AgentEvent, World};
 /// Pause before a certificate that was asked for is asked for again.
 const ASKS_AGAIN: u64 = 10 * SEC;
 
-/// Certificates out of use that somebody may still show.
-const OLD_MAX: usize = 64;
-
-/// A certificate begins this long before it is handed out (the authority's number).
-const BACKDATED: Duration = Duration::from_secs(3_600);
-
 /// What agents call, by its row in the table.
 pub(crate) const SESSION: &str = "/docker.swarmkit.v1.Dispatcher/Session";
 pub(crate) const ASSIGNMENTS: &str = "/docker.swarmkit.v1.Dispatcher/Assignments";
@@ -37,88 +31,16 @@ pub(crate) const HEARTBEAT: &str = "/docker.swarmkit.v1.Dispatcher/Heartbeat";
 pub(crate) const REPORT: &str = "/docker.swarmkit.v1.Dispatcher/UpdateTaskStatus";
 pub(crate) const RENEW: &str = "/docker.swarmkit.v1.NodeCA/IssueNodeCertificate";
 
-/// A certificate with the beginning of its validity.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Identity {
-    pub(crate) certificate: Certificate,
-    pub(crate) not_before: Timestamp,
-}
-
-/// Every certificate and who holds it.
-#[derive(Debug)]
-pub(crate) struct Identities {
-    pub(crate) cluster: ClusterId,
-    held: BTreeMap<NodeId, Identity>,
-    /// Out of use: renewed since, or of nodes that were removed.
-    pub(crate) old: Vec<Identity>,
-    pub(crate) issued: Certificates,
-    /// Join tokens that were rotated away.
-    pub(crate) old_tokens: Vec<String>,
-    pub(crate) hearsay: Hearsay,
-    serial: u64,
-}
-
-impl Identities {
-    pub(crate) fn new(cluster: ClusterId) -> Self {
-        Self {
-            cluster,
-            held: BTreeMap::new(),
-            old: Vec::new(),
-            issued: Certificates::default(),
-            old_tokens: Vec::new(),
-            hearsay: Hearsay::default(),
-            serial: 0,
-        }
-    }
-
-    /// What a machine holds.
-    pub(crate) fn of(&self, node: NodeId) -> Option<Identity> {
-        self.held.get(&node).copied()
-    }
-
-    /// The role in the certificate of a machine.
-    pub(crate) fn role(&self, node: NodeId) -> Option<NodeRole> {
-        Some(self.held.get(&node)?.certificate.subject.role)
-    }
-
-    fn sign(
-        &mut self,
-        (node_id, role): (NodeId, NodeRole),
-        life: Duration,
-        now: Timestamp,
-    ) -> Identity {
-        self.serial += 1;
-        let subject = Subject {
-            node_id,
-            role,
-            cluster_id: self.cluster,
-        };
-        Identity {
-            certificate: Certificate {
-                serial: self.serial,
-                subject,
-                not_after: now.plus(life),
-            },
-            not_before: now.minus(BACKDATED),
-        }
-    }
-
-    /// A machine has another certificate from now on, or none.
-    pub(crate) fn hold(&mut self, node: NodeId, new: Option<Identity>) {
-        let old = match new {
-            Some(new) => self.held.insert(node, new),
-            None => self.held.remove(&node),
-        };
-        self.old.extend(old);
-        let surplus = self.old.len().saturating_sub(OLD_MAX);
-        self.old.drain(..surplus);
-    }
-}
-
 /// How long certificates live.
 fn life(tables: &State) -> Duration {
     let life = tables.cluster().and_then(|c| c.spec.ca.node_cert_expiry);
     life.unwrap_or(defaults::NODE_CERT_EXPIRY)
+}
+
+/// Whether what was signed with these tables may be stored.
+pub(crate) fn signs_as_before(draft: &Draft, tables: &State) -> Edited {
+    let check = |cluster| certificate::check_signer(draft.state(), cluster);
+    tables.cluster().map(AsRef::as_ref).map_or(Ok(()), check)
 }
 
 /// What a manager knows of its cluster.
@@ -150,9 +72,14 @@ impl ClusterFacts for ManagerFacts<'_> {
 
 impl World {
     /// A machine that belongs to the cluster from its beginning.
-    pub(crate) fn found_identity(&mut self, node: NodeId, role: NodeRole, life: Duration) {
+    pub(crate) fn found_identity(
+        &mut self,
+        tables: &State,
+        (node, role): (NodeId, NodeRole),
+        life: Duration,
+    ) {
         let now = self.time();
-        let new = self.identities.sign((node, role), life, now);
+        let new = self.identities.sign(tables, (node, role), life, now);
         self.identities.issued.founded(new.certificate);
         self.identities.hold(node, Some(new));
     }
@@ -169,7 +96,9 @@ impl World {
             return None;
         };
         let now = self.time();
-        let new = self.identities.sign((node, role), life(&tables), now);
+        let new = self
+            .identities
+            .sign(&tables, (node, role), life(&tables), now);
         let given = (new.certificate, Proof::Token(token));
         let verdict = self.identities.issued.issued(&tables, given, now);
         self.judge(verdict);
@@ -274,18 +203,24 @@ impl World {
             Some(Bug::OldRole) => old.certificate.subject.role,
             _ => role,
         };
-        let new = self.identities.sign((node, role), life(&tables), now);
+        let new = self
+            .identities
+            .sign(&tables, (node, role), life(&tables), now);
         let proof = Proof::Certificate(old.certificate.serial);
         let given = (new.certificate, proof);
         let verdict = self.identities.issued.issued(&tables, given, now);
         self.judge(verdict);
+        let kept = self.identities.record(new);
         let Some(leading) = self.leading(at) else {
             return;
         };
         let mut draft = Draft::new(leading.proposer.head(), clock);
-        let chain = new.certificate.serial.to_string().into_bytes();
-        let kept = certificate::issued(node, role, Vec::new(), chain);
-        if certificate::store(&mut draft, node, kept).is_ok() {
+        let is_current = signs_as_before(&draft, &tables).is_ok();
+        self.mark_if(
+            !is_current,
+            "a certificate signed before a step of a rotation",
+        );
+        if is_current && certificate::renew(&mut draft, node, kept, now).is_ok() {
             self.accept(at, draft, Waiter::Certificate(link, new));
             self.wake_pipeline(at, 0);
         }
@@ -364,6 +299,7 @@ impl World {
             "certificate with another role",
         );
         self.identities.hold(node, Some(new));
+        self.keep_credentials(at);
         let due = self.renewal_moment(node);
         let agent = &mut self.agents[at];
         (agent.renew_at, agent.certificate_differs) = (due, false);

@@ -9,6 +9,7 @@ use consensus::{Input, ProposalId, Role};
 use leadership::level::Rise;
 use leadership::stages::{self, StageKind};
 use leadership::{Limits, Pipeline, Proposer};
+use pki::rotation::Rotator;
 use sim_script::params::MS;
 use store::{Draft, Plan, State};
 use types::{Entropy, Timestamp};
@@ -49,6 +50,7 @@ pub(crate) struct Leading {
     pub(crate) proposer: Proposer,
     pub(crate) serving: Serving,
     pub(crate) rise: Rise,
+    pub(crate) rotator: Rotator,
     pipeline: Pipeline,
     wake_at: Option<Timestamp>,
     busy: bool,
@@ -132,6 +134,7 @@ impl World {
             proposer: Proposer::new(term, state.clone(), wire::log::encode_transaction, LIMITS),
             serving: Serving::new((term, own), members, &state, now),
             rise: Rise::new(crate::upgrades::GRACE),
+            rotator: Rotator::default(),
             pipeline: Pipeline::new(Arc::new(stages::make), state, now),
             wake_at: Some(Timestamp::ZERO),
             busy: false,
@@ -195,7 +198,7 @@ impl World {
         let waiter = match waiter {
             Waiter::Api { serial, .. } => Waiter::Api {
                 serial,
-                hash: crate::oracle::hash_of(&data),
+                hash: sim_oracle::hash_of(&data),
             },
             other => other,
         };

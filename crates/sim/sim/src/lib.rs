@@ -19,22 +19,24 @@ mod identity;
 mod intruder;
 mod leader;
 mod link;
+mod locks;
 mod look;
 mod marks;
 mod members;
 mod node;
 mod operator;
-mod oracle;
 mod queue;
+mod restores;
+mod roots;
 mod run;
 mod serving;
-mod show;
 mod snapshot;
 mod told;
 mod upgrades;
 mod world;
 
 use sim_bugs as bugs;
+use sim_oracle::show;
 
 pub use bugs::{BUGS, Bug};
 pub use look::{CONVERGED_WITHIN, QUIET};

@@ -148,6 +148,10 @@ impl World {
         let Some(leader) = self.leader() else {
             return Err(Violation::new("L2", "nobody leads"));
         };
+        if !self.recovery.is_done() {
+            let text = "nodes that a backup did not know are left out, or lost ones left in";
+            return Err(Violation::new("B3", text));
+        }
         if !self.operator.is_done() {
             let text = "an operator has not taken back yet what he did for a while";
             return Err(Violation::new("L1", text));
@@ -166,6 +170,8 @@ impl World {
         as_desired(state)?;
         self.is_level(self.clock(leader))?;
         self.members_settled()?;
+        self.roots_settled()?;
+        self.keys_settled()?;
         for (at, agent) in self.agents.iter().enumerate() {
             if agent.removed || agent.lost {
                 continue;

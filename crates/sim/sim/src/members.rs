@@ -8,6 +8,7 @@ use consensus::{
 };
 use leadership::roles;
 use sim_disk::Disk;
+use sim_keys::Safe;
 use sim_script::params::SEC;
 use sim_script::rng::mix;
 use store::Draft;
@@ -253,7 +254,7 @@ impl World {
     pub(crate) fn manager_leaves(&mut self, at: usize) {
         self.end_leadership(at, "removed");
         let host = &mut self.hosts[at];
-        (host.process, host.gone) = (None, true);
+        (host.process, host.gone, host.safe) = (None, true, Safe::default());
         self.mark("a removed manager stops");
         self.note(("m", at), 3, || "was removed and stops".into());
     }
@@ -274,7 +275,7 @@ impl World {
             let may = machine.is_none_or(|a| a.worker.is_some() && !a.removed);
             // It starts one when its certificate says so.
             let certified = self.identities.role(node) == Some(NodeRole::Manager);
-            if !runs && may && certified {
+            if !runs && may && certified && !self.recovery.is_lost {
                 self.mark("a promoted node starts a manager");
                 self.new_host(node);
             }
@@ -340,6 +341,8 @@ impl World {
         let (node, clock) = (self.hosts[at].node, self.hosts[at].clock.clone());
         let new = self.hosts.len();
         self.hosts.push(Host::new(new, node, clock));
+        // The keys stay, for the log that is set aside.
+        self.hosts[new].safe = std::mem::take(&mut self.hosts[at].safe);
         self.after(down, Event::BootManager(new));
     }
 

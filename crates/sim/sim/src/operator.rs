@@ -17,6 +17,7 @@ use wire::swarm::v1::RebalanceRequest;
 
 use crate::bugs::Bug;
 use crate::host::Waiter;
+use crate::identity::signs_as_before;
 use crate::world::World;
 
 /// What operators remember.
@@ -46,16 +47,16 @@ impl World {
         let mut nodes: Vec<_> = managers.map(|n| (n, NodeRole::Manager)).collect();
         let workers = self.agents.iter().map(|a| (a.node, NodeRole::Worker));
         nodes.extend(workers.filter(|(n, _)| !self.hosts.iter().any(|h| h.node == *n)));
-        let Some(leading) = self.leading(at) else {
-            return;
-        };
-        if leading.proposer.head().cluster().is_some() {
+        let head = self.head(at);
+        if head.cluster().is_some() {
             return;
         }
-        let mut draft = Draft::new(leading.proposer.head(), clock);
-        let mut actions = vec![Action::Create(Object::from(edits::cluster(
-            &mut rng, cluster, &params,
-        )))];
+        let mut draft = Draft::new(&head, clock);
+        let mut cluster = edits::cluster(&mut rng, cluster, &params);
+        if let Some(trust) = &self.identities.trust {
+            trust.found(&mut cluster);
+        }
+        let mut actions = vec![Action::Create(Object::from(cluster))];
         let create =
             |(id, role): (NodeId, NodeRole)| Action::Create(Object::from(node(id, role, &mut rng)));
         actions.extend(nodes.into_iter().map(create));
@@ -92,6 +93,11 @@ impl World {
         } else if self.calm {
             return;
         }
+        match step.act {
+            Act::TryRestore => return self.try_restore(),
+            Act::Restore => return self.lose_all_managers(step.ms * MS),
+            _ => {}
+        }
         let Some(at) = self.leader() else {
             return self.mark("operator finds no leader");
         };
@@ -108,6 +114,14 @@ impl World {
             Act::Rebalance => self.rebalance(at),
             Act::Rotate => self.rotate_tokens(at, &mut rng),
             Act::RotateAll => self.rotate_everything(at, &mut rng),
+            Act::RotateRoot | Act::AbortRotation => {
+                self.rotate_root(at, step.act == Act::AbortRotation);
+            }
+            Act::NewUnlockKey | Act::EndAutolock => {
+                let (locks, mut rng) = (step.act == Act::NewUnlockKey, Rng::new(step.at));
+                self.edit(at, |draft| edits::autolock(draft, locks, &mut rng));
+            }
+            Act::BackUp => self.recovery.asked = Some(self.read_from(at)),
             Act::UpdateTwice | Act::RollBackTwice => {
                 for _ in 0..2 {
                     self.edit_service(at, step, &mut rng);
@@ -119,7 +133,7 @@ impl World {
     }
 
     /// The newest tables of a leader, committed or not.
-    fn head(&mut self, at: usize) -> State {
+    pub(crate) fn head(&mut self, at: usize) -> State {
         let head = self.leading(at).map(|l| l.proposer.head().clone());
         head.unwrap_or_default()
     }
@@ -282,8 +296,15 @@ impl World {
             given.certificate.subject.node_id,
             given.certificate.subject.role,
         );
-        let new = node(id, role, rng);
-        self.edit(at, |draft| crud::create(draft, new, State::nodes).map(drop));
+        let mut new = node(id, role, rng);
+        if self.identities.trust.is_some() {
+            new.certificate = self.identities.record(given);
+        }
+        let tables = self.process(at).map(|p| p.state.clone());
+        self.edit(at, |draft| {
+            signs_as_before(draft, &tables.unwrap_or_default())?;
+            crud::create(draft, new, State::nodes).map(drop)
+        });
         self.new_agent(id);
         if role == NodeRole::Manager {
             self.new_host(id);

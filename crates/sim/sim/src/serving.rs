@@ -187,7 +187,7 @@ impl World {
             Effect::SendSession { stream, message } => {
                 if let Some(link) = serving.streams.get(&stream).copied() {
                     let session = message.session.to_string();
-                    let told = ToAgent::Session(session, message.node.clone());
+                    let told = ToAgent::Session(session, message.node, message.root_ca);
                     self.deliver_to_agent(at, link, told);
                 }
                 self.take_later(at, epoch, stream);
@@ -405,7 +405,11 @@ impl World {
                 };
                 let tables = self.leading(at).map(|l| l.serving.view.clone());
                 let tables = tables.unwrap_or_default();
-                self.identities.hearsay.said(&tables, node, &updates);
+                // After a restore a task may be another node's than before.
+                let settled = updates
+                    .chunks(1)
+                    .filter(|u| !self.oracle.is_overtaken(u[0].0));
+                settled.for_each(|update| self.identities.hearsay.said(&tables, node, update));
                 self.feed(
                     at,
                     Input::UpdateStatus {

@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use invariants::{Verdict, Violation};
+use sim_keys::{Identities, Trust};
+use sim_oracle::Oracle;
 use sim_script::params::{MS, Params, SEC};
 use sim_script::rng::{Rng, fold, mix};
 use sim_script::scenario::Scenario;
 use sim_script::schedule::{Act, Step};
+use store::State;
 use types::{ClusterId, NodeId, NodeRole, Timestamp, defaults};
 
 use crate::agent::{Agent, ToAgent, ToManager};
@@ -15,12 +18,11 @@ use crate::bugs::Bug;
 use crate::clients::Clients;
 use crate::clock::Clock;
 use crate::host::{Host, ProposalOutcome, Waiter};
-use crate::identity::Identities;
 use crate::leader::{LeadershipId, Planned};
 use crate::link::Packet;
 use crate::operator::Operator;
-use crate::oracle::Oracle;
 use crate::queue::Queue;
+use crate::restores::Recovery;
 use crate::snapshot::SnapshotFile;
 
 /// When simulated time begins: a moment of 2023.
@@ -38,6 +40,10 @@ pub(crate) enum Event {
     BootManager(usize),
     /// Somebody puts the copy of a manager's state back.
     RestoreCopy(usize),
+    /// An operator gives a locked manager its key.
+    Unlock(usize),
+    /// A backup is restored.
+    Restore,
     /// A packet between managers arrives.
     Packet(Box<Packet>),
     /// An agent's call arrives at a manager.
@@ -129,6 +135,7 @@ pub(crate) struct World {
     pub(crate) operator: Operator,
     pub(crate) clients: Clients,
     pub(crate) identities: Identities,
+    pub(crate) recovery: Recovery,
     /// Pairs of managers between which nothing passes in this direction.
     pub(crate) cut: BTreeSet<(usize, usize)>,
     /// Pairs of agent and manager between which nothing passes.
@@ -170,7 +177,8 @@ impl World {
             oracle: Oracle::default(),
             operator: Operator::default(),
             clients: Clients::default(),
-            identities: Identities::new(ClusterId::MAX),
+            identities: Identities::new(ClusterId::MAX, None),
+            recovery: Recovery::default(),
             cut: BTreeSet::new(),
             agent_cut: BTreeSet::new(),
             dead_links: BTreeSet::new(),
@@ -194,28 +202,21 @@ impl World {
     }
 
     fn populate(&mut self, scenario: &Scenario) {
-        self.identities = Identities::new(ClusterId::random(&mut self.rng));
-        let life = Duration::from_micros(self.params.certificate_life);
+        // Only a rotation looks at signatures.
+        let rotates = scenario.steps.iter().any(|s| s.act == Act::RotateRoot);
+        let trust = rotates.then(|| Trust::new(self.seed, self.bug));
+        self.identities = Identities::new(ClusterId::random(&mut self.rng), trust);
+        let (life, tables) = (self.certificate_life(), State::default());
         for at in 0..self.params.managers {
             let clock = self.new_clock();
             let node = NodeId::random(&mut self.rng);
             let at = usize::try_from(at).unwrap_or(0);
             self.hosts.push(Host::new(at, node, clock));
-            // Without an agent here nobody renews what the machine has.
-            let combined = self.params.combined > 0;
-            let lasts = if combined {
-                life
-            } else {
-                defaults::NODE_CERT_EXPIRY
-            };
-            self.found_identity(node, NodeRole::Manager, lasts);
-            if combined {
-                self.new_agent(node);
-            }
+            self.found_manager(&tables, node);
         }
         for _ in 0..self.params.agents {
             let node = NodeId::random(&mut self.rng);
-            self.found_identity(node, NodeRole::Worker, life);
+            self.found_identity(&tables, (node, NodeRole::Worker), life);
             self.new_agent(node);
         }
         self.found_cluster();
@@ -224,6 +225,22 @@ impl World {
         }
         self.after(SEC, Event::Look);
         self.start_clients();
+    }
+
+    fn certificate_life(&self) -> Duration {
+        Duration::from_micros(self.params.certificate_life)
+    }
+
+    /// The machine of a manager that signs its own certificate, from these tables.
+    pub(crate) fn found_manager(&mut self, tables: &State, node: NodeId) {
+        let manager = (node, NodeRole::Manager);
+        if self.params.combined > 0 {
+            self.found_identity(tables, manager, self.certificate_life());
+            self.new_agent(node);
+        } else {
+            // Without an agent here nobody renews what the machine has.
+            self.found_identity(tables, manager, defaults::NODE_CERT_EXPIRY);
+        }
     }
 
     /// Prints every event through `show` from now on.
@@ -346,6 +363,8 @@ impl World {
             Event::Manager(at, start, event) => self.manager_event(at, start, event),
             Event::BootManager(at) => self.boot_manager(at),
             Event::RestoreCopy(at) => self.restore_copy(at),
+            Event::Unlock(at) => self.unlock(at),
+            Event::Restore => self.restore(),
             Event::Packet(packet) => self.packet(*packet),
             Event::ToManager(at, link, call) => self.at_manager(at, link, *call),
             Event::ToAgent(at, link, answer) => self.at_agent(at, link, *answer),
@@ -358,6 +377,8 @@ impl World {
             Event::Look => {
                 self.after(SEC, Event::Look);
                 self.look_after_managers();
+                self.look_after_roots();
+                self.tidy_up_after_restore();
                 self.check_files();
                 self.check_copies();
                 self.check_pipeline();

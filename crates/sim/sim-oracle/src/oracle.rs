@@ -1,14 +1,16 @@
 //! The one true history of a cluster: what was committed, in which order, and what clients know
 //! of it. Every manager is compared with it, and every transaction is checked once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use invariants::{Checker, Replication, Verdict, Violation, first_difference};
 use sim_script::rng::{fold, mix};
 use store::{Change, Commit, State};
-use types::Timestamp;
+use types::{Task, TaskId, TaskState, Timestamp};
+
+use crate::backup::Backup;
 
 /// Versions between two comparisons of whole tables.
 const FULL_COMPARISON_EVERY: u64 = 128;
@@ -45,7 +47,7 @@ enum Answer {
 
 /// The true history.
 #[derive(Default)]
-pub(crate) struct Oracle {
+pub struct Oracle {
     checker: Checker,
     facts: Vec<Fact>,
     empty: State,
@@ -55,12 +57,14 @@ pub(crate) struct Oracle {
     lines: u64,
     /// What is remembered of the members of the log.
     pub members: Replication,
+    /// Tasks of which nodes were told more than a backup that was restored knows.
+    overtaken: BTreeSet<TaskId>,
     /// Newest version that a client was told of.
     pub newest_ack: u64,
 }
 
 /// Hash of an encoded transaction.
-pub(crate) fn hash_of(data: &Bytes) -> u64 {
+pub fn hash_of(data: &Bytes) -> u64 {
     data.chunks(8).fold(data.len() as u64, |hash, chunk| {
         let mut word = [0; 8];
         word[..chunk.len()].copy_from_slice(chunk);
@@ -70,12 +74,12 @@ pub(crate) fn hash_of(data: &Bytes) -> u64 {
 
 impl Oracle {
     /// The newest committed tables.
-    pub(crate) fn state(&self) -> &State {
+    pub fn state(&self) -> &State {
         self.facts.last().map_or(&self.empty, |f| &f.state)
     }
 
     /// What is remembered of the cluster's past.
-    pub(crate) fn checker(&self) -> &Checker {
+    pub fn checker(&self) -> &Checker {
         &self.checker
     }
 
@@ -85,7 +89,7 @@ impl Oracle {
 
     /// The line of these tables. Those that equal the ones of a line, indexes and all, give way to
     /// them and belong to it; others begin a line of their own.
-    pub(crate) fn line(&mut self, state: &mut State) -> u64 {
+    pub fn line(&mut self, state: &mut State) -> u64 {
         let fact = place(state.version()).and_then(|v| self.facts.get_mut(v));
         let Some(fact) = fact else { return 0 };
         match &fact.replayed {
@@ -106,19 +110,14 @@ impl Oracle {
     }
 
     /// What a transaction with this hash made of the tables of this line, once that is known.
-    pub(crate) fn replayed(
-        &self,
-        line: u64,
-        version: u64,
-        hash: u64,
-    ) -> Option<(State, Arc<Commit>)> {
+    pub fn replayed(&self, line: u64, version: u64, hash: u64) -> Option<(State, Arc<Commit>)> {
         let fact = self.fact(version).filter(|f| f.hash == hash)?;
         let known = fact.replayed.as_ref().filter(|r| r.line == line)?;
         Some((known.state.clone(), known.commit.clone()?))
     }
 
     /// Remembers what the newest entry that a manager took from the log made of tables of a line.
-    pub(crate) fn remember(&mut self, line: u64, state: &State, commit: &Arc<Commit>) {
+    pub fn remember(&mut self, line: u64, state: &State, commit: &Arc<Commit>) {
         let fact = place(commit.version).and_then(|v| self.facts.get_mut(v));
         if let Some(fact) = fact.filter(|f| f.replayed.is_none()) {
             fact.replayed = Some(Replayed {
@@ -134,7 +133,7 @@ impl Oracle {
     ///
     /// # Errors
     /// If managers differ, or the transaction broke an invariant.
-    pub(crate) fn applied(
+    pub fn applied(
         &mut self,
         hash: u64,
         (commit, state): (&Commit, &State),
@@ -181,7 +180,7 @@ impl Oracle {
     ///
     /// # Errors
     /// If they are not what was committed.
-    pub(crate) fn restored(&mut self, state: &State) -> Verdict {
+    pub fn restored(&mut self, state: &State) -> Verdict {
         let version = state.version();
         let fact = place(version).and_then(|v| self.facts.get_mut(v));
         let Some(fact) = fact else {
@@ -202,11 +201,56 @@ impl Oracle {
         Ok(())
     }
 
+    /// The tables as they were committed at a version.
+    pub(crate) fn at(&self, version: u64) -> Option<&State> {
+        self.fact(version).map(|fact| &fact.state)
+    }
+
+    /// What was committed after a backup is lost, and a new log begins with tables made from it.
+    pub fn rewind(&mut self, backup: &Backup, restored: &State) {
+        let (version, lost) = (backup.tables.version(), self.state().clone());
+        assert_eq!(
+            restored.version(),
+            version + 1,
+            "B1: a restore is one write"
+        );
+        let orders = |task: &Task| {
+            // A task of a global service has its node before that is told.
+            let is_told = task.status.state >= TaskState::Assigned;
+            (task.node_id, is_told, task.desired_state)
+        };
+        let is_overtaken = |task: &&Arc<Task>| {
+            let newest = lost.tasks().get(task.id);
+            newest.is_none_or(|newest| orders(newest) != orders(task))
+        };
+        let tasks = backup.tables.tasks().iter();
+        self.overtaken
+            .extend(tasks.filter(is_overtaken).map(|t| t.id));
+        self.facts.truncate(place(version).map_or(0, |at| at + 1));
+        self.facts.push(Fact {
+            hash: 0,
+            state: restored.clone(),
+            seen: 0,
+            replayed: None,
+        });
+        self.by_hash.retain(|_, at| *at <= version);
+        let kept = &self.by_hash;
+        self.answers
+            .retain(|_, (hash, answer)| *answer == Answer::Refused || kept.contains_key(hash));
+        self.checker = backup.checker.clone();
+        (self.members, self.newest_ack) = (Replication::default(), version);
+    }
+
+    /// Whether a node may have orders for this task that a restore has lost.
+    pub fn is_overtaken(&self, task: TaskId) -> bool {
+        self.overtaken.contains(&task)
+    }
+
     /// R11: a watcher that has seen everything up to a version is shown this next.
     ///
     /// # Errors
     /// If something is left out, comes again, or is not what was committed.
-    pub(crate) fn watched(&self, seen: u64, commit: &Commit) -> Verdict {
+    pub fn watched(&self, seen: u64, commit: &Commit) -> Verdict {
         let version = commit.version;
         if version != seen + 1 {
             let text = format!("a watch that has seen {seen} is shown {version}");
@@ -223,7 +267,7 @@ impl Oracle {
     ///
     /// # Errors
     /// If it is not.
-    pub(crate) fn acknowledged(&mut self, serial: u64, hash: u64) -> Verdict {
+    pub fn acknowledged(&mut self, serial: u64, hash: u64) -> Verdict {
         self.answers.insert(serial, (hash, Answer::Acknowledged));
         let version = self.by_hash.get(&hash).copied();
         self.newest_ack = self.newest_ack.max(version.unwrap_or(0));
@@ -234,7 +278,7 @@ impl Oracle {
     ///
     /// # Errors
     /// If it did.
-    pub(crate) fn refused(&mut self, serial: u64, hash: u64) -> Verdict {
+    pub fn refused(&mut self, serial: u64, hash: u64) -> Verdict {
         self.answers.insert(serial, (hash, Answer::Refused));
         self.check_answer(serial)
     }
@@ -243,12 +287,12 @@ impl Oracle {
     ///
     /// # Errors
     /// The first answer that was wrong.
-    pub(crate) fn check_answers(&self) -> Verdict {
+    pub fn check_answers(&self) -> Verdict {
         self.answers.keys().try_for_each(|s| self.check_answer(*s))
     }
 
     /// Writes that were acknowledged.
-    pub(crate) fn acknowledged_count(&self) -> usize {
+    pub fn acknowledged_count(&self) -> usize {
         let told = self.answers.values();
         told.filter(|a| a.1 == Answer::Acknowledged).count()
     }
@@ -287,7 +331,7 @@ fn seen_of(commit: &Commit) -> u64 {
     commit.changes.iter().fold(start, one)
 }
 
-fn same(rule: &'static str, state: &State, truth: &State) -> Verdict {
+pub(crate) fn same(rule: &'static str, state: &State, truth: &State) -> Verdict {
     match first_difference(state, truth) {
         None => Ok(()),
         Some(what) => {

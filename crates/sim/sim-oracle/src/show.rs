@@ -4,13 +4,13 @@ use dispatcher::{AssignmentChange, Assignments, Item, ItemId};
 use store::{Action, Object};
 
 /// The last characters of an id: the first ones of random ids are much alike.
-pub(crate) fn short(id: impl std::fmt::Display) -> String {
+pub fn short(id: impl std::fmt::Display) -> String {
     let text = id.to_string();
     text[text.len().saturating_sub(5)..].to_owned()
 }
 
 /// An action.
-pub(crate) fn action(action: &Action) -> String {
+pub fn action(action: &Action) -> String {
     match action {
         Action::Create(object) => format!("create {}", object_name(object)),
         Action::Update(object) => format!("update {}", object_name(object)),
@@ -57,7 +57,7 @@ fn object_name(object: &Object) -> String {
 }
 
 /// What an agent is told.
-pub(crate) fn assignments(message: &Assignments) -> String {
+pub fn assignments(message: &Assignments) -> String {
     let one = |change: &AssignmentChange| match change {
         AssignmentChange::Update(Item::Task(t)) => {
             format!(

@@ -1,0 +1,82 @@
+//! What is done to a cluster once in years: new roots, new unlock keys, backups and restores.
+//!
+//! Each is over in seconds, so faults that come by chance would seldom meet one. They come in
+//! episodes that bring their own.
+
+use crate::params::{MS, Params, SEC};
+use crate::rng::Rng;
+use crate::schedule::{Act, LEADER, Step};
+
+/// A part of an episode: what, how often in ten thousand, how long after the part before at most,
+/// and for how long at most, both in milliseconds.
+type Part = (Act, u64, u64, u64);
+
+const ROTATION: &[Part] = &[
+    (Act::FullDisk, 3_000, 0, 30_000),
+    (Act::KillAgent, 2_000, 0, 40_000),
+    (Act::RotateRoot, 10_000, 200, 0),
+    (Act::DropLinks, 3_000, 700, 0),
+    (Act::KillAgent, 5_000, 700, 40_000),
+    (Act::CrashManager, 2_000, 1_000, 5_000),
+    (Act::JoinWorker, 1_000, 1_000, 0),
+    (Act::AbortRotation, 2_000, 2_000, 0),
+    (Act::RotateRoot, 4_000, 5_000, 0),
+];
+
+const LOCK: &[Part] = &[
+    (Act::CrashManager, 3_000, 0, 20_000),
+    (Act::NewUnlockKey, 9_000, 200, 0),
+    (Act::CrashManager, 5_000, 1_200, 3_000),
+    (Act::NewUnlockKey, 3_000, 1_000, 0),
+    (Act::EndAutolock, 3_000, 3_000, 0),
+    (Act::RestartStorm, 2_000, 3_000, 3_000),
+];
+
+const BACKUP: &[Part] = &[
+    (Act::Scale, 5_000, 0, 0),
+    (Act::BackUp, 10_000, 20, 0),
+    (Act::CrashManager, 5_000, 10_000, 20_000),
+    (Act::TryRestore, 10_000, 5_000, 0),
+    (Act::Restore, 4_000, 30_000, 20_000),
+    (Act::JoinTwo, 4_000, 60_000, 0),
+];
+
+/// Seeds, of ten thousand, that have episodes of one kind.
+const SHARE: u64 = 3_000;
+
+/// The longest time between two episodes of a kind.
+const PAUSE_MAX: u64 = 200 * SEC;
+
+/// The episodes of a seed.
+pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
+    let mut steps = Vec::new();
+    // A manager that is no agent reports nothing, and so holds a rotation back for ever.
+    let rotation = if params.combined > 0 { ROTATION } else { &[] };
+    for parts in [rotation, LOCK, BACKUP] {
+        let (is_played, mut at) = (rng.chance(SHARE), 0);
+        while is_played && at < params.chaos {
+            at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));
+            for &(act, chance, after, ms) in parts {
+                at += rng.between(0, after * MS);
+                let who = if rng.chance(3_000) {
+                    LEADER
+                } else {
+                    rng.under(64)
+                };
+                let (ms, how) = (rng.between(0, ms), rng.under(1 << 16));
+                if rng.chance(chance) && at < params.chaos {
+                    let text = String::new();
+                    steps.push(Step {
+                        at,
+                        act,
+                        who,
+                        ms,
+                        how,
+                        text,
+                    });
+                }
+            }
+        }
+    }
+    steps
+}

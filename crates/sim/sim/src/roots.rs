@@ -1,0 +1,127 @@
+//! Rotations of the root: when operators, leaders and agents do what [`sim_keys::Trust`] has them
+//! do.
+
+use std::sync::Arc;
+
+use invariants::Verdict;
+use pki::rotation::{Phase, phase};
+use store::Draft;
+
+use crate::host::Waiter;
+use crate::world::World;
+
+impl World {
+    /// An operator begins a rotation, or takes one back.
+    pub(crate) fn rotate_root(&mut self, at: usize, back: bool) {
+        // A rotation does not wait for nodes that a restore has yet to admit.
+        let Some(mut trust) = self.identities.trust.take_if(|_| self.recovery.is_done()) else {
+            return;
+        };
+        let head = self.head(at);
+        match (head.cluster().and_then(|c| phase(&c.root_ca)), back) {
+            (Some(Phase::Reissue), true) => self.mark("a rotation is taken back"),
+            (Some(Phase::Reissue), false) => self.mark("a rotation replaces one that reissues"),
+            (Some(Phase::Settle), false) => self.mark("a rotation replaces one that settles"),
+            _ => {}
+        }
+        self.edit(at, |draft| trust.rotate(draft, back));
+        self.identities.trust = Some(trust);
+    }
+
+    /// A leader looks whether a rotation can take a step.
+    pub(crate) fn drive_rotation(&mut self, at: usize) {
+        let (clock, now) = (self.clock(at), self.time());
+        let (Some(trust), Some(process)) =
+            (&mut self.identities.trust, &mut self.hosts[at].process)
+        else {
+            return;
+        };
+        let rotates = process.state.cluster().and_then(|c| phase(&c.root_ca));
+        let Some(leading) = process.leadership.as_mut().filter(|_| rotates.is_some()) else {
+            return;
+        };
+        let mut draft = Draft::new(leading.proposer.head(), clock);
+        let step = trust.lead((&mut leading.rotator, &process.state), &mut draft, now);
+        if let (Ok(ended), false) = (step, draft.is_empty()) {
+            self.mark_if(ended == Some(Phase::Reissue), "trust changes to a new root");
+            self.mark_if(ended == Some(Phase::Settle), "a rotation ends");
+            self.accept(at, draft, Waiter::Pipeline);
+            self.wake_pipeline(at, 0);
+        }
+    }
+
+    /// An agent is told which root to trust. Its next session reports a new one.
+    pub(crate) fn hear_of_root(&mut self, at: usize, root: &[u8]) {
+        let trust = self.identities.trust.as_mut().filter(|_| !root.is_empty());
+        if trust.is_some_and(|trust| trust.hear(self.agents[at].node, root)) {
+            self.note(("a", at), 18, || "trusts a new root".into());
+            self.keep_credentials(at);
+            self.drop_link(at, true);
+        }
+    }
+
+    /// An agent has a new certificate or root.
+    pub(crate) fn keep_credentials(&mut self, at: usize) {
+        let is_stored = self.store_credentials(at);
+        let real = self.identities.trust.is_some();
+        self.mark_if(
+            real && !is_stored,
+            "a full disk takes no certificate or root",
+        );
+        self.describe(at);
+        self.check_roots();
+    }
+
+    /// Whether there was something to store, and room for it.
+    fn store_credentials(&mut self, at: usize) -> bool {
+        let is_full = |host: usize| self.hosts[host].full_until > self.now;
+        let has_room = !self.host_on(at).is_some_and(is_full);
+        let trust = self.identities.trust.as_mut().filter(|_| has_room);
+        trust.is_some_and(|trust| trust.store(self.agents[at].node))
+    }
+
+    /// An agent's process ends, and with it what it could not store.
+    pub(crate) fn forget_credentials(&mut self, at: usize) {
+        if let Some(trust) = &mut self.identities.trust {
+            trust.forget(self.agents[at].node);
+            self.describe(at);
+        }
+    }
+
+    fn describe(&mut self, at: usize) {
+        if let Some(trust) = &self.identities.trust {
+            let agent = &mut self.agents[at];
+            Arc::make_mut(&mut agent.description).tls_info = trust.report(agent.node);
+        }
+    }
+
+    /// Every second: agents try again to store what they have.
+    pub(crate) fn look_after_roots(&mut self) {
+        if self.identities.trust.is_none() {
+            return;
+        }
+        for at in 0..self.agents.len() {
+            if self.store_credentials(at) {
+                self.describe(at);
+                self.drop_link(at, true);
+            }
+        }
+        self.check_roots();
+    }
+
+    fn check_roots(&mut self) {
+        let Some(trust) = &mut self.identities.trust else {
+            return;
+        };
+        let is_there = |node| self.agents.iter().any(|a| a.node == node && !a.removed);
+        let verdict = trust.check(self.oracle.state(), is_there);
+        self.judge(verdict);
+    }
+
+    /// X5 of a cluster at rest.
+    pub(crate) fn roots_settled(&self) -> Verdict {
+        let is_there = |node| self.agents.iter().any(|a| a.node == node && !a.lost);
+        let trust = self.identities.trust.as_ref();
+        trust.map_or(Ok(()), |trust| trust.at_rest(self.oracle.state(), is_there))
+    }
+}
