@@ -7,7 +7,9 @@ use std::time::Duration;
 use store::State;
 use types::defaults::{OLD_TASK_WAIT_MAX, RESTART_DELAY, STOP_WAIT_SLACK};
 use types::task::{RestartCondition, RestartPolicy};
-use types::{NodeId, ServiceSpec, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp};
+use types::{
+    NodeId, Service, ServiceSpec, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp,
+};
 
 use crate::reaper::retention;
 use crate::service_view::ServiceView;
@@ -189,7 +191,7 @@ pub(crate) fn start_at(
     let others = slot.records.iter();
     let patience = others
         .filter(|t| Some(t.id) != candidate.id && service_view.occupies(t))
-        .map(|t| wait_max(t, &service_view.service.spec))
+        .map(|t| wait_max(t, service_view.service))
         .max();
     match patience {
         None => after_delay,
@@ -199,8 +201,14 @@ pub(crate) fn start_at(
 
 /// How long a replacement waits for a task to end. SwarmKit waits one minute; a task whose stop
 /// may lawfully take longer is given that, or two tasks would run in one slot.
-pub(crate) fn wait_max(task: &Task, present: &ServiceSpec) -> Duration {
-    let grace = task.stop_grace_period(present);
+pub(crate) fn wait_max(task: &Task, service: &Service) -> Duration {
+    // A stop that has begun keeps its time when the change that gave it is taken back.
+    let before = service.previous_spec.as_ref().unwrap_or(&service.spec);
+    wait_under(task, &service.spec).max(wait_under(task, before))
+}
+
+fn wait_under(task: &Task, spec: &ServiceSpec) -> Duration {
+    let grace = task.stop_grace_period(spec);
     OLD_TASK_WAIT_MAX.max(grace.saturating_add(STOP_WAIT_SLACK))
 }
 
@@ -233,8 +241,8 @@ mod tests {
             };
             let mut spec = types::ServiceSpec::default();
             spec.task.runtime = types::Runtime::Container(Box::new(container));
-            let raised = wait_max(&Task::new(TaskId::MIN, ServiceSpec::default()), &spec);
-            let own = wait_max(&Task::new(TaskId::MIN, spec), &ServiceSpec::default());
+            let raised = wait_under(&Task::new(TaskId::MIN, ServiceSpec::default()), &spec);
+            let own = wait_under(&Task::new(TaskId::MIN, spec), &ServiceSpec::default());
             assert_eq!(raised, own, "the longer of the two periods counts");
             own
         };

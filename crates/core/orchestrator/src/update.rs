@@ -46,7 +46,7 @@ pub(crate) fn patience(
     let stopped_after = old
         .last()
         .filter(stops)
-        .map(|t| wait_max(t, &service_view.service.spec));
+        .map(|t| wait_max(t, service_view.service));
     let after_stop = stopped_after.map_or(default, |stop| stop.saturating_add(default / 2));
     match service_view.service.spec.options.progress_deadline {
         Some(Duration::ZERO) => Duration::MAX,

@@ -425,6 +425,21 @@ fn an_update_goes_on_while_old_tasks_take_the_time_to_stop_that_they_may() {
 }
 
 #[test]
+fn a_task_that_was_given_longer_to_stop_is_waited_for_when_that_is_rolled_back() {
+    let mut c = Cluster::new(1, replicated(1));
+    c.run(30 * SECOND);
+    let old = c.running()[0].id;
+    c.stop_time = 200 * SECOND;
+    c.update(|s| s.task.container_mut().unwrap().stop_grace_period = Some(300 * SECOND));
+    c.run(10 * SECOND);
+    c.roll_back();
+    c.run(150 * SECOND);
+    assert!(matches!(c.in_state(TaskState::Running)[..], [only] if only.id == old));
+    c.run(100 * SECOND);
+    assert!(matches!(c.running()[..], [new] if new.id != old));
+}
+
+#[test]
 fn a_slot_whose_new_task_lost_its_node_stays_in_flight_however_little_history_is_kept() {
     let mut spec = replicated(6);
     spec.update = update_config(2);
