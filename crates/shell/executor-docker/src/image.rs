@@ -71,7 +71,10 @@ impl Images {
         };
         let found = engine.docker().inspect_image(image).await.ok();
         let found = found.and_then(|found| found.architecture);
-        found.is_some_and(|theirs| !theirs.is_empty() && theirs != *own)
+        let is_native = |theirs: &str| {
+            theirs == own || matches!((own.as_str(), theirs), ("amd64", "386") | ("arm64", "arm"))
+        };
+        found.is_some_and(|theirs| !theirs.is_empty() && !is_native(&theirs))
     }
 
     /// Pulls before the container is created, where the policy says so or the image on the node is

@@ -953,7 +953,7 @@ async fn tasks_that_want_an_image_at_once_share_one_pull() {
 
 #[tokio::test]
 async fn an_image_for_another_architecture_is_pulled_and_used_if_that_fails() {
-    for (architecture, pulls) in [("amd64", 0), ("arm64", 1)] {
+    for (architecture, pulls) in [("amd64", 0), ("386", 0), ("arm64", 1)] {
         let node = TestNode::new();
         let engine = FakeEngine::open(move |call| match call {
             "GET /info" => Some((200, r#"{"Architecture":"x86_64"}"#.into())),
