@@ -34,7 +34,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 100_000)]
     tasks: u64,
     /// Backups beside the writes.
-    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     turns: u16,
 }
 
@@ -141,7 +141,7 @@ fn print_table(r: &Report) {
     );
     println!("writes without it {:8.0} /s", r.writes_per_sec_without);
     println!(
-        "writes beside it  {:8.0} /s, {:.1} % less",
-        r.writes_per_sec_with, r.cost_percent
+        "writes beside it  {:8.0} /s, {:+.1} %",
+        r.writes_per_sec_with, -r.cost_percent
     );
 }
