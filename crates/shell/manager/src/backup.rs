@@ -1,5 +1,6 @@
 //! Takes a backup of the tables, and makes the log of a first manager from one.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use storage::StateDir;
 use store::State;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 use types::NodeId;
 use wire::backup::Header;
 use wire::swarm::v1::BackupChunk;
@@ -33,7 +35,7 @@ const REST_MAX: Duration = Duration::from_millis(500);
 /// The tables count as written to for so long after their last change: longer than a commit takes.
 const BUSY_FOR: Duration = Duration::from_millis(100);
 
-pub(crate) type Chunks = ReceiverStream<Result<BackupChunk, tonic::Status>>;
+pub(crate) type Chunks = Pin<Box<dyn Stream<Item = Result<BackupChunk, tonic::Status>> + Send>>;
 
 /// Makes a backup leave the processors to writes.
 struct Pace {
@@ -42,7 +44,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// How long to rest after a piece that took from `began` to `now`, with the tables at `version`.
+    /// How long to rest after a piece that took from `began` to `now`; `version` is the tables'.
     fn rest(&mut self, began: Instant, now: Instant, version: u64) -> Duration {
         if std::mem::replace(&mut self.version, version) != version {
             self.changed_at = Some(now);
@@ -66,7 +68,7 @@ pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quoru
             .map(|member| member.addr)
             .collect(),
     };
-    let (out, chunks) = mpsc::channel(QUEUE);
+    let (out, chunks) = mpsc::channel::<(_, Duration)>(QUEUE);
     let mut pace = Pace {
         version: state.version(),
         changed_at: None,
@@ -76,13 +78,19 @@ pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quoru
     // The only errors are a reader and a manager that have gone.
     let send = move |data| {
         let version = ledger.upgrade().ok_or(())?.state().version();
-        std::thread::sleep(pace.rest(began, Instant::now(), version));
-        let sent = out.blocking_send(Ok(BackupChunk { data })).map_err(drop);
+        let rest = pace.rest(began, Instant::now(), version);
+        let sent = out.blocking_send((data, rest)).map_err(drop);
         began = Instant::now();
         sent
     };
     tokio::task::spawn_blocking(move || wire::backup::write(&header, &state, send));
-    ReceiverStream::new(chunks)
+    // The queue is short, so the writer rests when its reader does.
+    Box::pin(ReceiverStream::new(chunks).then(|(data, rest)| async move {
+        if !rest.is_zero() {
+            tokio::time::sleep(rest).await;
+        }
+        Ok(BackupChunk { data })
+    }))
 }
 
 /// The tables of a backup with the node `own` as a manager in them. With a seed they become that
