@@ -432,6 +432,8 @@ fn a_task_that_was_given_longer_to_stop_is_waited_for_when_that_is_rolled_back()
     c.stop_time = 200 * SECOND;
     c.update(|s| s.task.container_mut().unwrap().stop_grace_period = Some(300 * SECOND));
     c.run(10 * SECOND);
+    // The successor has not started, and ends at once.
+    c.stop_time = Duration::ZERO;
     c.roll_back();
     c.run(150 * SECOND);
     assert!(matches!(c.in_state(TaskState::Running)[..], [only] if only.id == old));
