@@ -62,8 +62,11 @@ pub fn returning(
     let role = next_role(state, id)?;
     let node = crud::find(state.nodes(), &id.to_string())?;
     let grace = comeback::grace(&cluster.spec.annotations.labels).unwrap_or_default();
-    proof.admits(node, grace, now).map_err(refused)?;
-    Ok((id, role))
+    match proof.admits(node, grace, now) {
+        Ok(()) => Ok((id, role)),
+        Err(why @ comeback::Refused::Undecided) => Err(ControlError::Unavailable(why.to_string())),
+        Err(why) => Err(refused(why)),
+    }
 }
 
 /// Refuses to keep what was signed before a rotation of the root took its latest step.

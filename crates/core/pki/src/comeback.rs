@@ -43,6 +43,9 @@ pub enum Refused {
         "the node has had a newer certificate since, so this is an old copy of its state directory"
     )]
     Superseded,
+    /// It has the key before the last, and whoever has the last may yet call.
+    #[error("a new leader waits to hear whether this node runs elsewhere; try again")]
+    Undecided,
     /// It was away for too long.
     #[error(
         "the certificate expired {} ago and the cluster allows {}, which `swarmctl cluster update \
@@ -128,16 +131,19 @@ impl Proof {
     /// [`Refused`] with the reason.
     pub fn admits(&self, node: &Node, grace: Duration, now: Timestamp) -> Result<(), Refused> {
         debug_assert_eq!(node.id, self.identity.node_id);
-        // A node that is connected has got its last certificate.
-        let lost_answer = node.status.state != NodeState::Ready
-            && self.csr.has_key(&node.certificate.previous_key);
         // The record is the older of the two after a restore, and where a manager signed its own.
         let supersedes = |chain: NodeChain| {
             let is_older = |recorded: Identity| recorded.not_before < self.identity.not_before;
             !self.csr.is_for(chain.leaf()) && !chain.claimed_identity().is_ok_and(is_older)
         };
-        if !lost_answer && recorded(&node.certificate).is_some_and(supersedes) {
-            return Err(Refused::Superseded);
+        if recorded(&node.certificate).is_some_and(supersedes) {
+            // It may have lost the last answer, unless somebody is connected who has got that.
+            let has_previous = self.csr.has_key(&node.certificate.previous_key);
+            match (has_previous, node.status.state) {
+                (false, _) | (true, NodeState::Ready) => return Err(Refused::Superseded),
+                (true, NodeState::Unknown) => return Err(Refused::Undecided),
+                (true, NodeState::Down | NodeState::Disconnected) => {}
+            }
         }
         let by = now.since(self.identity.not_after);
         let is_manager = node.role == NodeRole::Manager && self.identity.role == NodeRole::Manager;

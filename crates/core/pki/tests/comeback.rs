@@ -84,6 +84,7 @@ fn a_node_that_lost_the_answers_to_its_last_renewal_is_no_old_copy() -> Outcome 
     let proof = Proof::check(root.bundle(), &chain, request(&key)?.pem().as_bytes())?;
     let renewed = |node: &Node, on| -> Outcome<Node> {
         let mut next = record(NodeRole::Worker, &issued(&root, NodeRole::Worker, on)?.0);
+        next.status.state = NodeState::Down;
         next.certificate.state = IssuanceState::Issued;
         next.certificate.previous_key = held_key(&node.certificate, day(on));
         Ok(next)
@@ -95,5 +96,7 @@ fn a_node_that_lost_the_answers_to_its_last_renewal_is_no_old_copy() -> Outcome 
     assert_eq!(admits(&renewed(&once, 7)?), Err(Refused::Superseded));
     once.status.state = NodeState::Ready;
     assert_eq!(admits(&once), Err(Refused::Superseded), "it is connected");
+    once.status.state = NodeState::Unknown;
+    assert_eq!(admits(&once), Err(Refused::Undecided), "it may be");
     Ok(())
 }
