@@ -84,14 +84,18 @@ pub(crate) fn unbind(dir: &Path) {
 /// after that node, so that one is waited for.
 async fn is_taken(path: &Path) -> bool {
     let deadline = Instant::now() + PREDECESSOR_WAIT_MAX;
-    while let Ok(stream) = UnixStream::connect(path).await {
+    loop {
+        let stream = match UnixStream::connect(path).await {
+            Ok(stream) => stream,
+            // The queue of a server that stands still is full.
+            Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
+        };
         let server = stream.peer_cred().ok().and_then(|peer| peer.pid());
         if server != i32::try_from(std::process::id()).ok() || Instant::now() >= deadline {
             return true;
         }
         tokio::time::sleep(PREDECESSOR_LOOK_PERIOD).await;
     }
-    false
 }
 
 /// Takes the socket at which the engine looks for the driver.
