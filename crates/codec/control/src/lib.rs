@@ -2,6 +2,7 @@
 //!
 //! - [`service`], [`node`], [`task`], [`cluster`], [`objects`]: the calls, over [`crud`] and
 //!   [`filter`]; [`pages`] for lists of tasks that no message holds.
+//! - [`standalone`]: the tasks that stand for containers of `docker run`.
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
@@ -30,6 +31,7 @@ pub mod recovery;
 pub mod removal;
 pub mod rotation;
 pub mod service;
+pub mod standalone;
 pub mod task;
 #[cfg(test)]
 mod testing;

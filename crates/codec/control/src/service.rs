@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use scheduler::affinity;
 use store::{Draft, Key, State};
 use types::defaults;
 use types::level::{LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL};
@@ -120,6 +121,11 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
 
 /// Refuses what an older manager would carry out as something else, should it lead.
 fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
+    let affinities = spec.options.affinities.iter();
+    let mut affinities = affinities.filter_map(|text| affinity::parse(text).ok());
+    if affinities.any(|affinity| matches!(affinity.key(), affinity::Key::ContainerLabel(_))) {
+        crate::standalone::check_level(state, "an affinity to labels of containers")?;
+    }
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     match state.feature_level() < LOCALHOST_PORTS && ports.any(|port| port.is_on_localhost()) {
         true => Err(ControlError::Precondition(

@@ -95,6 +95,8 @@ impl TaskFilter {
             && one_of(&f.node_ids, &self.nodes, task.node_id)
             && (f.desired_states.is_empty() || self.desired.contains(&task.desired_state))
             && any(&f.runtimes, |r| r == runtime_name(&task.service_spec))
+            // Who lists or awaits the tasks of a node does not mean the containers of `docker run`.
+            && (!task.is_unmanaged() || !f.runtimes.is_empty() || self.ids.narrows())
     }
 
     fn labels_match(&self, task: &Task) -> bool {

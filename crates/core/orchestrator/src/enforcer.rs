@@ -187,6 +187,7 @@ fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> 
         .tasks()
         .on_node(node.id)
         .filter(|t| t.is_active() && t.desired_state <= TaskState::Complete)
+        .filter(|t| !t.is_unmanaged())
         .collect();
     tasks.sort_by_key(|t| age(t));
     let mut left = node.description.as_ref().map(|d| d.resources.clone());

@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use store::{Action, Change, Guard, Key, Plan, State, Step};
 use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
@@ -24,11 +25,17 @@ use crate::service_view::ServiceView;
 use crate::slot::{Slot, age, ended_by_itself, iteration, records};
 use crate::slot_index::was_stopped;
 
+/// How long a task without a service is kept that failed or has no node. Whoever made it reads the
+/// reason and removes it, unless his manager died.
+const STRAY_KEPT: Duration = Duration::from_secs(60);
+
 /// Deletes task records.
 #[derive(Debug, Default)]
 pub struct Reaper {
     slots: BTreeSet<(ServiceId, SlotKey)>,
     strays: BTreeSet<TaskId>,
+    /// Strays that are looked at again at these times.
+    kept: BTreeSet<(Timestamp, TaskId)>,
     /// Services whose update ended, or that had no replicas: they may need their records no more.
     updated: BTreeSet<ServiceId>,
     /// Tasks that the latest plan deletes: whatever moves one of them may have kept it.
@@ -145,15 +152,7 @@ impl Reaper {
     /// What to change now.
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
         let mut budget = Budget::new();
-        while !budget.is_spent()
-            && let Some(id) = self.strays.pop_first()
-        {
-            let task = view.tasks().get(id);
-            let ended = |t: &&Arc<Task>| is_stray_end(t);
-            task.filter(ended)
-                .into_iter()
-                .for_each(|t| delete(t, &mut budget));
-        }
+        self.delete_strays(view, now, &mut budget);
         self.spread_lost_nodes(view);
         self.mark_rescheduled(view);
         for service in std::mem::take(&mut self.updated) {
@@ -174,7 +173,25 @@ impl Reaper {
         if !self.slots.is_empty() || !self.strays.is_empty() {
             plan.wake(now);
         }
+        if let Some((at, _)) = self.kept.first() {
+            plan.wake(*at);
+        }
         plan
+    }
+
+    fn delete_strays(&mut self, view: &State, now: Timestamp, budget: &mut Budget) {
+        while self.kept.first().is_some_and(|(at, _)| *at <= now) {
+            self.strays.extend(self.kept.pop_first().map(|(_, id)| id));
+        }
+        while !budget.is_spent()
+            && let Some(id) = self.strays.pop_first()
+        {
+            match view.tasks().get(id).and_then(|t| Some((t, stray_end(t)?))) {
+                Some((task, at)) if at <= now => delete(task, budget),
+                Some((_, at)) => _ = self.kept.insert((at, id)),
+                None => {}
+            }
+        }
     }
 
     /// A removed node frees the records of tasks that it was to stop.
@@ -207,10 +224,17 @@ fn delete(task: &Task, budget: &mut Budget) {
     budget.push(Step::guarded(Guard::task(task), removal));
 }
 
-/// A task without a service: a network attachment. Its record is worth nothing once it ended.
-fn is_stray_end(task: &Task) -> bool {
-    task.status.state == TaskState::Orphaned
-        || (task.status.state.is_terminal() && task.desired_state >= TaskState::Shutdown)
+/// From when on the record of a task without a service is worth nothing, if it is as it is now.
+fn stray_end(task: &Task) -> Option<Timestamp> {
+    let state = task.status.state;
+    let was_told = state.is_terminal() && task.desired_state >= TaskState::Shutdown;
+    match state {
+        _ if was_told || state == TaskState::Orphaned => Some(Timestamp::ZERO),
+        _ if !task.is_unmanaged() || task.is_active() => None,
+        TaskState::Complete | TaskState::Shutdown => Some(Timestamp::ZERO),
+        _ if state.is_terminal() => Some(task.meta.updated_at.plus(STRAY_KEPT)),
+        _ => Some(task.meta.created_at.plus(STRAY_KEPT)),
+    }
 }
 
 /// Old tasks kept per slot; `None` keeps all.

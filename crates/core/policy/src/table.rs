@@ -137,6 +137,7 @@ pub const TABLE: &[Row] = rows! {
         // It holds the root's key and all secrets, as the disk of every manager does.
         OPERATORS Read: Backup;
         OPERATORS Leader: TransferLeadership RotateCertificate Rebalance;
+        OPERATORS Leader: PlaceContainer RenameContainer;
         // Changes nothing, but a stream of requests cannot be repeated to the next leader.
         OPERATORS Leader: CheckChanges;
         OPERATORS Read: StreamTasks StreamConfigs Explain WatchService PlanService;

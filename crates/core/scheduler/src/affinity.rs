@@ -28,6 +28,9 @@ pub type Affinity = Expression<Key, Pattern>;
 /// Beginning of keys that name a label of services.
 const LABEL_PREFIX: &str = "service.labels.";
 
+/// Beginning of keys that name a label of containers.
+const CONTAINER_LABEL_PREFIX: &str = "container.labels.";
+
 /// What on a node is compared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Key {
@@ -41,6 +44,8 @@ pub enum Key {
     Image,
     /// `service.labels.NAME`: that label of services that have tasks there.
     ServiceLabel(String),
+    /// `container.labels.NAME`: that label of the containers of tasks there.
+    ContainerLabel(String),
 }
 
 /// Reads one expression.
@@ -61,11 +66,15 @@ impl Vocabulary for Key {
         ("volume", Self::Volume),
         ("image", Self::Image),
     ];
-    const LABELS: LabelKeys<Self> = &[(LABEL_PREFIX, Self::ServiceLabel)];
+    const LABELS: LabelKeys<Self> = &[
+        (LABEL_PREFIX, Self::ServiceLabel),
+        (CONTAINER_LABEL_PREFIX, Self::ContainerLabel),
+    ];
 
     fn label(&self) -> Option<(&'static str, &str)> {
         match self {
             Self::ServiceLabel(name) => Some((LABEL_PREFIX, name)),
+            Self::ContainerLabel(name) => Some((CONTAINER_LABEL_PREFIX, name)),
             _ => None,
         }
     }
@@ -82,8 +91,13 @@ impl Affinity {
             && named.is_some_and(|name| name.eq_ignore_ascii_case(service))
     }
 
+    /// Whether it names an image, with or without its tag.
+    pub fn names_image(&self, image: &str) -> bool {
+        self.value.matches(image) || self.value.matches(images::without_tag(image))
+    }
+
     /// Whether it asks for what it names, and does not shun it.
-    pub(crate) fn wants(&self) -> bool {
+    pub fn wants(&self) -> bool {
         self.operator == Operator::Equal
     }
 
@@ -94,7 +108,7 @@ impl Affinity {
 
     /// Whether single tasks matter, not only the services they belong to.
     pub(crate) fn asks_for_tasks(&self) -> bool {
-        self.key == Key::Task
+        matches!(self.key, Key::Task | Key::ContainerLabel(_))
     }
 
     /// Whether it holds, given whether a node has what it names.
@@ -104,9 +118,7 @@ impl Affinity {
 
     /// Whether a node holds an image that it names.
     pub(crate) fn finds_image(&self, node: &Node) -> bool {
-        images::held(node).any(|image| {
-            self.value.matches(image) || self.value.matches(images::without_tag(image))
-        })
+        images::held(node).any(|image| self.names_image(image))
     }
 
     /// Whether it names a service, or something that the service's tasks bring along.
@@ -128,7 +140,7 @@ impl Affinity {
                     .filter(|m| m.kind == MountKind::Volume)
                     .any(|m| self.value.matches(&m.source))
             }
-            Key::Task | Key::Image => false,
+            Key::Task | Key::ContainerLabel(_) | Key::Image => false,
         }
     }
 
@@ -150,6 +162,11 @@ impl Affinity {
 
     /// Whether it is one that names the task.
     pub(crate) fn names_task(&self, task: &Task) -> bool {
+        if let Key::ContainerLabel(name) = &self.key {
+            let own = task.labels().and_then(|labels| labels.get(name));
+            let label = own.or_else(|| task.spec().container()?.labels.get(name));
+            return label.is_some_and(|value| self.value.matches(value));
+        }
         let full = task_name(task);
         let id = task.id.to_string();
         let short = full.strip_suffix(&id).and_then(|s| s.strip_suffix('.'));
@@ -162,7 +179,7 @@ impl Affinity {
     pub(crate) fn finds(&self, view: &State, node: &Node, without: Option<TaskId>) -> bool {
         match self.key {
             Key::Image => self.finds_image(node),
-            Key::Task => self.finds_task(view, node.id, without),
+            Key::Task | Key::ContainerLabel(_) => self.finds_task(view, node.id, without),
             Key::Service | Key::Volume | Key::ServiceLabel(_) => {
                 let there = there(view, node.id, without);
                 let services: BTreeSet<ServiceId> = there.filter_map(|t| t.service_id).collect();

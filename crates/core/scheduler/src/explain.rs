@@ -335,6 +335,7 @@ impl<'a> Look<'a> {
         let (what, source) = match unmet.key() {
             affinity::Key::Service | affinity::Key::ServiceLabel(_) => ("service", ""),
             affinity::Key::Task => ("task", ""),
+            affinity::Key::ContainerLabel(_) => ("container", ""),
             affinity::Key::Volume => ("volume", ""),
             affinity::Key::Image => ("image", " (reported by the node)"),
         };

@@ -223,12 +223,12 @@ fn on_platform(asked: &Requirements, described: &NodeDescription) -> bool {
 }
 
 /// Whether an engine has a plugin. A node without an engine, and an engine that lists no log
-/// driver at all, do not say what they have: the executor will. Networks are reached only where
-/// the node says so.
+/// driver at all, do not say what they have: the executor will. Networks and runtimes are only
+/// where the node says so.
 pub(crate) fn has_plugin(described: &NodeDescription, wanted: &Plugin) -> bool {
     let engine = &described.engine;
     let says_nothing = engine.version.is_empty() && engine.plugins.is_empty();
-    if says_nothing && wanted.kind != "Network" {
+    if says_nothing && matches!(wanted.kind, "Volume" | "Log") {
         return true;
     }
     let mut of_kind = engine

@@ -9,7 +9,7 @@ use types::options::{Concurrency, Strategy};
 use types::resources::count_by_kind;
 use types::service::{Protocol, PublishMode};
 use types::task::RestartCondition;
-use types::{GenericResource, Task, TaskState};
+use types::{GenericResource, Task, TaskState, standalone};
 
 use crate::constraint::Key;
 use crate::spread::spread_keys;
@@ -50,7 +50,7 @@ pub(crate) struct Requirements {
 /// A plugin that an engine must have.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Plugin {
-    /// Kind as engines report it: `Volume`, `Network` or `Log`.
+    /// Kind as engines report it: `Volume`, `Network` or `Log`; or our own, `Runtime`.
     pub(crate) kind: &'static str,
     /// Name.
     pub(crate) name: String,
@@ -168,7 +168,11 @@ fn plugins(task: &Task) -> Vec<Plugin> {
     let endpoint = task.service_spec.endpoint.as_ref();
     let mut ports = endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let in_mesh = ports.any(|port| port.publish_mode == PublishMode::Ingress);
-    let is_reached = !task.networks.is_empty() || in_mesh;
+    let is_standalone = task.is_standalone();
+    let runtime = is_standalone.then(|| (standalone::PLUGIN_KIND, standalone::KIND.to_owned()));
+    // A standalone container gets its addresses when it starts.
+    let attaches = is_standalone && !task.spec().networks.is_empty();
+    let is_reached = !task.networks.is_empty() || in_mesh || attaches;
     let networks = is_reached.then(|| ("Network", NETWORK_PLUGIN.to_owned()));
     let log = task
         .log_driver
@@ -180,6 +184,7 @@ fn plugins(task: &Task) -> Vec<Plugin> {
     let mut all: Vec<Plugin> = volumes
         .chain(networks)
         .chain(log)
+        .chain(runtime)
         .map(|(kind, name)| Plugin { kind, name })
         .collect();
     all.sort_unstable();

@@ -31,6 +31,10 @@ pub const ROOT_ROTATION: u32 = 2;
 /// A node's record names the key of its certificate before the last.
 pub const PREVIOUS_KEYS: u32 = 2;
 
+/// Every leader leaves the tasks of standalone containers alone, and knows affinities to labels of
+/// containers.
+pub const STANDALONE_CONTAINERS: u32 = 2;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = TYPED_EVICTIONS;
 

@@ -22,6 +22,7 @@ pub mod resources;
 pub mod secret;
 pub mod service;
 pub mod slot;
+pub mod standalone;
 pub mod state;
 pub mod subnet;
 pub mod task;

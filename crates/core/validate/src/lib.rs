@@ -29,6 +29,6 @@ pub use impossible::{doubtful, impossible, service_policies};
 pub use network::{network, volume};
 pub use problem::{Invalid, Problem};
 pub use refs::{service_refs, service_update};
-pub use service::{REPLICAS_MAX, service, service_warnings};
+pub use service::{REPLICAS_MAX, service, service_warnings, standalone};
 pub use task::RESTART_ATTEMPTS_MAX;
 pub use timing::{DEPENDENCIES_MAX, SCHEDULE_HISTORY_MAX};

@@ -49,6 +49,25 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     check.finish()
 }
 
+/// Checks what a standalone container asks of its node.
+///
+/// # Errors
+/// If a field is wrong.
+pub fn standalone(spec: &ServiceSpec) -> Result<(), Invalid> {
+    let mut check = Check::default();
+    check.require(
+        types::standalone::image(&spec.task.runtime).is_some(),
+        "task.runtime",
+        "the runtime of a standalone container is required",
+    );
+    check_task(&mut check, &spec.task);
+    check_placing(&mut check, spec);
+    if let Some(endpoint) = &spec.endpoint {
+        check_endpoint(&mut check, endpoint);
+    }
+    check.finish()
+}
+
 /// What is allowed and yet hardly meant.
 pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();

@@ -97,7 +97,8 @@ impl Runner {
     }
 
     async fn ask(&self, asked: pb::EngineRequest) -> Result<RunningCommand, ExecError> {
-        let task = task_id(&asked.task_id)?;
+        let task = Some(&*asked.task_id).filter(|id| !id.is_empty());
+        let task = task.map(task_id).transpose()?;
         let headers = asked.headers.into_iter();
         let request = EngineRequest {
             method: asked.method,

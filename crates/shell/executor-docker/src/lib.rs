@@ -8,7 +8,8 @@
 //! it restarts and are simply seen again. Without it the engine stops them, and that end is what
 //! their tasks report.
 //!
-//! It never changes or removes a container that is not labelled as a task's.
+//! Unless a client asks for it, it never changes or removes a container that is not labelled as a
+//! task's.
 
 mod address;
 mod command;
@@ -26,6 +27,7 @@ mod places;
 mod plugins;
 mod request;
 mod spec;
+mod standalone;
 mod tasks;
 mod time;
 mod watch;
@@ -143,6 +145,7 @@ impl Executor for DockerExecutor {
             let is_rootless = describe::is_rootless(&info);
             let mut description = describe::description(info, images, drivers);
             self.networks.describe(&mut description.engine, is_rootless);
+            description.engine.plugins.push(types::standalone::plugin());
             Ok(description)
         })
     }
@@ -152,15 +155,26 @@ impl Executor for DockerExecutor {
     }
 
     fn prepare<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<(), ExecError>> {
-        Box::pin(self.lifecycle.prepare(run))
+        match run.task.is_standalone() {
+            true => Box::pin(std::future::ready(Ok(()))),
+            false => Box::pin(self.lifecycle.prepare(run)),
+        }
     }
 
     fn start<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<Started, ExecError>> {
-        Box::pin(self.lifecycle.start(run))
+        match run.task.is_standalone() {
+            true => Box::pin(standalone::made(&self.engine, run.id())),
+            false => Box::pin(self.lifecycle.start(run)),
+        }
     }
 
     fn wait(&self, task: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>> {
-        Box::pin(self.lifecycle.wait(task))
+        Box::pin(async move {
+            match self.lifecycle.wait(task).await {
+                Err(ExecError::NotFound(_)) => standalone::removed(&self.engine, task).await,
+                ended => ended,
+            }
+        })
     }
 
     fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
@@ -201,7 +215,7 @@ impl Executor for DockerExecutor {
 
     fn request(
         &self,
-        task: TaskId,
+        task: Option<TaskId>,
         request: EngineRequest,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
         Box::pin(self.lifecycle.request(task, request))

@@ -679,14 +679,17 @@ impl Lifecycle {
 
     pub(crate) async fn request(
         &self,
-        task: TaskId,
+        task: Option<TaskId>,
         request: executor::EngineRequest,
     ) -> Result<RunningCommand, ExecError> {
+        let Some(task) = task else {
+            return crate::request::run(self.engine.clone(), None, request).await;
+        };
         let Some(container) = self.container(task).await? else {
             self.tasks.forget_unused(task);
             return Err(ExecError::NotFound(task));
         };
-        crate::request::run(self.engine.clone(), container, request).await
+        crate::request::run(self.engine.clone(), Some(container), request).await
     }
 
     /// Waits until a created container is started; false if it is removed instead.

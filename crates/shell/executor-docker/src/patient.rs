@@ -102,7 +102,7 @@ impl Executor for PatientDocker {
 
     fn request(
         &self,
-        task: TaskId,
+        task: Option<TaskId>,
         request: EngineRequest,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
         Box::pin(async move { self.get().await?.request(task, request).await })

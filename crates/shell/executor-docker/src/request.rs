@@ -55,24 +55,35 @@ pub fn header_pairs(headers: &HeaderMap) -> impl Iterator<Item = (String, String
     pairs.filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())))
 }
 
-/// Begins a request about a container.
+/// The path of a request about a task's container, or else about the node, if it is offered.
+async fn path(
+    engine: &Engine,
+    container: Option<String>,
+    asked: &EngineRequest,
+) -> Result<String, ExecError> {
+    let operation = &asked.operation;
+    let Some(container) = container else {
+        executor::offered_by_node(&asked.method, operation)?;
+        return Ok(operation.clone());
+    };
+    let Some(exec) = executor::offered(&asked.method, operation)? else {
+        return Ok(format!("containers/{container}/{operation}"));
+    };
+    let found = engine.docker().inspect_exec(exec).await;
+    let found = found.map_err(|e| engine.failed("cannot find the command", &e))?;
+    match found.container_id == Some(container) {
+        true => Ok(operation.clone()),
+        false => Err(ExecError::rejected("the command is another container's")),
+    }
+}
+
+/// Begins a request.
 pub(crate) async fn run(
     engine: Engine,
-    container: String,
+    container: Option<String>,
     asked: EngineRequest,
 ) -> Result<RunningCommand, ExecError> {
-    let (operation, query) = (&asked.operation, &asked.query);
-    let path = match executor::offered(&asked.method, operation)? {
-        None => format!("containers/{container}/{operation}"),
-        Some(exec) => {
-            let found = engine.docker().inspect_exec(exec).await;
-            let found = found.map_err(|e| engine.failed("cannot find the command", &e))?;
-            if found.container_id != Some(container) {
-                return Err(ExecError::rejected("the command is another container's"));
-            }
-            operation.clone()
-        }
-    };
+    let (path, query) = (path(&engine, container, &asked).await?, &asked.query);
     // The client agreed on its version with another node's engine.
     let ApiVersion(major, minor) = engine.api().min(ApiVersion(1, asked.api_minor as usize));
     let mut head = Request::builder()

@@ -49,7 +49,7 @@ pub use labels::{
 };
 pub use log::{LOG_QUEUE_CHUNKS_MAX, LogChunk, LogOptions, LogSender, LogStream, Output};
 pub use outcome::{Exit, ExitCause, Found, FoundState, ResolvedImage, Started};
-pub use request::{EngineRequest, offered};
+pub use request::{EngineRequest, offered, offered_by_node};
 pub use run::{FileKind, NodeFacts, TaskFile, TaskObjects, TaskRun};
 pub use signal::{SignalError, parse_signal};
 
@@ -172,9 +172,10 @@ pub trait Executor: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(ExecError::Rejected(why))))
     }
 
-    /// Passes a request to the engine that has a task's container. The input up to its end is the
-    /// body; after an answer of 101 what follows, up to a second end, is for the upgraded
-    /// connection. The output begins with [`CommandOutput::Answer`].
+    /// Passes a request to the engine that has a task's container; without a task, to the node's
+    /// engine. The input up to its end is the body; after an answer of 101 what follows, up to a
+    /// second end, is for the upgraded connection. The output begins with
+    /// [`CommandOutput::Answer`].
     ///
     /// # Errors
     ///
@@ -182,7 +183,7 @@ pub trait Executor: Send + Sync + 'static {
     /// operation is not [`offered`], or there is no engine here.
     fn request(
         &self,
-        _task: TaskId,
+        _task: Option<TaskId>,
         _request: EngineRequest,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
         let why = format!("the {} executor has no Docker Engine", self.name());

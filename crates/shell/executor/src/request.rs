@@ -1,4 +1,5 @@
-//! Requests to the engine about the container of one task.
+//! Requests to the engine about the container of one task, and about what standalone containers
+//! need.
 
 use crate::error::ExecError;
 
@@ -16,12 +17,17 @@ const OF_CONTAINER: [(&str, &str); 4] = [
 /// What may be asked about a command in it.
 const OF_EXEC: [(&str, &str); 2] = [("GET", "json"), ("POST", "resize start")];
 
-/// The head of an HTTP request. It cannot name a container: the executor puts in the task's.
+/// Length of the id of a container.
+const ID_LEN: usize = 64;
+
+/// The head of an HTTP request. With a task it cannot name a container: the executor puts in the
+/// task's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineRequest {
     /// Method.
     pub method: String,
-    /// What follows the container in the path, or `exec/ID/` and what follows that.
+    /// What follows the container in the path, or `exec/ID/` and what follows that. Without a
+    /// task, the whole path.
     pub operation: String,
     /// What follows the question mark.
     pub query: String,
@@ -51,9 +57,55 @@ pub fn offered<'a>(method: &str, operation: &'a str) -> Result<Option<&'a str>, 
     }
 }
 
+/// Checks that a request which names no task is offered.
+///
+/// # Errors
+/// [`ExecError::Rejected`] if it is not.
+pub fn offered_by_node(method: &str, path: &str) -> Result<(), ExecError> {
+    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"_.:@-".contains(&b);
+    let is_name = |part: &&str| !matches!(*part, "" | "." | "..") && part.bytes().all(is_plain);
+    let parts: Vec<_> = path.split('/').collect();
+    let is_offered = match (method, &parts[..]) {
+        _ if !parts.iter().all(is_name) => false,
+        (_, ["exec", ..]) => offered(method, path).is_ok(),
+        (_, ["containers", id, rest @ ..]) if id.len() == ID_LEN => match (method, rest) {
+            ("DELETE", []) | ("POST", ["rename" | "update"]) => true,
+            (_, [operation]) => offered(method, operation).is_ok(),
+            _ => false,
+        },
+        ("GET", ["containers", "json"] | ["images", .., "json" | "history" | "get"])
+        | ("GET", ["events" | "volumes"] | ["volumes" | "networks", _])
+        | ("POST", ["containers" | "images" | "volumes", "create"])
+        | ("POST", ["images", "load"])
+        | ("POST", ["networks", _, "connect" | "disconnect"])
+        | ("DELETE", ["images", _, ..] | ["volumes", _]) => true,
+        _ => false,
+    };
+    let refusal = || ExecError::Rejected(format!("{method} /{path} is not offered by other nodes"));
+    is_offered.then_some(()).ok_or_else(refusal)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_offers_what_standalone_containers_need_and_no_more() {
+        let container = format!("containers/{}", "a".repeat(ID_LEN));
+        for (method, path, is_offered) in [
+            ("DELETE", &*container, true),
+            ("POST", &format!("{container}/start"), true),
+            ("GET", "images/example.org:5000/a/b:1/json", true),
+            ("DELETE", "containers/web", false),
+            ("POST", "containers/prune", false),
+            ("POST", "swarm/init", false),
+            ("GET", "images/../info/json", false),
+            ("DELETE", "images/%2e%2e/networks/a", false),
+            ("DELETE", "volumes/a?b", false),
+        ] {
+            assert_eq!(offered_by_node(method, path).is_ok(), is_offered, "{path}");
+        }
+    }
 
     #[test]
     fn no_operation_leads_away_from_the_container() {

@@ -13,6 +13,7 @@ use wire::{api, swarm::v1 as pb};
 
 use crate::control_api::ControlApi;
 use crate::control_api::status::{OrRefuse, write_status};
+use crate::entropy::SystemEntropy;
 use crate::health::Problem;
 use crate::ledger::{Cursor, FeedItem, Ledger};
 use crate::load::aside;
@@ -25,6 +26,7 @@ use control::progress;
 use control::rebalance::{self, Asked};
 use control::recovery::has_quorum;
 use control::removal::Removal;
+use control::standalone;
 
 /// Messages waiting for a slow reader.
 const QUEUE: usize = 4;
@@ -368,6 +370,27 @@ impl pb::cluster_server::Cluster for ClusterApi {
         request: Request<api::ListConfigsRequest>,
     ) -> Result<Response<Self::StreamConfigsStream>, Status> {
         self.control.stream_configs(request.into_inner()).await
+    }
+
+    async fn place_container(
+        &self,
+        request: Request<pb::PlaceContainerRequest>,
+    ) -> Result<Response<pb::PlaceContainerResponse>, Status> {
+        let place = |draft: &mut Draft| {
+            let task = standalone::place(draft, request.into_inner(), &mut SystemEntropy)?;
+            let task_id = task.to_string();
+            Ok(pb::PlaceContainerResponse { task_id })
+        };
+        self.control.edit(place).await
+    }
+
+    async fn rename_container(
+        &self,
+        request: Request<pb::RenameContainerRequest>,
+    ) -> Result<Response<pb::RenameContainerResponse>, Status> {
+        let rename = |draft: &mut Draft| standalone::rename(draft, request.get_ref());
+        self.control.edit(rename).await?;
+        Ok(Response::new(pb::RenameContainerResponse {}))
     }
 
     async fn rebalance(

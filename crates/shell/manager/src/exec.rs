@@ -19,6 +19,7 @@ use wire::swarm::v1 as pb;
 use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 
+use crate::control_api::status::OrRefuse;
 use crate::entropy::fresh_id;
 use crate::ledger::Ledger;
 
@@ -135,6 +136,10 @@ fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
             return Err(Status::invalid_argument("name a command"));
         }
         Some(Input::Command(command)) => (&command.task_id, true),
+        Some(Input::Request(request)) if request.task_id.is_empty() => {
+            let node = control::crud::find(state.nodes(), &request.node_id);
+            return Ok(node.or_refuse()?.id);
+        }
         Some(Input::Request(request)) => (&request.task_id, false),
         _ => {
             let text = "the first message names no command";

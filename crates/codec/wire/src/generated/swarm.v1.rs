@@ -398,6 +398,36 @@ pub mod authority_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlaceContainerRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// What it asks of its node, in the words of a service.
+    #[prost(message, optional, tag = "3")]
+    pub spec: ::core::option::Option<super::super::docker::swarmkit::v1::ServiceSpec>,
+    /// The task of a container that is about to be removed, and gives up its ports and reservations.
+    #[prost(string, tag = "4")]
+    pub replaces: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlaceContainerResponse {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenameContainerRequest {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenameContainerResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1721,6 +1751,57 @@ pub mod cluster_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Cluster", "Backup"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Makes the task of a standalone container, which the scheduler then gives a node. The caller has
+        /// that node make the container; the task ends when the container is removed.
+        pub async fn place_container(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlaceContainerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlaceContainerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Cluster/PlaceContainer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Cluster", "PlaceContainer"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives such a task another name, unless that is taken.
+        pub async fn rename_container(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RenameContainerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RenameContainerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Cluster/RenameContainer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Cluster", "RenameContainer"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1879,6 +1960,23 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::BackupRequest>,
         ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
+        /// Makes the task of a standalone container, which the scheduler then gives a node. The caller has
+        /// that node make the container; the task ends when the container is removed.
+        async fn place_container(
+            &self,
+            request: tonic::Request<super::PlaceContainerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlaceContainerResponse>,
+            tonic::Status,
+        >;
+        /// Gives such a task another name, unless that is taken.
+        async fn rename_container(
+            &self,
+            request: tonic::Request<super::RenameContainerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RenameContainerResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct ClusterServer<T> {
@@ -2545,6 +2643,96 @@ pub mod cluster_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Cluster/PlaceContainer" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlaceContainerSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::PlaceContainerRequest>
+                    for PlaceContainerSvc<T> {
+                        type Response = super::PlaceContainerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlaceContainerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::place_container(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlaceContainerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Cluster/RenameContainer" => {
+                    #[allow(non_camel_case_types)]
+                    struct RenameContainerSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::RenameContainerRequest>
+                    for RenameContainerSvc<T> {
+                        type Response = super::RenameContainerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenameContainerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::rename_container(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RenameContainerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3283,7 +3471,8 @@ pub mod exec_input {
         Request(super::EngineRequest),
     }
 }
-/// A request to the Docker Engine that has the container of a task, about that container.
+/// A request to the Docker Engine that has the container of a task, about that container; or to the
+/// engine of a node that lists the plugin for standalone containers.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EngineRequest {
     #[prost(string, tag = "1")]
@@ -3301,6 +3490,9 @@ pub struct EngineRequest {
     /// The version of Docker's API that the client speaks is 1.api_minor.
     #[prost(uint32, tag = "6")]
     pub api_minor: u32,
+    /// Instead of a task. The operation is then the whole path, such as `images/json`.
+    #[prost(string, tag = "7")]
+    pub node_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EngineAnswer {

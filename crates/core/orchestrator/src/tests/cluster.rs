@@ -370,7 +370,7 @@ impl Cluster {
     fn note_arrival(&mut self, task: &Task) {
         let mut images = Vec::new();
         if task.status.state == TaskState::Running || ended_by_itself(task) {
-            images.push(task.spec().container().unwrap().image.clone());
+            images.extend(task.spec().container().map(|spec| spec.image.clone()));
         }
         let service = self.state.services().get(self.service);
         let leaves = task.desired_state >= TaskState::Shutdown && !self.takes_tasks(task);

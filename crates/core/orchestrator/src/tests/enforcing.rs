@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use store::Action;
 use types::node::NodeDescription;
 use types::resources::ResourceRequirements;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::task::{Placement, RestartCondition};
-use types::{Availability, Resources};
+use types::{Availability, Resources, ServiceSpec, Task, TaskId, TaskState};
 
 use super::cluster::{Behaviour, Cluster, replicated, restart, set_image, update_config};
 
@@ -214,4 +215,40 @@ fn tasks_that_a_rollback_comes_back_to_are_moved_from_nodes_that_changed_meanwhi
     c.roll_back();
     c.run(Duration::from_secs(1));
     assert_eq!(c.evicted().len(), 2);
+}
+
+/// The task of a standalone container that asks for what no node has.
+fn standalone(c: &mut Cluster, state: TaskState) -> TaskId {
+    let mut spec = ServiceSpec::default();
+    spec.task.runtime = types::standalone::runtime("busybox");
+    spec.task.resources.reservations = Some(memory(1_000));
+    let mut task = Task::new(TaskId::MIN, spec);
+    let node = c.state.nodes().iter().next().map(|node| node.id);
+    task.node_id = node.filter(|_| state >= TaskState::Assigned);
+    task.status.state = state;
+    c.act(Action::Create(task.into()));
+    TaskId::MIN
+}
+
+#[test]
+fn a_standalone_container_stays_on_a_node_that_no_longer_fits() {
+    let mut c = Cluster::new(1, replicated(0));
+    let task = standalone(&mut c, TaskState::Running);
+    offer(&mut c, 0, memory(1));
+    c.set_availability(0, Availability::Drain);
+    c.run(Duration::from_secs(120));
+    assert!(c.state.tasks().get(task).unwrap().is_runnable());
+}
+
+#[test]
+fn the_task_of_a_standalone_container_goes_by_itself_when_it_has_ended() {
+    for (state, is_kept_a_while) in [(TaskState::Complete, false), (TaskState::Failed, true)] {
+        let mut c = Cluster::new(1, replicated(0));
+        let task = standalone(&mut c, state);
+        c.run(Duration::from_secs(30));
+        assert_eq!(c.state.tasks().get(task).is_some(), is_kept_a_while);
+        c.change_leader();
+        c.run(Duration::from_secs(31));
+        assert!(c.state.tasks().get(task).is_none());
+    }
 }

@@ -309,3 +309,31 @@ fn an_unreadable_affinity_is_satisfied_nowhere() {
     world.settle();
     assert_eq!(world.node_of(task), None);
 }
+
+#[test]
+fn standalone_containers_go_to_nodes_that_take_them_and_shun_each_other_by_label() {
+    let takes = |n| {
+        let mut node = node(n);
+        let described = Arc::make_mut(node.description.as_mut().unwrap());
+        described.engine.plugins.push(types::standalone::plugin());
+        node
+    };
+    let mut world = World::with([node(1), takes(2), takes(3)]);
+    let tasks = [1, 2, 3].map(task_id);
+    for id in tasks {
+        let mut spec = ServiceSpec::default();
+        spec.task.runtime = types::standalone::runtime("busybox");
+        affinity(&mut spec, &["container.labels.tier!=fr*"]);
+        let mut task = types::Task::new(id, spec);
+        let labels = &mut task.annotations.get_or_insert_default().labels;
+        labels.insert("tier".into(), "front".into());
+        task.status.state = TaskState::Pending;
+        world.create(task);
+    }
+    world.settle();
+    assert_eq!(world.spread(&tasks[..2]), [(2, 1), (3, 1)].into());
+    assert_eq!(
+        world.err(tasks[2]),
+        "no suitable node (affinity not satisfied on 2 nodes; missing plugin on 1 node)"
+    );
+}

@@ -85,15 +85,17 @@ impl FirstMessage {
                     .find(|text| !text.is_empty())?
             }
             name if name.starts_with("Control/") => ById::decode(bytes).ok()?.id,
-            "Cluster/TransferLeadership" | "Cluster/RotateCertificate" => {
-                ById::decode(bytes).ok()?.id
-            }
+            "Cluster/TransferLeadership"
+            | "Cluster/RotateCertificate"
+            | "Cluster/PlaceContainer"
+            | "Cluster/RenameContainer" => ById::decode(bytes).ok()?.id,
             "Authority/Admit" => pb::AdmitRequest::decode(bytes).ok()?.node_ids.join(","),
             "Cluster/Rebalance" => pb::RebalanceRequest::decode(bytes).ok()?.service_id,
             "Exec/Run" => match pb::ExecInput::decode(bytes).ok()?.input? {
                 pb::exec_input::Input::Command(command) => command.task_id,
                 pb::exec_input::Input::Request(asked) => {
-                    format!("{} {} {}", asked.task_id, asked.method, asked.operation)
+                    let target = asked.task_id + &asked.node_id;
+                    format!("{target} {} {}", asked.method, asked.operation)
                 }
                 _ => return None,
             },

@@ -1,0 +1,66 @@
+//! The task of a [standalone container](types::standalone): it begins when a client has made the
+//! container and ends when one has removed it. Nothing here touches the container, so it outlives a
+//! task that the cluster gives up.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bollard::query_parameters::{ListContainersOptionsBuilder, WaitContainerOptionsBuilder};
+use executor::{ExecError, Exit, Started};
+use futures_util::StreamExt;
+use tokio::time::{Instant, sleep};
+use types::task::ContainerStatus;
+use types::{TaskId, standalone};
+
+use crate::engine::Engine;
+
+/// How long the container may take to appear. Making one can copy gigabytes into a volume.
+const MAKING_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// Pauses between looks at the engine. The first ones are short: the client waits.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Waits until the container is there.
+pub(crate) async fn made(engine: &Engine, task: TaskId) -> Result<Started, ExecError> {
+    let begun = Instant::now();
+    while begun.elapsed() < MAKING_TIME_MAX {
+        if let Some(container_id) = find(engine, task).await? {
+            let container = ContainerStatus {
+                container_id,
+                ..ContainerStatus::default()
+            };
+            let ports = Vec::new();
+            return Ok(Started { container, ports });
+        }
+        sleep((begun.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+    Err(ExecError::rejected("nobody made its container"))
+}
+
+/// Waits until the container is gone.
+pub(crate) async fn removed(engine: &Engine, task: TaskId) -> Result<Exit, ExecError> {
+    let id = find(engine, task).await?.ok_or(ExecError::NotFound(task))?;
+    let until_removed = WaitContainerOptionsBuilder::default().condition("removed");
+    let until_removed = until_removed.build();
+    loop {
+        // Also an engine that stops, or fails to remove it, ends the wait: only the list tells.
+        let (docker, options) = (engine.docker(), Some(until_removed.clone()));
+        let _over = docker.wait_container(&id, options).next().await;
+        if find(engine, task).await?.as_ref() != Some(&id) {
+            return Ok(Exit::default());
+        }
+        sleep(PAUSE_MAX).await;
+    }
+}
+
+async fn find(engine: &Engine, task: TaskId) -> Result<Option<String>, ExecError> {
+    let label = format!("{}={task}", standalone::LABEL);
+    let options = ListContainersOptionsBuilder::default()
+        .all(true)
+        .filters(&HashMap::from([("label", vec![label])]));
+    let listed = engine.docker().list_containers(Some(options.build())).await;
+    let listed = listed.map_err(|error| engine.unclear("cannot list the containers", &error))?;
+    // A container of an image that was committed from it has its labels too, and is newer.
+    Ok(listed.into_iter().next_back().and_then(|found| found.id))
+}
