@@ -75,7 +75,7 @@ pub(crate) struct CreateArgs {
     /// Without a way out of the network
     #[arg(long)]
     internal: bool,
-    /// For containers of docker run too (not supported yet)
+    /// For containers of docker run too
     #[arg(long)]
     attachable: bool,
     /// With IPv6 addresses too (not supported yet)
@@ -171,6 +171,26 @@ pub(crate) async fn make(client: &Client, spec: api::NetworkSpec) -> Result<Stri
     let request = api::CreateNetworkRequest { spec: Some(spec) };
     let created = call(&attempt, client.control().create_network(request)).await?;
     Ok(created.network.unwrap_or_default().id)
+}
+
+/// The same, but not attachable if the leader is too old for that: many stack files ask for it and
+/// never use it.
+///
+/// # Errors
+/// If the cluster refuses.
+pub(crate) async fn make_for_stack(client: &Client, mut spec: api::NetworkSpec) -> Result<String> {
+    match make(client, spec.clone()).await {
+        Err(refusal)
+            if refusal
+                .to_string()
+                .contains(types::network::OLD_LEADERS_REFUSAL) =>
+        {
+            out::note("attachable is left out: the leader runs swarmd 0.1.0");
+            spec.attachable = false;
+            make(client, spec).await
+        }
+        made => made,
+    }
 }
 
 /// The spec that the flags ask for.

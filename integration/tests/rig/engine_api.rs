@@ -36,7 +36,7 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
     )?;
     ours.refuses(
         "docker run --network back busybox true",
-        "take tasks of services",
+        "network back not manually attachable",
     )?;
     reader.prints(
         "docker network ls -qf scope=local; docker info -f '{{.Containers}}'",

@@ -2,6 +2,7 @@
 //! cannot make such hosts; see `integration/rig/hosts.sh`.
 
 mod addresses;
+mod attachable;
 mod cluster_view;
 mod connections;
 mod containers;

@@ -112,7 +112,7 @@ impl Prepared {
     pub(super) async fn make(mut self, client: &Client) -> Result<Vec<Target>> {
         for (name, spec) in &self.wanted.networks {
             if !self.ids.networks.contains_key(name) {
-                let id = network::make(client, spec.clone()).await?;
+                let id = network::make_for_stack(client, spec.clone()).await?;
                 self.ids.networks.insert(name.clone(), id);
                 out::print(&format!("created network {name}"))?;
             }

@@ -123,7 +123,7 @@ impl Stack {
             };
             return services.fail("at least one is needed");
         }
-        stack.networks = networks(&context, &stack.services, &mut stack.ignored)?;
+        stack.networks = networks(&context, &stack.services)?;
         stack.label(name);
         Ok(stack)
     }
@@ -217,7 +217,6 @@ pub(crate) fn is_external(declared: &Field<'_>) -> Result<bool> {
 fn networks(
     context: &Context<'_>,
     services: &[ServiceDeclaration],
-    ignored: &mut Vec<String>,
 ) -> Result<Vec<NetworkDeclaration>> {
     let flags = services.iter().flat_map(|service| &service.flags);
     let used = flags.filter_map(|flag| flag.strip_prefix("--network=name="));
@@ -236,14 +235,14 @@ fn networks(
         let name = context.full_name(name, &field)?;
         let is_ours = !is_external(&field)? && !NODE_NETWORKS.contains(&name.as_str());
         if is_ours && used.contains(name.as_str()) {
-            let flags = network(&field, ignored)?;
+            let flags = network(&field)?;
             networks.push(NetworkDeclaration { name, flags });
         }
     }
     Ok(networks)
 }
 
-fn network(field: &Field<'_>, ignored: &mut Vec<String>) -> Result<Vec<String>> {
+fn network(field: &Field<'_>) -> Result<Vec<String>> {
     let mut flags = Flags::default();
     for (key, value) in field.map()? {
         match key {
@@ -252,8 +251,7 @@ fn network(field: &Field<'_>, ignored: &mut Vec<String>) -> Result<Vec<String>> 
             "labels" => flags.each("label", value.pairs()?),
             "internal" if value.truth()? => flags.0.push("--internal".to_owned()),
             "enable_ipv6" if value.truth()? => flags.0.push("--ipv6".to_owned()),
-            // Tasks of services need it not; containers of `docker run` cannot have it.
-            "attachable" if value.truth()? => ignored.push(value.path),
+            "attachable" if value.truth()? => flags.0.push("--attachable".to_owned()),
             "ipam" => ipam(&value, &mut flags)?,
             "name" | "external" | "internal" | "enable_ipv6" | "attachable" => {}
             _ if key.starts_with("x-") => {}

@@ -133,7 +133,7 @@ services:
     networks: {front: {aliases: [www]}, back: , shared: }
     configs: [{source: site, target: /etc/site, mode: 0440}]
 networks:
-  front: {internal: true, ipam: {config: [{subnet: 10.9.0.0/24}]}}
+  front: {internal: true, attachable: true, ipam: {config: [{subnet: 10.9.0.0/24}]}}
   back: {name: backbone}
   shared: {external: true}
   unused: {}
@@ -145,7 +145,7 @@ configs:
     assert_eq!(names, ["shop_front", "backbone"]);
     assert_eq!(
         stack.networks[0].flags,
-        ["--internal", "--subnet=10.9.0.0/24"]
+        ["--internal", "--attachable", "--subnet=10.9.0.0/24"]
     );
     assert!(stack.configs.is_empty());
     assert_eq!(

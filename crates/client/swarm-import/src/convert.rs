@@ -21,7 +21,7 @@ type Converted = Result<Change, String>;
 pub(crate) fn all(swarm: &Swarm) -> Vec<Item> {
     let own = |n: &&Value| n["Ingress"] != true && !NODE_NETWORKS.contains(&text(&n["Name"]));
     let networks = swarm.networks.iter().filter(own);
-    let networks = networks.map(|n| item(Kind::Network, n, |item| network(n, item)));
+    let networks = networks.map(|n| item(Kind::Network, n, |_| network(n)));
     let secrets = swarm.secrets.iter();
     let secrets = secrets.map(|s| item(Kind::Secret, s, |_| read(&s["Spec"]).map(Change::Secret)));
     let configs = swarm.configs.iter();
@@ -48,13 +48,10 @@ fn read<T: FromJson>(value: &Value) -> Result<T, String> {
 }
 
 /// It keeps its subnet, which settings of programs may name.
-fn network(object: &Value, item: &mut Item) -> Converted {
+fn network(object: &Value) -> Converted {
     let mut spec: api::NetworkSpec = read(object)?;
     if let Some(driver) = &mut spec.driver_config {
         driver.options.remove(VXLAN_OPTION);
-    }
-    if std::mem::take(&mut spec.attachable) {
-        item.note("it is not attachable here: containers of docker run cannot use it");
     }
     Ok(Change::Network(spec))
 }

@@ -3,6 +3,7 @@
 //! - [`service`], [`node`], [`task`], [`cluster`], [`objects`]: the calls, over [`crud`] and
 //!   [`filter`]; [`pages`] for lists of tasks that no message holds.
 //! - [`standalone`]: the tasks that stand for containers of `docker run`.
+//! - [`attachment`]: what nodes may ask for their containers that are no tasks.
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
@@ -12,6 +13,7 @@
 //! and commits what was drafted.
 
 mod advice;
+pub mod attachment;
 pub mod certificate;
 pub mod check;
 pub mod cluster;

@@ -182,7 +182,11 @@ pub fn remove_network(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
             && task.node_id.is_some_and(is_there)
             && networks.any(|attached| attached.network.id == network.id)
     };
-    if let Some(task) = draft.state().tasks().iter().find(is_on_it) {
+    let on_it = draft.state().tasks().iter().filter(is_on_it);
+    if let Some(task) = on_it.max_by_key(|task| task.is_attachment()) {
+        if task.is_attachment() {
+            return Err(crate::attachment::in_use(draft.state(), &network, task));
+        }
         let text = format!(
             "network {} is in use by task {}, which is ending; try again in a moment",
             network.name(),

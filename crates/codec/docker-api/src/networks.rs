@@ -11,14 +11,10 @@ use serde_json::{Map, Value, json};
 use store::{Draft, Record, State};
 use types::naming::task_name;
 use types::network::{IpamConfig, NODE_NETWORKS, OVERLAY, plain_address};
-use types::{Network, NetworkId, NodeId, Service, Task, TaskState};
+use types::{Attachment, Network, NetworkId, NodeId, Service, Task, TaskState};
 use wire::api;
 
 use crate::{ApiError, Filters, Query, Result, find};
-
-/// Why a container is not attached to a network of the cluster.
-pub const ONLY_TASKS: &str =
-    "networks of the cluster take tasks of services, not containers of docker run";
 
 /// Whether a list is for the cluster's networks alone.
 pub fn is_cluster_only(query: &Query) -> bool {
@@ -71,7 +67,12 @@ pub fn to_prune(state: &State, query: &Query) -> Result<Vec<Arc<Network>>> {
 }
 
 fn is_unused(state: &State, network: &Network) -> bool {
-    !network.spec.ingress && state.services_using_network(network.id).next().is_none()
+    let holds = |task: &Arc<Task>| {
+        task.is_attachment() && task.is_active() && address(task, network.id).is_some()
+    };
+    !network.spec.ingress
+        && state.services_using_network(network.id).next().is_none()
+        && !(network.spec.attachable && state.tasks().iter().any(holds))
 }
 
 /// Whether nothing but tasks that are ending keeps a network from being removed.
@@ -120,34 +121,22 @@ pub fn predefined(name: &str) -> Option<Value> {
         .then(|| json!({"Name": name, "Id": name, "Scope": "swarm", "Driver": driver}))
 }
 
-/// The spec of a network to create, with a warning; `None` if it is for the engine to create.
+/// The spec of a network to create; `None` if it is for the engine to create.
 ///
 /// # Errors
 /// If the body cannot be read.
-pub fn to_create(body: &Value) -> Result<Option<(api::NetworkSpec, String)>> {
+pub fn to_create(body: &Value) -> Result<Option<api::NetworkSpec>> {
     let json = Json::new(body);
     if json.get::<String>("Driver")? != OVERLAY && json.get::<String>("Scope")? != "swarm" {
         return Ok(None);
     }
-    let mut spec = api::NetworkSpec::from_json(&json)?;
-    // Many stack files ask for it and never use it. Whoever does is refused then.
-    let warning = match std::mem::take(&mut spec.attachable) {
-        true => format!("Attachable is left out: {ONLY_TASKS}"),
-        false => String::new(),
-    };
-    Ok(Some((spec, warning)))
+    Ok(Some(api::NetworkSpec::from_json(&json)?))
 }
 
-/// The networks that the body of `POST /containers/create` names.
-///
-/// # Errors
-/// If it cannot be read.
-pub fn of_container(body: &Value) -> Result<Vec<String>> {
-    let json = Json::new(body);
-    let endpoints = json.field("NetworkingConfig")?.field("EndpointsConfig")?;
-    let mode = json.field("HostConfig")?.get("NetworkMode")?;
-    let names = endpoints.keys().cloned().chain([mode]);
-    Ok(names.filter(|name| name != "default").collect())
+/// A network as a worker knows it, with what its engine has for it.
+pub fn of_worker(network: &Network, local: Option<&Value>) -> Value {
+    let containers = local.map_or_else(|| json!({}), |local| local["Containers"].clone());
+    summary(network).with("Containers", containers).done()
 }
 
 /// A network with the containers that `here` has on it; `verbose` adds those of all nodes.
@@ -165,12 +154,14 @@ pub fn inspect(state: &State, network: &Network, here: NodeId, verbose: bool) ->
         };
         let (name, id, ip) = (task_name(task), task.id.to_string(), node.status.ip());
         peers.insert(node.id, json!({"Name": node.hostname(), "IP": ip}));
-        if let Some(container) = task.status.container.as_ref().filter(|_| node.id == here) {
+        let of_task = || Some(task.status.container.as_ref()?.container_id.clone());
+        let container = Attachment::of(task).map(|a| a.container).or_else(of_task);
+        if let Some(container) = container.filter(|_| node.id == here) {
             let endpoint = json!({
                 "Name": name, "EndpointID": id, "MacAddress": "", "IPv4Address": address,
                 "IPv6Address": "",
             });
-            containers.insert(container.container_id.clone(), endpoint);
+            containers.insert(container, endpoint);
         }
         if verbose {
             by_service.entry(task.service_id).or_default().push(json!({
@@ -180,7 +171,11 @@ pub fn inspect(state: &State, network: &Network, here: NodeId, verbose: bool) ->
         }
     }
     let services = by_service.into_iter().filter_map(|(id, tasks)| {
-        let found = state.services().get(id?)?;
+        // Containers that are no tasks, as dockerd has them.
+        let Some(id) = id else {
+            return Some(("", json!({"Ports": [], "Tasks": tasks})));
+        };
+        let found = state.services().get(id)?;
         Some((found.name(), service(found, network, tasks)))
     });
     summary(network)

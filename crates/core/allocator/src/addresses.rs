@@ -50,6 +50,24 @@ pub enum AddressError {
         /// The subnet.
         subnet: String,
     },
+    /// The address that was asked for is none of the network's.
+    #[error("{address} is no address for a host in {subnet} of network {network}")]
+    Outside {
+        /// As it was asked for.
+        address: IpAddr,
+        /// Name of the network.
+        network: String,
+        /// The subnet.
+        subnet: String,
+    },
+    /// Somebody else has the address that was asked for.
+    #[error("address {address} is already in use on network {network}")]
+    Taken {
+        /// As it was asked for.
+        address: IpAddr,
+        /// Name of the network.
+        network: String,
+    },
 }
 
 /// Who holds an address.
@@ -137,6 +155,8 @@ pub(crate) struct Held {
     hosts: RangeInclusive<u128>,
     /// Those of the network itself.
     own: BTreeSet<u128>,
+    /// The same, with those outside the range.
+    set_aside: Vec<IpAddr>,
     given: BTreeMap<u128, Holder>,
     /// What services and nodes were given.
     given_for: BTreeMap<Holder, u128>,
@@ -171,6 +191,7 @@ impl Held {
                 subnet: config.subnet,
             });
         };
+        let own = config.reserved.values().chain([&config.gateway]);
         let mut held = Self {
             view: view.clone(),
             claims: claims.clone(),
@@ -180,13 +201,14 @@ impl Held {
             searched: *hosts.start(),
             hosts,
             own: BTreeSet::new(),
+            set_aside: own.filter_map(|own| parse(own)).collect(),
             given: BTreeMap::new(),
             given_for: BTreeMap::new(),
             users: BTreeMap::new(),
             is_full: false,
         };
-        let own = config.reserved.values().chain([&config.gateway]);
-        held.own = own.filter_map(|own| held.number(parse(own)?)).collect();
+        let own = held.set_aside.iter();
+        held.own = own.filter_map(|own| held.number(*own)).collect();
         Ok(held)
     }
 
@@ -242,6 +264,36 @@ impl Held {
         let kept = self.had(holder).find(|n| self.is_for(task, *n));
         let number = self.give(holder, kept)?;
         debug_assert!(self.is_for(task, number), "no other task goes on using it");
+        self.users.entry(number).or_default().push(User::new(task));
+        Ok(self.write(number))
+    }
+
+    /// Gives a task the address that it asks for, in CIDR notation. That may lie outside the range,
+    /// which people set to keep such addresses from others.
+    ///
+    /// # Errors
+    /// If it is not in the subnet, or is held.
+    pub(crate) fn grant(&mut self, task: &Task, address: IpAddr) -> Result<String, AddressError> {
+        let (network, number) = (self.network.clone(), number(address));
+        let is_host = self.subnet.hosts().is_some_and(|all| all.contains(&number));
+        if !self.subnet.contains(address) || !is_host {
+            let subnet = self.subnet.to_string();
+            return Err(AddressError::Outside {
+                address,
+                network,
+                subnet,
+            });
+        }
+        let is_kept = |holder| !matches!(holder, Holder::Task(_));
+        if self.set_aside.contains(&address)
+            || self.holder_of(number).is_some_and(is_kept)
+            || self.users_of(number).next().is_some()
+        {
+            return Err(AddressError::Taken { address, network });
+        }
+        if self.hosts.contains(&number) {
+            self.given.insert(number, Holder::of(task));
+        }
         self.users.entry(number).or_default().push(User::new(task));
         Ok(self.write(number))
     }

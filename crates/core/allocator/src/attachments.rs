@@ -8,7 +8,7 @@ use std::sync::Arc;
 use store::State;
 use types::network::{NODE_NETWORKS, NetworkAttachment};
 use types::service::{ResolutionMode, VirtualIp};
-use types::{Labels, Network, NetworkId, Node, Service, ServiceSpec, Task};
+use types::{Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, Task};
 
 use crate::addresses::{AddressError, Held, Holder};
 use crate::claims::Claims;
@@ -70,6 +70,27 @@ impl Addresses {
         Ok(given
             .map(|(network, address)| (network.id, address))
             .collect())
+    }
+
+    /// An address for a container that is no task.
+    ///
+    /// # Errors
+    /// If it can have none, or not the one that it asks for.
+    pub(crate) fn attach_container(
+        &mut self,
+        view: &State,
+        task: &Task,
+        wanted: &Attachment,
+    ) -> Result<String, AddressError> {
+        let removed = || AddressError::Removed {
+            network: wanted.network.to_string(),
+        };
+        let network = view.networks().get(wanted.network).ok_or_else(removed)?;
+        let held = self.held(view, network)?;
+        match wanted.address {
+            Some(address) => held.grant(task, address.into()),
+            None => held.choose(task),
+        }
     }
 
     /// The virtual addresses of a service, on the networks that its spec names.

@@ -7,7 +7,9 @@ use std::time::Duration;
 use store::{Action, Change, Diff, Guard, Object, Plan, State, Step};
 use types::service::Endpoint;
 use types::task::TaskStatus;
-use types::{Entropy, NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
+use types::{
+    Attachment, Entropy, NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp,
+};
 
 use crate::addresses::AddressError;
 use crate::attachments::{Addresses, has_virtual_ips};
@@ -279,6 +281,10 @@ impl Allocator {
         if task.status.state != TaskState::New || task.desired_state >= TaskState::Shutdown {
             return None;
         }
+        if let Some(wanted) = Attachment::of(task) {
+            let given = found.addresses.attach_container(view, task, &wanted);
+            return Some(attaching(task.id, wanted.network, given, now));
+        }
         let allocate = Action::Allocate { task: task.id };
         let Some(id) = task.service_id else {
             return Some(Step::unguarded(allocate));
@@ -372,6 +378,33 @@ fn passing(guard: Guard, task: TaskId, addresses: Vec<(NetworkId, String)>) -> S
             .into_iter()
             .chain([Action::Allocate { task }])
             .collect(),
+    }
+}
+
+/// Settles an attachment: its container is on its node already, and its start waits for the answer.
+fn attaching(
+    task: TaskId,
+    network: NetworkId,
+    given: Result<String, AddressError>,
+    now: Timestamp,
+) -> Step {
+    let report = |state, message: &'static str, err: String| Action::Report {
+        task,
+        status: Box::new(TaskStatus {
+            timestamp: now,
+            state,
+            message: message.into(),
+            err: err.into(),
+            ..TaskStatus::default()
+        }),
+    };
+    match given {
+        Ok(address) => {
+            let addresses = vec![(network, address)];
+            let runs = report(TaskState::Running, "attached", String::new());
+            Step::together(vec![Action::Attach { task, addresses }, runs])
+        }
+        Err(why) => Step::unguarded(report(TaskState::Rejected, "refused", why.to_string())),
     }
 }
 

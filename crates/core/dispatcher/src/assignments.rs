@@ -241,7 +241,7 @@ impl Message {
 
 /// Whether the node may see the task: the scheduler has committed it there.
 fn is_for_node(task: &Task) -> bool {
-    task.status.state >= TaskState::Assigned
+    task.status.state >= TaskState::Assigned && !task.is_attachment()
 }
 
 /// Whether a node must hear of a change of one of its tasks.

@@ -40,6 +40,8 @@ pub struct Entry {
     pub stack: String,
     /// Whether its node is up and answers probes of the UDP port.
     pub answers_probes: bool,
+    /// The engine's id of the endpoint of a container that is no task; empty for tasks.
+    pub endpoint: String,
 }
 
 /// One network as a node knows it.

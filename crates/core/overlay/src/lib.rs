@@ -16,6 +16,9 @@ mod tests;
 
 pub use directory::{Attached, Directory, Entry};
 pub use mesh::{Backend, Gate, Mesh, MeshNews};
-pub use names::{Next, engine_network_name};
+pub use names::{
+    ATTACHED_SUFFIX, Next, SHORT_ID_LEN, attached_network_name, engine_network_name,
+    read_attached_network_name,
+};
 pub use news::{ENTRIES_PER_NEWS_MAX, News, Told};
 pub use registry::{Registry, VXLAN_PORT_DEFAULT};

@@ -7,10 +7,12 @@
 //! | `web.1` | the task in that slot, whether it serves or not |
 //! | `web.1.9glogtc6m7sb…` | that task |
 //! | a host name, a short container id | the tasks that have it and serve; if none does, all |
+//! | name or alias of a container that is no task | all such containers that have it |
 //!
 //! Each also with the name of the network behind it: `web.front`. Names are told apart regardless
 //! of case. Where a name means several things, the asker's own stack comes first, then any other
-//! name before a host name, then the network on which it is asked.
+//! name before a host name, then the asker's own kind (task or not), then the network on which it
+//! is asked.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -20,7 +22,7 @@ use types::{Network, NetworkId};
 use crate::directory::{Attached, Directory, Entry};
 
 /// Characters of an id that tell it from others, as engines print them.
-pub(crate) const SHORT_ID_LEN: usize = 12;
+pub const SHORT_ID_LEN: usize = 12;
 
 /// What engines call a network of the cluster, for a task of `service`. The id is in it because an
 /// engine may have a network of that name itself.
@@ -34,6 +36,22 @@ pub fn engine_network_name(network: &Network, service: &str, has_hostname: bool)
         true => format!("{shared}.{service}"),
         false => shared,
     }
+}
+
+/// Ends the names that [`attached_network_name`] makes.
+pub const ATTACHED_SUFFIX: &str = ".attached";
+
+/// What engines call a network of the cluster for containers that are no tasks. They have it to
+/// themselves, so that the engine does not answer tasks with their names.
+pub fn attached_network_name(network: &Network) -> String {
+    let name = &network.spec.annotations.name;
+    format!("{name}.{}{ATTACHED_SUFFIX}", network.id)
+}
+
+/// The cluster's name and id of a network, if [`attached_network_name`] made this name.
+pub fn read_attached_network_name(of_engine: &str) -> Option<(&str, NetworkId)> {
+    let (name, id) = of_engine.strip_suffix(ATTACHED_SUFFIX)?.rsplit_once('.')?;
+    Some((name, id.parse().ok()?))
 }
 
 /// What a name means to a task that goes by it.
@@ -76,13 +94,16 @@ impl Attached {
         let name = name.trim_end_matches('.').to_lowercase();
         let own = self.networks.get(&network)?.entries.get(&asker);
         let stack = own.map(|own| &own.stack).filter(|stack| !stack.is_empty());
+        let is_attached = own.is_some_and(Entry::is_attachment);
         let mut ranked = Vec::new();
         for (order, directory) in self.networks_of(network, asker).enumerate() {
             ranked.extend(directory.lookup(&name).map(|found| {
                 let is_foreign = Some(&found.entry.stack) != stack;
                 let is_host = found.meaning == Meaning::Host;
                 let is_idle_host = is_host && !found.entry.serves;
-                ((is_foreign, is_host, is_idle_host, order), found.answer())
+                let is_other_kind = found.entry.is_attachment() != is_attached;
+                let rank = (is_foreign, is_host, is_idle_host, is_other_kind, order);
+                (rank, found.answer())
             }));
         }
         let best = ranked.iter().map(|(rank, _)| *rank).min()?;
@@ -134,6 +155,11 @@ impl Attached {
 
 impl Directory {
     fn has_task_of(&self, entry: &Entry) -> bool {
+        if entry.is_attachment() {
+            let mut found = self.lookup(&entry.container);
+            return found
+                .any(|m| m.entry.node == entry.node && m.entry.container == entry.container);
+        }
         let name = entry.name.to_lowercase();
         self.lookup(&name).any(|m| m.entry.task == entry.task)
     }
@@ -169,8 +195,16 @@ impl Match<'_> {
 }
 
 impl Entry {
+    /// Whether it is a container that is no task.
+    pub fn is_attachment(&self) -> bool {
+        !self.endpoint.is_empty()
+    }
+
     /// What the engine of its node calls the network.
     pub fn engine_network_name(&self, network: &Network) -> String {
+        if self.is_attachment() {
+            return attached_network_name(network);
+        }
         engine_network_name(network, &self.service, !self.hostname.is_empty())
     }
 
@@ -186,6 +220,13 @@ impl Entry {
         };
         add(&self.hostname, Meaning::Host);
         add(&self.container, Meaning::Host);
+        if self.is_attachment() {
+            for own in self.aliases.iter().chain([&self.name]) {
+                add(own, Meaning::Service);
+            }
+            add(&self.reverse_name(network), Meaning::Task);
+            return names;
+        }
         for service in self.aliases.iter().chain([&self.service]) {
             add(service, Meaning::Service);
             add(&format!("tasks.{service}"), Meaning::AllTasks);

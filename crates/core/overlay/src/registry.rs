@@ -9,7 +9,9 @@ use types::naming::STACK_LABEL;
 use types::network::plain_address;
 use types::network_status;
 use types::template::{TemplateContext, expand_text};
-use types::{Network, NetworkId, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp};
+use types::{
+    Attachment, Network, NetworkId, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp,
+};
 
 use crate::directory::Entry;
 use crate::mesh::{Backend, Gate, Mesh, MeshNews, put};
@@ -282,7 +284,7 @@ impl Place {
         let virtual_ip = endpoint.filter(|ip| ip.network_id == network);
         let nameservers = spec.task.container().and_then(|c| c.dns.as_ref());
         let stack = spec.annotations.labels.get(STACK_LABEL);
-        Some(Entry {
+        let entry = Entry {
             node: self.node,
             host: self.at.host,
             task: task.id,
@@ -296,6 +298,18 @@ impl Place {
             container: self.container().to_owned(),
             stack: stack.cloned().unwrap_or_default(),
             answers_probes: self.at.answers_probes,
+            endpoint: String::new(),
+        };
+        Some(match Attachment::of(task) {
+            None => entry,
+            Some(own) => Entry {
+                aliases: own.aliases,
+                has_nameservers: own.has_nameservers,
+                hostname: own.hostname,
+                container: own.container.chars().take(SHORT_ID_LEN).collect(),
+                endpoint: own.endpoint,
+                ..entry
+            },
         })
     }
 
@@ -327,8 +341,8 @@ impl Place {
     }
 }
 
-/// Equal where nodes would be told the same: what else an entry says is settled when the task gets
-/// its addresses.
+/// Equal where nodes would be told the same: what else an entry says of a task is settled when that
+/// gets its addresses.
 impl PartialEq for Place {
     fn eq(&self, other: &Self) -> bool {
         self.task.id == other.task.id
@@ -336,6 +350,7 @@ impl PartialEq for Place {
             && self.hostname == other.hostname
             && self.container() == other.container()
             && self.serves() == other.serves()
+            && Attachment::of(&self.task) == Attachment::of(&other.task)
     }
 }
 

@@ -262,6 +262,55 @@ fn the_own_stack_comes_first_and_services_before_host_names() {
     }
 }
 
+impl Bench {
+    /// A container that is no task, on a network by its place in the list.
+    fn attach(&mut self, n: u128, name: &str, at: usize, aliases: &[&str]) -> types::Attachment {
+        let mut task = self.task(n, "", HERE, &[at], None);
+        let container = name.repeat(64);
+        let wanted = types::Attachment {
+            aliases: aliases.iter().map(ToString::to_string).collect(),
+            ..types::Attachment::new(self.networks[at].id, &container[..64], &n.to_string(), name)
+        };
+        wanted.write(&mut task);
+        task.service_id = None;
+        self.apply(Action::Create(Object::from(task)));
+        wanted
+    }
+}
+
+#[test]
+fn containers_share_aliases_take_no_name_from_tasks_and_are_told_of_when_renamed() {
+    let mut bench = Bench::new();
+    bench.run(1, "web", THERE, &[0], Some("10.0.0.2"));
+    let mut first = bench.attach(2, "a", 0, &["db", "web"]);
+    bench.attach(3, "b", 0, &["db"]);
+    bench.attach(4, "a", 1, &[]);
+    bench.attach(5, "c", 1, &[]);
+    let (task, a, b) = ("10.0.0.10", "10.0.0.11", "10.0.0.12");
+    assert_eq!(bench.resolve(task, "db"), addresses(&[a, b]));
+    assert_eq!(bench.resolve(task, "aaaaaaaaaaaa"), addresses(&[a]));
+    assert_eq!(bench.resolve(task, "web"), addresses(&["10.0.0.2"]));
+    assert_eq!(bench.resolve(b, "web"), addresses(&[a]));
+    assert_eq!(bench.resolve(a, "c"), addresses(&["10.0.1.14"]));
+    assert_eq!(bench.resolve(b, "c"), None);
+
+    let (mut told, mut known) = (Told::new(node(THERE)), Attached::new(node(THERE)));
+    tell(&mut told, &bench.registry, &mut known);
+    let mut record = Task::clone(
+        bench
+            .state
+            .tasks()
+            .get(TaskId::from_u128(2).unwrap())
+            .unwrap(),
+    );
+    first.name = "new".to_owned();
+    first.write(&mut record);
+    bench.apply(Action::Update(Object::from(record)));
+    tell(&mut told, &bench.registry, &mut known);
+    let resolve = |name| known.resolve(bench.networks[0].id, ip(task), name);
+    assert_eq!((resolve("new"), resolve("a")), (addresses(&[a]), None));
+}
+
 #[test]
 fn an_address_leads_to_the_successor_once_that_may_start_or_the_old_node_is_down() {
     let mut bench = Bench::new();

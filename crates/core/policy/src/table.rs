@@ -154,6 +154,8 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.Networks" {
         MEMBERS Leader: Watch;
+        // The service itself keeps a node to attachable networks and its own containers.
+        MEMBERS Leader: Find Attach Detach;
     }
     "swarm.v1.Images" {
         // It makes the engine of this machine speak to a registry.

@@ -35,6 +35,10 @@ pub const PREVIOUS_KEYS: u32 = 2;
 /// containers.
 pub const STANDALONE_CONTAINERS: u32 = 2;
 
+/// Containers that are no tasks may be on networks: a leader of level 1 would have nodes run their
+/// records.
+pub const ATTACHMENTS: u32 = 2;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = TYPED_EVICTIONS;
 

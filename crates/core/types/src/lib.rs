@@ -4,6 +4,7 @@
 //! written, which task state may follow which, what a missing field defaults to. Nothing here
 //! reads a clock, draws a random number, does I/O or knows how a value travels on the wire.
 
+pub mod attachment;
 pub mod cluster;
 pub mod config;
 pub mod container;
@@ -32,6 +33,7 @@ pub mod timers;
 pub mod volume;
 pub mod waiting_labels;
 
+pub use attachment::Attachment;
 pub use cluster::{Cluster, ClusterSpec};
 pub use config::{Config, ConfigSpec};
 pub use container::ContainerSpec;

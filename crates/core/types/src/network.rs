@@ -24,6 +24,9 @@ pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// What fits where machines send packets of 1,500 bytes: VXLAN takes 50 of them.
 pub const MTU_DEFAULT: u16 = 1_450;
 
+/// What a leader of 0.1.0 says of an attachable network.
+pub const OLD_LEADERS_REFUSAL: &str = "only tasks of services can be attached";
+
 /// A network as declared.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkSpec {

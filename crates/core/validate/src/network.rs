@@ -40,11 +40,6 @@ pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
             "ingress",
             "that of the routing mesh is made by itself when a service needs it",
         ),
-        (
-            spec.attachable,
-            "attachable",
-            "only tasks of services can be attached, not containers of docker run",
-        ),
         (spec.ipv6_enabled, "ipv6_enabled", "only IPv4 is supported"),
         (
             spec.config_from.is_some(),

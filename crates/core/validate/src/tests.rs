@@ -672,7 +672,7 @@ fn what_a_network_cannot_do_is_refused_by_name() {
         refused(|s| s.annotations.name = "host".into()),
         ["annotations.name"]
     );
-    assert_eq!(refused(|s| s.attachable = true), ["attachable"]);
+    assert_eq!(refused(|s| s.attachable = true), [""; 0]);
     assert_eq!(refused(|s| s.ingress = true), ["ingress"]);
     assert_eq!(refused(|s| s.ipv6_enabled = true), ["ipv6_enabled"]);
     assert_eq!(

@@ -1,23 +1,27 @@
-//! Passes on to the executor who is on the networks that this node's tasks are on.
+//! Passes on to the executor who is on the networks that this node's tasks are on, and to managers
+//! what it asks for containers that are no tasks.
 //!
 //! What the managers said last stays in force while there is no session: tasks go on talking to
 //! each other.
 
-use executor::Executor;
+use std::sync::Arc;
+
+use executor::{Attacher, BoxFuture, ExecError, Executor};
 use overlay::Attached;
 use tokio::sync::watch;
-use tonic::Status;
 use tonic::transport::Channel;
-use types::NodeId;
+use tonic::{Code, Status};
+use types::{Attachment, Network, NodeId, TaskId};
 use wire::convert::network_news;
-use wire::swarm::v1::WatchNetworksRequest;
 use wire::swarm::v1::networks_client::NetworksClient;
+use wire::swarm::v1::{DetachContainerRequest, FindNetworkRequest, WatchNetworksRequest};
 
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::logs::anew;
 
 /// Follows the networks over the connection of a session. Never ends: they must not cost a session.
 pub(crate) async fn follow(session: Channel, node: NodeId, executor: &dyn Executor) {
+    executor.attach_through(Arc::new(Managers(NetworksClient::new(session.clone()))));
     let Some(known) = executor.networks() else {
         return std::future::pending().await;
     };
@@ -43,4 +47,61 @@ async fn listen(
         }
     }
     Ok(())
+}
+
+#[derive(Debug)]
+struct Managers(NetworksClient<Channel>);
+
+impl Attacher for Managers {
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>> {
+        Box::pin(async move {
+            let name = name.to_owned();
+            let found = self.0.clone().find(FindNetworkRequest { name }).await;
+            let found = found.map_err(refusal)?.into_inner().network;
+            found.map(Network::try_from).transpose().map_err(unreadable)
+        })
+    }
+
+    fn attach(&self, wanted: Attachment) -> BoxFuture<'_, Result<(TaskId, String), ExecError>> {
+        Box::pin(async move {
+            let given = self
+                .0
+                .clone()
+                .attach(tonic::Request::new(wanted.into()))
+                .await;
+            let given = given.map_err(refusal)?.into_inner();
+            Ok((given.task_id.parse().map_err(unreadable)?, given.addr))
+        })
+    }
+
+    fn detach<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async move {
+            let endpoint_id = endpoint.to_owned();
+            let request = DetachContainerRequest { endpoint_id };
+            self.0
+                .clone()
+                .detach(request)
+                .await
+                .map(drop)
+                .map_err(refusal)
+        })
+    }
+}
+
+fn refusal(status: Status) -> ExecError {
+    match status.code() {
+        Code::Unimplemented => ExecError::rejected(
+            "this node's engine has no such network, and those of the cluster take containers \
+             only when all managers are upgraded",
+        ),
+        Code::InvalidArgument
+        | Code::NotFound
+        | Code::FailedPrecondition
+        | Code::PermissionDenied => ExecError::rejected(status.message()),
+        _ => ExecError::retry(status.message()),
+    }
+}
+
+fn unreadable(why: impl std::fmt::Display) -> ExecError {
+    ExecError::rejected(format!("the managers' answer cannot be read: {why}"))
 }

@@ -39,5 +39,9 @@ mod trouble;
 pub use host::routes;
 pub use namespace::CommandError;
 pub use plane::{Plane, PlaneError, take_down};
-pub use plugin::{ADDRESS_OPTION, DRIVER, NETWORK_OPTION, PLUGIN_DIR, TASK_OPTION};
-pub use resolver::Names;
+pub use plugin::{
+    ADDRESS_OPTION, ATTACHMENT_OPTION, Attaching, DRIVER, Granted, NETWORK_OPTION, NO_OWN_MAC,
+    PLUGIN_DIR, Pending, TASK_OPTION,
+};
+pub use resolver::{Names, name_servers};
+pub use script::MAC_PREFIX;

@@ -177,6 +177,7 @@ mod tests {
             container: String::new(),
             stack: String::new(),
             answers_probes: false,
+            endpoint: String::new(),
         };
         let network = Arc::new(Network {
             id: network(),

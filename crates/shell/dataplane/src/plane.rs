@@ -17,7 +17,7 @@ use types::{Driver, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
 use crate::mesh::{self, Gateway, Told};
 use crate::namespace::{CommandError, on_own_thread};
-use crate::plugin::{self, BindError};
+use crate::plugin::{self, Attaching, BindError};
 use crate::probe::{self, Peers, Prober};
 use crate::segment::{self, Segment};
 use crate::trouble::{self, Topic, Troubles};
@@ -76,7 +76,10 @@ impl Plane {
     ///
     /// # Errors
     /// What is missing.
-    pub async fn start(plugin_dir: &Path) -> Result<Self, PlaneError> {
+    pub async fn start(
+        plugin_dir: &Path,
+        attaching: Arc<dyn Attaching>,
+    ) -> Result<Self, PlaneError> {
         let listener = plugin::bind(plugin_dir).await?;
         try_machine()
             .await
@@ -93,7 +96,7 @@ impl Plane {
         ));
         let keeper = changers.spawn(keep(to_follow, runs, knows, troubles.clone(), stop.clone()));
         changers.close();
-        let plugin = tokio::spawn(plugin::serve(listener, known.clone()));
+        let plugin = tokio::spawn(plugin::serve(listener, known.clone(), attaching));
         Ok(Self {
             told,
             known,
@@ -154,16 +157,26 @@ impl Plane {
         address: Ipv4Addr,
         limit: Duration,
     ) -> bool {
-        let mut known = self.known.clone();
-        let is_there = |known: &AppliedNetworks| {
-            let directory = known.get(&network);
-            let entry = directory.and_then(|directory| directory.entries().get(&address));
-            entry.is_some_and(|entry| entry.task == task)
-        };
-        timeout(limit, known.wait_for(is_there))
-            .await
-            .is_ok_and(|known| known.is_ok())
+        leads_to(self.known.clone(), task, network, address, limit).await
     }
+}
+
+/// See [`Plane::ready`].
+pub(crate) async fn leads_to(
+    mut known: watch::Receiver<AppliedNetworks>,
+    task: TaskId,
+    network: NetworkId,
+    address: Ipv4Addr,
+    limit: Duration,
+) -> bool {
+    let is_there = |known: &AppliedNetworks| {
+        let directory = known.get(&network);
+        let entry = directory.and_then(|directory| directory.entries().get(&address));
+        entry.is_some_and(|entry| entry.task == task)
+    };
+    timeout(limit, known.wait_for(is_there))
+        .await
+        .is_ok_and(|known| known.is_ok())
 }
 
 /// Removes all that any process of ours made of networks on this machine, unless another one serves
@@ -252,6 +265,7 @@ fn example() -> Attached {
         container: String::new(),
         stack: String::new(),
         answers_probes: false,
+        endpoint: String::new(),
     };
     let mut attached = Attached::new(NodeId::random(&mut entropy));
     let id = network.id;

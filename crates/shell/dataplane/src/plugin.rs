@@ -10,6 +10,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use tokio::time::Instant;
 use types::network::plain_address;
 use types::{NetworkId, TaskId};
 
-use crate::plane::AppliedNetworks;
+use crate::plane::{AppliedNetworks, leads_to};
 use crate::script::mac;
 use crate::segment;
 
@@ -44,6 +45,42 @@ pub const ADDRESS_OPTION: &str = "swarmd.address";
 
 /// Endpoint option with the id of the task. Containers of older versions lack it.
 pub const TASK_OPTION: &str = "swarmd.task";
+
+/// Endpoint option of a container that is no task, with what [`Attaching`] needs to know of it.
+pub const ATTACHMENT_OPTION: &str = "swarmd.attachment";
+
+/// Why `--mac-address` is refused.
+pub const NO_OWN_MAC: &str = "on networks of the cluster hardware addresses cannot be chosen";
+
+/// How long such a container waits for news of its network. Engines give a call up after 30 s.
+const NEWS_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// A future that an object-safe trait can return.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// What managers gave a container that is no task.
+#[derive(Debug)]
+pub struct Granted {
+    /// The network.
+    pub network: NetworkId,
+    /// Its record.
+    pub task: TaskId,
+    /// Its address in CIDR notation.
+    pub address: String,
+}
+
+/// Speaks to managers for containers that are no tasks, whoever starts and stops them.
+pub trait Attaching: Send + Sync {
+    /// The engine makes an endpoint with this [`ATTACHMENT_OPTION`].
+    fn begin<'a>(
+        &'a self,
+        endpoint: &'a str,
+        option: &'a str,
+    ) -> Pending<'a, Result<Granted, String>>;
+
+    /// The engine deletes such an endpoint.
+    fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()>;
+}
 
 /// Largest request; they have a few hundred bytes.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -126,19 +163,26 @@ struct Place {
     network: NetworkId,
     address: Ipv4Addr,
     task: Option<TaskId>,
+    is_attachment: bool,
 }
 
 /// What the engine asks for.
 struct Driver {
     known: watch::Receiver<AppliedNetworks>,
     places: Mutex<HashMap<String, Place>>,
+    attaching: Arc<dyn Attaching>,
 }
 
 /// Answers the engine for as long as it is wanted.
-pub(crate) async fn serve(listener: UnixListener, known: watch::Receiver<AppliedNetworks>) {
+pub(crate) async fn serve(
+    listener: UnixListener,
+    known: watch::Receiver<AppliedNetworks>,
+    attaching: Arc<dyn Attaching>,
+) {
     let driver = Arc::new(Driver {
         known,
         places: Mutex::default(),
+        attaching,
     });
     // They end with this task: the engine keeps connections open, and would ask a driver that knows
     // nothing of the next cluster of this process.
@@ -199,7 +243,7 @@ impl Driver {
             "/NetworkDriver.GetCapabilities" => {
                 Ok(json!({ "Scope": "local", "ConnectivityScope": "global" }))
             }
-            "/NetworkDriver.CreateEndpoint" => self.create(endpoint, request),
+            "/NetworkDriver.CreateEndpoint" => self.create(endpoint, request).await,
             "/NetworkDriver.Join" => self.join(endpoint).await,
             "/NetworkDriver.EndpointOperInfo" => Ok(json!({ "Value": {} })),
             "/NetworkDriver.Leave" => {
@@ -207,7 +251,7 @@ impl Driver {
                 Ok(json!({}))
             }
             "/NetworkDriver.DeleteEndpoint" => {
-                self.places().remove(endpoint);
+                self.delete(endpoint).await;
                 Ok(json!({}))
             }
             // Networks are made when managers say so, and engines publish ports by themselves.
@@ -215,28 +259,60 @@ impl Driver {
         }
     }
 
-    fn create(&self, endpoint: &str, request: &Value) -> Result<Value, String> {
+    async fn create(&self, endpoint: &str, request: &Value) -> Result<Value, String> {
         let options = &request["Options"];
-        let network = text(options, NETWORK_OPTION).parse().ok();
-        let cidr = text(options, ADDRESS_OPTION);
-        let (Some(network), Some(address)) = (network, plain_address(cidr)) else {
-            return Err("only tasks of services can be on a network of the cluster".into());
+        let attachment = options[ATTACHMENT_OPTION].as_str();
+        let (network, task, cidr) = match attachment {
+            Some(_) if !text(&request["Interface"], "MacAddress").is_empty() => {
+                return Err(NO_OWN_MAC.into());
+            }
+            Some(option) => {
+                let given = self.attaching.begin(endpoint, option).await?;
+                (Some(given.network), Some(given.task), given.address)
+            }
+            None => (
+                text(options, NETWORK_OPTION).parse().ok(),
+                text(options, TASK_OPTION).parse().ok(),
+                text(options, ADDRESS_OPTION).to_owned(),
+            ),
         };
-        let task = text(options, TASK_OPTION).parse().ok();
-        self.places().insert(
-            endpoint.to_owned(),
-            Place {
-                network,
-                address,
-                task,
-            },
-        );
+        let (Some(network), Some(address)) = (network, plain_address(&cidr)) else {
+            return Err(
+                "name the network as the cluster does, at swarmd's Engine API socket".into(),
+            );
+        };
+        let place = Place {
+            network,
+            address,
+            task,
+            is_attachment: attachment.is_some(),
+        };
+        self.places().insert(endpoint.to_owned(), place);
         Ok(json!({ "Interface": { "Address": cidr, "MacAddress": mac(address) } }))
+    }
+
+    async fn delete(&self, endpoint: &str) {
+        let place = self.places().remove(endpoint);
+        // An earlier process may have made it.
+        let is_listed = || {
+            let known = self.known.borrow();
+            let mut entries = known.values().flat_map(|d| d.entries().values());
+            entries.any(|entry| entry.endpoint == endpoint)
+        };
+        if place.map_or_else(is_listed, |place| place.is_attachment) {
+            self.attaching.end(endpoint).await;
+        }
     }
 
     async fn join(&self, endpoint: &str) -> Result<Value, String> {
         let place = self.places().get(endpoint).copied();
         let place = place.ok_or("swarmd was started again meanwhile")?;
+        if let Some(task) = place.task.filter(|_| place.is_attachment) {
+            let known = self.known.clone();
+            if !leads_to(known, task, place.network, place.address, NEWS_TIME_MAX).await {
+                return Err("the managers did not say in time who is on the network".into());
+            }
+        }
         let directory = self.known.borrow().get(&place.network).cloned();
         let directory = directory.ok_or("the managers did not say yet who is on the network")?;
         let holder = directory.entries().get(&place.address).map(|e| e.task);

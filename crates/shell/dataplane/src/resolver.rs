@@ -172,13 +172,18 @@ async fn ask_others<F: Future<Output = io::Result<Vec<u8>>>>(
     question: &[u8],
     ask: impl Fn(Vec<u8>, IpAddr) -> F,
 ) -> Vec<u8> {
-    for server in servers(&std::fs::read_to_string(SERVERS_FILE).unwrap_or_default()) {
+    for server in name_servers() {
         let asked = timeout(SERVER_TIME_MAX, ask(question.to_vec(), server)).await;
         if let Ok(Ok(reply)) = asked {
             return reply;
         }
     }
     unanswered(question)
+}
+
+/// This node's own name servers.
+pub fn name_servers() -> Vec<IpAddr> {
+    servers(&std::fs::read_to_string(SERVERS_FILE).unwrap_or_default())
 }
 
 fn servers(text: &str) -> Vec<IpAddr> {

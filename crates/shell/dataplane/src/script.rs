@@ -10,6 +10,9 @@ use types::NodeId;
 /// The bridge of a network, in the network's own namespace.
 pub(crate) const BRIDGE: &str = "br0";
 
+/// Begins the hardware addresses on networks.
+pub const MAC_PREFIX: &str = "02:0a:";
+
 /// What the kernel holds of a network beside its rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Reach {
@@ -31,11 +34,11 @@ pub(crate) struct Changes {
 /// The hardware address of whoever has an address: it follows from that, so nobody has to ask.
 pub(crate) fn mac(address: Ipv4Addr) -> String {
     let [a, b, c, d] = address.octets();
-    format!("02:0a:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+    format!("{MAC_PREFIX}{a:02x}:{b:02x}:{c:02x}:{d:02x}")
 }
 
 fn address_of(mac: &str) -> Option<Ipv4Addr> {
-    let bytes = mac.strip_prefix("02:0a:")?.split(':');
+    let bytes = mac.strip_prefix(MAC_PREFIX)?.split(':');
     let bytes = bytes.map(|byte| u8::from_str_radix(byte, 16).ok());
     let bytes: Vec<u8> = bytes.collect::<Option<_>>()?;
     Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?))

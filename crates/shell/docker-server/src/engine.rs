@@ -1,4 +1,4 @@
-//! The node's engine: requests pass to it as they are, each over a connection of its own.
+//! The node's engine: requests pass to it, each over a connection of its own.
 
 use std::fmt::Display;
 use std::io;
@@ -15,9 +15,11 @@ use hyper::upgrade::{self, OnUpgrade};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::body::{self, Body, Request, Response};
+use crate::server::Phase;
 
 /// Marks what was passed on, so that a daemon that is its own engine does not ask itself for ever.
 const PASSED: HeaderValue = HeaderValue::from_static("1.1 swarmd");
@@ -36,14 +38,16 @@ const COPY_BYTES: usize = 32 << 10;
 
 pub(crate) struct Engine {
     address: EngineAddress,
+    phase: watch::Receiver<Phase>,
     /// The headers of its last answer to a ping.
     pinged: ArcSwap<HeaderMap>,
 }
 
 impl Engine {
-    pub(crate) fn new(address: EngineAddress) -> Self {
+    pub(crate) fn new(address: EngineAddress, phase: watch::Receiver<Phase>) -> Self {
         Self {
             address,
+            phase,
             pinged: ArcSwap::default(),
         }
     }
@@ -52,12 +56,24 @@ impl Engine {
     pub(crate) async fn pass(&self, mut request: Request) -> Result<Response> {
         let client = upgrade::on(&mut request);
         request.headers_mut().append(VIA, PASSED);
-        let response = self.address.send(request).await;
+        let response = self.send(request).await;
         let mut response = response.map_err(|e| self.silent(e))?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             tokio::spawn(tunnel(client, upgrade::on(&mut response)));
         }
-        Ok(response.map(body::incoming))
+        Ok(response)
+    }
+
+    /// In a cluster requests go by the executor, which knows of attachable networks.
+    async fn send(&self, request: Request) -> io::Result<Response> {
+        let proxy = match &*self.phase.borrow() {
+            Phase::Active(node) => node.engine_proxy(),
+            _ => None,
+        };
+        match proxy {
+            Some(proxy) => proxy.send(request).await,
+            None => Ok(self.address.send(request).await?.map(body::incoming)),
+        }
     }
 
     /// The answer to a `GET`, if it is a success.

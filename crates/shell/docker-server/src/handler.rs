@@ -88,7 +88,7 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
         Route::CreateNetwork => networks::create(cx, request).await,
         Route::RemoveNetwork(name) => networks::remove(cx, &name, request).await,
         Route::PruneNetworks => networks::prune(cx, request).await,
-        Route::ConnectNetwork(name) => networks::attach(cx, &[name], request).await,
+        Route::ConnectNetwork(_) => cx.pass(request).await,
         Route::CreateContainer => networks::create_container(cx, request).await,
         Route::ListContainers if cx.is_cluster_view => containers::list(cx).await,
         Route::Container(name, operation) if cx.is_cluster_view => {

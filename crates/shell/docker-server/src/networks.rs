@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use docker_api::networks::{self, ONLY_TASKS, Owner};
+use docker_api::networks::{self, Owner};
 use docker_api::{ApiError, Result};
 use executor_docker::LABEL_NETWORK_ID;
 use http::{StatusCode, Uri};
@@ -11,6 +11,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use store::{Record, State};
 use types::Network;
+use types::network::OLD_LEADERS_REFUSAL;
 use wire::api;
 
 use crate::body::{self, Request, Response};
@@ -70,6 +71,11 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
         "" => (tables(cx).await, of_engine(cx, name).await),
         _ => (None, None),
     };
+    if (state.is_none() && local.is_none() && cx.query.text("scope").is_empty())
+        && let Some(network) = of_managers(cx, name).await
+    {
+        return Ok(body::ok(&network));
+    }
     if let Some(state) = state
         && let Owner::Cluster(network) = networks::owner(&state, name, local.as_ref())?
     {
@@ -83,13 +89,24 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
 
 pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Response> {
     let body = body::read_json(&mut request).await?;
-    let Some((spec, warning)) = networks::to_create(&body)? else {
+    let Some(mut spec) = networks::to_create(&body)? else {
         return cx.pass(request).await;
     };
-    let mut control = cx.control()?;
-    let created = control
-        .create_network(api::CreateNetworkRequest { spec: Some(spec) })
-        .await?;
+    let (mut control, mut warning) = (cx.control()?, "");
+    let asking = |spec| api::CreateNetworkRequest { spec: Some(spec) };
+    let mut created = control.create_network(asking(spec.clone())).await;
+    // Many stack files ask for it and never use it.
+    if created
+        .as_ref()
+        .is_err_and(|refusal| refusal.message().contains(OLD_LEADERS_REFUSAL))
+    {
+        (spec.attachable, warning) = (
+            false,
+            "Attachable is left out: the leader runs swarmd 0.1.0",
+        );
+        created = control.create_network(asking(spec)).await;
+    }
+    let created = created?;
     let id = created.into_inner().network.map(|network| network.id);
     Ok(body::json(
         StatusCode::CREATED,
@@ -143,31 +160,17 @@ pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
 }
 
 pub(crate) async fn create_container(cx: &Context, mut request: Request) -> Result<Response> {
-    let body = body::read_json(&mut request).await?;
-    // What is wrong with the body is for the engine to say.
-    attach(
-        cx,
-        &networks::of_container(&body).unwrap_or_default(),
-        request,
-    )
-    .await
+    // Read here for the bounds of its size and time.
+    body::read_json(&mut request).await?;
+    cx.pass(request).await
 }
 
-/// Passes on what puts a container on networks, unless one is the cluster's: the engine would say
-/// "not found" of what `docker network ls` shows.
-pub(crate) async fn attach(cx: &Context, names: &[String], request: Request) -> Result<Response> {
-    let state = cx
-        .manager()
-        .map(|manager| manager.ledger.state())
-        .unwrap_or_default();
-    for name in names {
-        if state.attached_network(name).is_some() && of_engine(cx, name).await.is_none() {
-            return Err(ApiError::unsupported(format!(
-                "cannot attach to {name}: {ONLY_TASKS}"
-            )));
-        }
-    }
-    cx.pass(request).await
+/// An attachable network, for a node without tables.
+async fn of_managers(cx: &Context, name: &str) -> Option<Value> {
+    let proxy = cx.engine().and(cx.node().ok())?.engine_proxy()?;
+    let network = proxy.find(name).await.ok()??;
+    let local = of_engine(cx, &overlay::attached_network_name(&network)).await;
+    Some(networks::of_worker(&network, local.as_ref()))
 }
 
 async fn remove_from_cluster(cx: &Context, network: &Network) -> Result<()> {

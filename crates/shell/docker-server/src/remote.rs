@@ -80,6 +80,7 @@ pub(crate) async fn pass(
         query: request.uri().query().unwrap_or_default().to_owned(),
         headers: headers(&request),
         api_minor: cx.version.1,
+        node_id: String::new(),
     };
     let client = upgrade::on(&mut request);
     let mut call = Call::begin(cx, node, head, request.into_body()).await?;

@@ -65,9 +65,10 @@ pub struct Server {
 impl Server {
     /// A server without sockets, in front of the engine that runs the node's tasks, if one does.
     pub fn new(engine: Option<EngineAddress>) -> Self {
+        let phase = watch::Sender::new(Phase::Pending);
         let shared = Shared {
-            phase: watch::Sender::new(Phase::Pending),
-            engine: engine.map(Engine::new),
+            engine: engine.map(|address| Engine::new(address, phase.subscribe())),
+            phase,
             barrier: Barrier::start(),
             nodes: NodeList::default(),
             cut: CutExecs::default(),

@@ -12,6 +12,7 @@
 //! task's.
 
 mod address;
+mod attach;
 mod command;
 mod describe;
 mod engine;
@@ -37,8 +38,8 @@ use std::sync::Arc;
 
 use dataplane::PLUGIN_DIR;
 use executor::{
-    BoxFuture, Command, EngineRequest, ExecError, Executor, Exit, Found, LogOptions, LogStream,
-    ResolvedImage, RunningCommand, Started, TaskRun,
+    Attacher, BoxFuture, Command, EngineProxy, EngineRequest, ExecError, Executor, Exit, Found,
+    LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
 };
 use futures_util::future::join;
 use overlay::Attached;
@@ -54,6 +55,7 @@ pub use networks::LABEL_NETWORK_ID;
 pub use patient::PatientDocker;
 pub use request::header_pairs;
 
+use crate::attach::Proxy;
 use crate::engine::Engine;
 use crate::held::Held;
 use crate::lifecycle::Lifecycle;
@@ -95,7 +97,7 @@ pub struct DockerExecutor {
     held: Held,
     plugins: Plugins,
     networks: Arc<Networks>,
-    _tasks: [AbortOnDropHandle<()>; 3],
+    _tasks: [AbortOnDropHandle<()>; 4],
 }
 
 impl DockerExecutor {
@@ -117,13 +119,14 @@ impl DockerExecutor {
         let watch = tokio::spawn(watch::follow(engine.clone(), lifecycle.tasks()));
         let revived = tokio::spawn(lifecycle.clone().kill_revived());
         let tidy = tokio::spawn(networks::tidy(networks.clone(), engine.clone()));
+        let attached = tokio::spawn(attach::follow(networks.clone(), engine.clone()));
         Ok(Self {
             lifecycle,
             engine,
             held: Held::default(),
             plugins: Plugins::default(),
             networks,
-            _tasks: [watch, tidy, revived].map(AbortOnDropHandle::new),
+            _tasks: [watch, tidy, revived, attached].map(AbortOnDropHandle::new),
         })
     }
 }
@@ -235,5 +238,13 @@ impl Executor for DockerExecutor {
 
     fn networks(&self) -> Option<&tokio::sync::watch::Sender<Option<Attached>>> {
         self.networks.told()
+    }
+
+    fn attach_through(&self, managers: Arc<dyn Attacher>) {
+        self.networks.attachments.ask_through(managers);
+    }
+
+    fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
+        Some(Arc::new(Proxy::new(&self.engine, &self.networks)))
     }
 }

@@ -682,14 +682,15 @@ impl Lifecycle {
         task: Option<TaskId>,
         request: executor::EngineRequest,
     ) -> Result<RunningCommand, ExecError> {
+        let proxy = crate::attach::Proxy::new(&self.engine, &self.networks);
         let Some(task) = task else {
-            return crate::request::run(self.engine.clone(), None, request).await;
+            return crate::request::run(proxy, None, request).await;
         };
         let Some(container) = self.container(task).await? else {
             self.tasks.forget_unused(task);
             return Err(ExecError::NotFound(task));
         };
-        crate::request::run(self.engine.clone(), Some(container), request).await
+        crate::request::run(proxy, Some(container), request).await
     }
 
     /// Waits until a created container is started; false if it is removed instead.

@@ -13,13 +13,14 @@ use bollard::query_parameters::{
 use dataplane::{DRIVER, Plane, PlaneError};
 use executor::{ExecError, TaskRun};
 use overlay::Attached;
-use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock, watch};
+use tokio::sync::{Mutex, Notify, OwnedRwLockReadGuard, RwLock, watch};
 use tokio::time::{Instant, sleep_until};
 use types::network::{NetworkAttachment, plain_address};
 use types::network_status::{PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, TROUBLE_LABEL};
 use types::node::{EngineDescription, PluginDescription};
 use types::{Network, TaskId};
 
+use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
 use crate::spec::{Endpoint, endpoints};
 
@@ -41,6 +42,9 @@ const READY_TIME_MAX: Duration = Duration::from_secs(3);
 /// Networks that containers which have ended still name are looked at again this often.
 const LEFTOVER_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
+/// And this often while containers are being made.
+const BUSY_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The networks of the cluster on this engine.
 #[derive(Debug)]
 pub(crate) struct Networks {
@@ -52,19 +56,27 @@ pub(crate) struct Networks {
     in_use: Arc<RwLock<()>>,
     /// Held while a network is made: engines make several of one name.
     making: Mutex<()>,
+    /// The containers on them that are no tasks.
+    pub(crate) attachments: Arc<Attachments>,
+    /// One of the engine's networks may have lost its last container.
+    pub(crate) released: Notify,
 }
 
 impl Networks {
     /// Finds out whether this node can carry them. One that cannot says so once and runs all other
     /// tasks.
     pub(crate) async fn start(engine: &Engine, plugin_dir: &Path) -> Self {
-        let plane = match engine.address.is_local() {
-            true => Plane::start(plugin_dir).await.map_err(|error| match error {
-                PlaneError::Machine(why) => format!("{why}, then restart swarmd"),
-                PlaneError::Plugin(why) => why.to_string(),
-            }),
-            false => Err("the engine is on another machine".to_owned()),
-        };
+        let attachments = Arc::new(Attachments::new(engine.clone()));
+        let plane =
+            match engine.address.is_local() {
+                true => Plane::start(plugin_dir, attachments.clone())
+                    .await
+                    .map_err(|error| match error {
+                        PlaneError::Machine(why) => format!("{why}, then restart swarmd"),
+                        PlaneError::Plugin(why) => why.to_string(),
+                    }),
+                false => Err("the engine is on another machine".to_owned()),
+            };
         let plane = plane.inspect_err(|reason| {
             tracing::warn!(reason, "tasks here cannot be on networks of the cluster");
         });
@@ -73,6 +85,8 @@ impl Networks {
             plugin_dir: engine.address.is_local().then(|| plugin_dir.to_owned()),
             in_use: Arc::default(),
             making: Mutex::default(),
+            attachments,
+            released: Notify::new(),
         }
     }
 
@@ -120,15 +134,30 @@ impl Networks {
         engine: &Engine,
         run: &TaskRun,
     ) -> Result<OwnedRwLockReadGuard<()>, ExecError> {
-        let held = self.in_use.clone().read_owned().await;
+        let held = self.hold().await;
         for Endpoint { name, network, .. } in endpoints(run)? {
-            if let Err(why) = &self.plane {
-                return Err(ExecError::rejected(format!("this node {UNABLE}: {why}")));
-            }
-            let _one_at_a_time = self.making.lock().await;
-            provide(engine, &name, &network).await?;
+            self.provide_one(engine, &name, &network).await?;
         }
         Ok(held)
+    }
+
+    /// The engine's networks stay while the answer is held.
+    pub(crate) async fn hold(&self) -> OwnedRwLockReadGuard<()> {
+        self.in_use.clone().read_owned().await
+    }
+
+    /// Makes the engine know a network by this name.
+    pub(crate) async fn provide_one(
+        &self,
+        engine: &Engine,
+        name: &str,
+        network: &Network,
+    ) -> Result<(), ExecError> {
+        if let Err(why) = &self.plane {
+            return Err(ExecError::rejected(format!("this node {UNABLE}: {why}")));
+        }
+        let _one_at_a_time = self.making.lock().await;
+        provide(engine, name, network).await
     }
 
     /// Puts a container that was not started on all networks of its task but the first, on which it
@@ -278,16 +307,20 @@ pub(crate) async fn tidy(networks: Arc<Networks>, engine: Engine) {
     loop {
         let wanted = told.borrow_and_update().as_ref().map(wanted);
         if let Some(wanted) = wanted.filter(|wanted| kept.as_ref() != Some(wanted)) {
-            let is_clean = match networks.in_use.try_write() {
-                Ok(_nobody) => remove_labelled(&engine, LABEL_NETWORK_ID, &wanted).await,
+            let pause = match networks.in_use.try_write() {
+                Ok(_nobody) => {
+                    let is_clean = remove_labelled(&engine, LABEL_NETWORK_ID, &wanted).await;
+                    (!is_clean).then_some(LEFTOVER_RECHECK_INTERVAL)
+                }
                 // A container is being made, and may be for one of them.
-                Err(_) => false,
+                Err(_) => Some(BUSY_RECHECK_INTERVAL),
             };
             kept = Some(wanted);
-            recheck = (!is_clean).then(|| Instant::now() + LEFTOVER_RECHECK_INTERVAL);
+            recheck = pause.map(|pause| Instant::now() + pause);
         }
         tokio::select! {
             changed = told.changed() => if changed.is_err() { return },
+            () = networks.released.notified() => kept = None,
             () = sleep_until(recheck.unwrap_or_else(Instant::now)), if recheck.is_some() => {
                 (kept, recheck) = (None, None);
             }

@@ -1,8 +1,10 @@
 //! An engine that need not answer yet: for a node that went on with Docker and comes up before it.
 
+use std::sync::Arc;
+
 use executor::{
-    BoxFuture, Command, EngineRequest, ExecError, Executor, Exit, Found, LogOptions, LogStream,
-    ResolvedImage, RunningCommand, Started, TaskRun,
+    Attacher, BoxFuture, Command, EngineProxy, EngineRequest, ExecError, Executor, Exit, Found,
+    LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
 };
 use overlay::Attached;
 use tokio::sync::{OnceCell, watch};
@@ -135,6 +137,17 @@ impl Executor for PatientDocker {
 
     fn networks(&self) -> Option<&watch::Sender<Option<Attached>>> {
         self.connected.get()?.networks()
+    }
+
+    fn attach_through(&self, managers: Arc<dyn Attacher>) {
+        // A session begins with a description, so the engine was reached.
+        if let Some(docker) = self.connected.get() {
+            docker.attach_through(managers);
+        }
+    }
+
+    fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
+        self.connected.get()?.engine_proxy()
     }
 }
 

@@ -22,6 +22,7 @@ use tokio_util::either::Either;
 use tokio_util::io::ReaderStream;
 
 use crate::EngineAddress;
+use crate::attach::Proxy;
 use crate::engine::{ApiVersion, Engine};
 
 type Said = mpsc::Sender<Result<CommandOutput, ExecError>>;
@@ -79,11 +80,12 @@ async fn path(
 
 /// Begins a request.
 pub(crate) async fn run(
-    engine: Engine,
+    proxy: Proxy,
     container: Option<String>,
     asked: EngineRequest,
 ) -> Result<RunningCommand, ExecError> {
-    let (path, query) = (path(&engine, container, &asked).await?, &asked.query);
+    let engine = &proxy.engine;
+    let (path, query) = (path(engine, container, &asked).await?, &asked.query);
     // The client agreed on its version with another node's engine.
     let ApiVersion(major, minor) = engine.api().min(ApiVersion(1, asked.api_minor as usize));
     let mut head = Request::builder()
@@ -95,17 +97,18 @@ pub(crate) async fn run(
     let head = head.body(());
     let head = head.map_err(|error| ExecError::rejected(format!("no request: {error}")))?;
     let (running, link) = RunningCommand::channel();
-    tokio::spawn(carry(engine.address, head, link));
+    tokio::spawn(carry(proxy, head, link));
     Ok(running)
 }
 
 /// Carries both directions until the answer has ended or nobody wants it any more.
-async fn carry(address: EngineAddress, head: Request<()>, link: CommandLink) {
+async fn carry(proxy: Proxy, head: Request<()>, link: CommandLink) {
     let CommandLink { input, output } = link;
     let (body, pieces) = mpsc::channel(1);
     let (upgraded, writer) = oneshot::channel();
-    let request = head.map(|()| StreamBody::new(frames(pieces)));
-    let answered = async { read(address.send(request).await?, upgraded, &output).await };
+    let request = head.map(|()| StreamBody::new(frames(pieces)).boxed_unsync());
+    let address = &proxy.engine.address;
+    let answered = async { read(proxy.pass(request).await?, upgraded, &output).await };
     let ended = tokio::select! {
         ended = answered => ended,
         () = write(input, body, writer, &output) => return,
@@ -157,7 +160,7 @@ async fn write(
 }
 
 async fn read(
-    mut answer: Response<Incoming>,
+    mut answer: Response<executor::HttpBody>,
     upgraded: oneshot::Sender<Writer>,
     said: &Said,
 ) -> io::Result<()> {

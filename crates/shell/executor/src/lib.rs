@@ -16,6 +16,7 @@
 //!
 //! This crate never runs anything itself.
 
+mod attach;
 mod command;
 pub mod conformance;
 mod error;
@@ -30,6 +31,7 @@ pub mod template;
 pub mod testing;
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use overlay::Attached;
 use tokio::sync::watch;
@@ -37,6 +39,7 @@ use types::container::PullOptions;
 use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
+pub use attach::{Attacher, EngineProxy, HttpBody};
 pub use command::{
     Command, CommandInput, CommandLink, CommandOutput, INPUT_PIECES_MAX, PIECE_BYTES_MAX,
     RunningCommand, TerminalSize,
@@ -217,6 +220,14 @@ pub trait Executor: Send + Sync + 'static {
     /// Where to put who is on the networks that this node's tasks are on, each time all of it; it
     /// holds nothing until then. `None` where tasks cannot be on networks of the cluster.
     fn networks(&self) -> Option<&watch::Sender<Option<Attached>>> {
+        None
+    }
+
+    /// Tells whom to ask for containers that are no tasks, in place of whom it asked before.
+    fn attach_through(&self, _managers: Arc<dyn Attacher>) {}
+
+    /// The way for clients' requests to its Docker Engine, if it has reached one.
+    fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
         None
     }
 }

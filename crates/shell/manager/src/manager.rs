@@ -364,13 +364,13 @@ impl Manager {
         let root_pem = config.root_pem.into();
         let services = Services {
             ca: CaApi::new(authority, root_pem, control.clone(), config.vault),
+            networks: NetworksApi::new(registry, ledger.clone(), control.clone()),
             control,
             cluster: ClusterApi::new(ledger.clone(), quorum.clone(), own),
             dispatch: DispatchApi::new(),
             logs: LogBroker::new(ledger.clone()),
             membership: MembershipApi::new(ledger.clone(), quorum.clone(), forks),
             exec: ExecBroker::new(ledger.clone()),
-            networks: NetworksApi::new(registry),
             raft,
             watch: WatchApi::new(ledger.clone()),
         };

@@ -1,4 +1,4 @@
-//! Tells nodes who is on the networks that their tasks are on.
+//! Tells nodes who is on the networks that their tasks are on, and attaches their containers.
 //!
 //! The leader does so: another manager may not know yet what tasks a node has, and a node that is
 //! told that it is on no network takes itself off. What a node cannot take in time is not kept for
@@ -7,15 +7,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::{ControlError, attachment};
 use overlay::{Registry, Told};
+use store::Change;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use transport::Caller;
-use types::NodeId;
+use types::{Attachment, NodeId, TaskId};
 use wire::swarm::v1 as pb;
 
+use crate::control_api::ControlApi;
+use crate::control_api::status::{OrRefuse, refusal};
+use crate::entropy::SystemEntropy;
 use crate::ledger::{Cursor, FeedItem, Ledger};
 use crate::load::aside;
 
@@ -26,16 +31,41 @@ const QUEUE: usize = 4;
 /// node with tasks on the network has to.
 const PACE: Duration = Duration::from_millis(20);
 
+/// How long a call waits for the allocator, which takes milliseconds while there is a leader.
+const ALLOCATION_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// Serves `swarm.v1.Networks`.
 #[derive(Clone)]
 pub struct NetworksApi {
     registry: watch::Receiver<Registry>,
+    ledger: Arc<Ledger>,
+    control: ControlApi,
 }
 
 impl NetworksApi {
     /// Serves what [`follow`] finds out.
-    pub fn new(registry: watch::Receiver<Registry>) -> Self {
-        Self { registry }
+    pub fn new(
+        registry: watch::Receiver<Registry>,
+        ledger: Arc<Ledger>,
+        control: ControlApi,
+    ) -> Self {
+        Self {
+            registry,
+            ledger,
+            control,
+        }
+    }
+
+    /// Waits until the allocator has settled a record.
+    async fn outcome(&self, task: TaskId) -> Option<Result<String, ControlError>> {
+        let (mut state, mut cursor) = self.ledger.subscribe();
+        let is_its = |change: &Change| matches!(change, Change::Task(d) if d.latest().id == task);
+        loop {
+            if let Some(outcome) = attachment::outcome(&state, task) {
+                return Some(outcome);
+            }
+            state = cursor.next_where(is_its).await?;
+        }
     }
 }
 
@@ -124,5 +154,47 @@ impl pb::networks_server::Networks for NetworksApi {
         let (out, stream) = mpsc::channel(QUEUE);
         tokio::spawn(tell(self.registry.clone(), node, out));
         Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn find(
+        &self,
+        request: Request<pb::FindNetworkRequest>,
+    ) -> Result<Response<pb::FindNetworkResponse>, Status> {
+        let state = self.control.read().await?;
+        let found = attachment::find(&state, &request.get_ref().name).or_refuse()?;
+        let network = found.map(|network| network.as_ref().into());
+        Ok(Response::new(pb::FindNetworkResponse { network }))
+    }
+
+    async fn attach(
+        &self,
+        request: Request<pb::AttachContainerRequest>,
+    ) -> Result<Response<pb::AttachContainerResponse>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let wanted = Attachment::try_from(request.into_inner()).map_err(|e| refusal(e.into()))?;
+        let attach = |draft: &mut _| attachment::attach(draft, node, &wanted, &mut SystemEntropy);
+        let task = self.control.edit(attach).await?.into_inner();
+        let outcome = tokio::time::timeout(ALLOCATION_TIME_MAX, self.outcome(task)).await;
+        let late = || Status::unavailable("no address was given out in time");
+        let outcome = outcome.ok().flatten().ok_or_else(late)?;
+        if outcome.is_err() {
+            let detach = |draft: &mut _| attachment::detach(draft, node, &wanted.endpoint);
+            let _or_the_reaper = self.control.edit(detach).await;
+        }
+        Ok(Response::new(pb::AttachContainerResponse {
+            task_id: task.to_string(),
+            addr: outcome.or_refuse()?,
+        }))
+    }
+
+    async fn detach(
+        &self,
+        request: Request<pb::DetachContainerRequest>,
+    ) -> Result<Response<pb::DetachContainerResponse>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let endpoint = request.into_inner().endpoint_id;
+        let detach = |draft: &mut _| attachment::detach(draft, node, &endpoint);
+        self.control.edit(detach).await?;
+        Ok(Response::new(pb::DetachContainerResponse {}))
     }
 }

@@ -1,9 +1,10 @@
 //! A running node as other servers of the same process use it.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use agent::SessionFacts;
+use executor::{EngineProxy, Executor};
 use http::{Request, Response};
 use manager::Manager;
 use manager::ledger::Ledger;
@@ -65,6 +66,8 @@ pub struct Handle {
     pub(crate) advertise_addr: String,
     pub(crate) facts: watch::Receiver<Option<SessionFacts>>,
     pub(crate) bearing: watch::Receiver<Option<Bearing>>,
+    /// Weak, since the next node of this process needs what the executor holds.
+    pub(crate) executor: Weak<dyn Executor>,
 }
 
 impl Handle {
@@ -95,6 +98,11 @@ impl Handle {
     /// Its manager, while it has one.
     pub fn manager(&self) -> Option<LocalManager> {
         Some(self.bearing.borrow().as_ref()?.local.clone())
+    }
+
+    /// The way for clients' requests to its Docker Engine, if it has reached one.
+    pub fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
+        self.executor.upgrade()?.engine_proxy()
     }
 
     /// Done when the manager that it has now has stopped.

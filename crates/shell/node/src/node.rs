@@ -506,6 +506,7 @@ impl Node {
             advertise_addr: self.addresses.advertise.clone(),
             facts: self.facts.clone(),
             bearing: self.bearing.clone(),
+            executor: Arc::downgrade(&self.executor),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use overlay::{Backend, Entry, Gate, MeshNews, News};
 use types::service::{Endpoint, LOCALHOST_PORT, PortConfig};
-use types::{Network, NodeId, TaskId};
+use types::{Attachment, Network, NodeId, TaskId};
 
 use super::{ConvertError, Problem, Result, id, list, message, required};
 use crate::api;
@@ -46,6 +46,7 @@ impl TryFrom<v1::NetworkEntry> for (Ipv4Addr, Entry) {
             container: entry.container,
             stack: entry.stack,
             answers_probes: entry.answers_probes,
+            endpoint: entry.endpoint_id,
         };
         Ok((addr("addr", &entry.addr)?, known))
     }
@@ -67,6 +68,39 @@ fn entry((addr, entry): &(Ipv4Addr, Entry)) -> v1::NetworkEntry {
         container: entry.container.clone(),
         stack: entry.stack.clone(),
         answers_probes: entry.answers_probes,
+        endpoint_id: entry.endpoint.clone(),
+    }
+}
+
+impl TryFrom<v1::AttachContainerRequest> for Attachment {
+    type Error = ConvertError;
+
+    fn try_from(request: v1::AttachContainerRequest) -> Result<Self> {
+        Ok(Self {
+            network: id("network_id", &request.network_id)?,
+            container: request.container_id,
+            endpoint: request.endpoint_id,
+            name: request.name,
+            aliases: request.aliases,
+            address: optional_addr("addr", &request.addr)?,
+            hostname: request.hostname,
+            has_nameservers: request.has_nameservers,
+        })
+    }
+}
+
+impl From<Attachment> for v1::AttachContainerRequest {
+    fn from(attachment: Attachment) -> Self {
+        Self {
+            network_id: attachment.network.to_string(),
+            container_id: attachment.container,
+            endpoint_id: attachment.endpoint,
+            name: attachment.name,
+            aliases: attachment.aliases,
+            addr: addr_text(attachment.address),
+            hostname: attachment.hostname,
+            has_nameservers: attachment.has_nameservers,
+        }
     }
 }
 
@@ -249,6 +283,7 @@ mod tests {
             container: "0123456789ab".into(),
             stack: "shop".into(),
             answers_probes: true,
+            endpoint: "e1".to_owned(),
         };
         let bare = Entry {
             host: None,

@@ -4479,6 +4479,55 @@ pub struct Desire {
     #[prost(bytes = "bytes", tag = "2")]
     pub task_ids: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindNetworkRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindNetworkResponse {
+    /// Absent if the cluster has none of that name.
+    #[prost(message, optional, tag = "1")]
+    pub network: ::core::option::Option<super::super::docker::swarmkit::v1::Network>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttachContainerRequest {
+    #[prost(string, tag = "1")]
+    pub network_id: ::prost::alloc::string::String,
+    /// The engine's ids of the container and of its place on the network.
+    #[prost(string, tag = "2")]
+    pub container_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub endpoint_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub aliases: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The address that it must have; empty for any.
+    #[prost(string, tag = "6")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub hostname: ::prost::alloc::string::String,
+    /// Whether it asks other servers about names unknown to the cluster.
+    #[prost(bool, tag = "8")]
+    pub has_nameservers: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttachContainerResponse {
+    /// Its record.
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    /// In CIDR notation.
+    #[prost(string, tag = "2")]
+    pub addr: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DetachContainerRequest {
+    #[prost(string, tag = "1")]
+    pub endpoint_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DetachContainerResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchNetworksRequest {}
 /// Something new. Without any of its parts it says only that nothing more follows for now.
@@ -4565,6 +4614,9 @@ pub struct NetworkEntry {
     /// Whether its node is up and answers probes of the UDP port.
     #[prost(bool, tag = "14")]
     pub answers_probes: bool,
+    /// The engine's id of the endpoint of a container that is no task; empty for tasks.
+    #[prost(string, tag = "90")]
+    pub endpoint_id: ::prost::alloc::string::String,
 }
 /// The ports that every node opens, and the tasks behind them.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4726,6 +4778,73 @@ pub mod networks_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Networks", "Watch"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// An attachable network, by name, id or the beginning of an id.
+        pub async fn find(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindNetworkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindNetworkResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Networks/Find");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Networks", "Find"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives a container of the calling node an address on an attachable network, or brings up to date
+        /// what is known of it there. May be repeated.
+        pub async fn attach(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AttachContainerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AttachContainerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Networks/Attach");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Networks", "Attach"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Takes an endpoint of the calling node off its network, if it is on one.
+        pub async fn detach(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DetachContainerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DetachContainerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Networks/Detach");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Networks", "Detach"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4753,6 +4872,31 @@ pub mod networks_server {
             &self,
             request: tonic::Request<super::WatchNetworksRequest>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        /// An attachable network, by name, id or the beginning of an id.
+        async fn find(
+            &self,
+            request: tonic::Request<super::FindNetworkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindNetworkResponse>,
+            tonic::Status,
+        >;
+        /// Gives a container of the calling node an address on an attachable network, or brings up to date
+        /// what is known of it there. May be repeated.
+        async fn attach(
+            &self,
+            request: tonic::Request<super::AttachContainerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AttachContainerResponse>,
+            tonic::Status,
+        >;
+        /// Takes an endpoint of the calling node off its network, if it is on one.
+        async fn detach(
+            &self,
+            request: tonic::Request<super::DetachContainerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DetachContainerResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct NetworksServer<T> {
@@ -4872,6 +5016,141 @@ pub mod networks_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/Find" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::FindNetworkRequest>
+                    for FindSvc<T> {
+                        type Response = super::FindNetworkResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindNetworkRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::find(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/Attach" => {
+                    #[allow(non_camel_case_types)]
+                    struct AttachSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::AttachContainerRequest>
+                    for AttachSvc<T> {
+                        type Response = super::AttachContainerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AttachContainerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::attach(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AttachSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/Detach" => {
+                    #[allow(non_camel_case_types)]
+                    struct DetachSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::DetachContainerRequest>
+                    for DetachSvc<T> {
+                        type Response = super::DetachContainerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DetachContainerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::detach(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DetachSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -249,3 +249,56 @@ fn a_subnet_is_not_chosen_where_a_node_has_a_route_while_another_is_left() {
         assert_eq!(network.subnet().unwrap().subnet, chosen);
     }
 }
+
+impl Bench {
+    /// Makes the record of a container that is no task.
+    fn attach(&mut self, network: &Network, address: &str) -> TaskId {
+        let id = TaskId::random(&mut self.entropy);
+        let mut task = types::Task::new(id, ServiceSpec::default());
+        task.node_id = Some(NodeId::MIN);
+        let wanted = types::Attachment {
+            address: address.parse().ok(),
+            ..types::Attachment::new(network.id, "c1", "e1", "name")
+        };
+        wanted.write(&mut task);
+        self.apply(vec![Action::Create(Object::from(task))]);
+        id
+    }
+}
+
+#[test]
+fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside() {
+    let mut bench = Bench::new();
+    let mut spec = wanted("front", "10.9.0.0/24");
+    spec.ipam.as_mut().unwrap().configs[0].range = "10.9.0.128/25".to_owned();
+    let network = settle(&bench.state, spec, &mut bench.entropy).unwrap();
+    bench.apply(vec![Action::Create(Object::from(network.clone()))]);
+    let service = bench.declare(on("web", &["front"]));
+    bench.settle();
+    let virtual_ip = bench.virtual_ips(service)[0].replace("/24", "");
+    let gateway = network.subnet().unwrap().gateway.clone();
+    let asked = [
+        "10.9.0.7",
+        "10.9.0.7",
+        "",
+        &virtual_ip,
+        &gateway,
+        "10.8.0.7",
+        "10.9.0.255",
+    ];
+    let ids = asked.map(|address| bench.attach(&network, address));
+    bench.settle();
+    let mut rivals = [ids[0], ids[1]].map(|id| (bench.get(id).status.state, bench.addresses(id)));
+    rivals.sort();
+    let won = (TaskState::Running, vec!["10.9.0.7/24".to_owned()]);
+    assert_eq!(rivals, [won, (TaskState::Rejected, Vec::new())]);
+    let free = types::network::plain_address(&bench.addresses(ids[2])[0]).unwrap();
+    assert!(free.octets()[3] > 128, "{free} is not from the range");
+    for (id, why) in ids[3..]
+        .iter()
+        .zip(["in use", "in use", "no address", "no address"])
+    {
+        let err = &bench.get(*id).status.err;
+        assert!(err.contains(why), "{err}");
+    }
+}

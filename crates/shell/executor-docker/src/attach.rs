@@ -1,0 +1,226 @@
+//! Containers that are no tasks, on attachable networks of the cluster.
+//!
+//! The engine keeps what their owners asked for, as an option of each endpoint, and hands it to our
+//! driver at every start. So starts and stops need not pass this process.
+//!
+//! | file | |
+//! |---|---|
+//! | this one | asks managers when the engine makes or deletes an endpoint |
+//! | `proxy` | the way of clients' requests to the engine |
+//! | `rewrite` | what is changed in requests and answers: pure |
+//! | `follow` | makes the records agree with the engine |
+//! | `resolv` | name servers of containers that changed networks |
+
+mod follow;
+mod proxy;
+mod resolv;
+mod rewrite;
+
+use std::collections::HashMap;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bollard::models::ContainerSummary;
+use bollard::query_parameters::ListContainersOptionsBuilder;
+use dataplane::{Attaching, Granted, Pending};
+use executor::{Attacher, ExecError};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use types::{Attachment, Network, TaskId};
+
+pub(crate) use self::follow::follow;
+pub(crate) use self::proxy::Proxy;
+use crate::engine::Engine;
+
+/// How long managers are waited for. Engines give a call of the driver up after 30 s.
+const MANAGERS_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// How long the end of a container waits for them; then they are told later.
+const DETACH_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Pause before they are asked again.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// How long a start waits for the name of its container. An engine that is starting itself lists
+/// nothing until its containers run.
+const NAME_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// For so long after the engine's word about an endpoint its lists may say otherwise.
+const SETTLING_TIME: Duration = Duration::from_secs(120);
+
+/// What was asked for a container on a network. Engines keep this form for as long as the
+/// container lives, so later versions must read it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Wish {
+    network: String,
+    container: String,
+    /// Its name then; the engine's list knows better.
+    name: String,
+    aliases: Vec<String>,
+    address: Option<Ipv4Addr>,
+    hostname: String,
+    has_nameservers: bool,
+    /// Where names are asked for on that network.
+    resolver: String,
+}
+
+impl Wish {
+    fn attachment(self, endpoint: &str, name: Option<&str>) -> Option<Attachment> {
+        Some(Attachment {
+            network: self.network.parse().ok()?,
+            container: self.container,
+            endpoint: endpoint.to_owned(),
+            name: name.map_or(self.name, str::to_owned),
+            aliases: self.aliases,
+            address: self.address,
+            hostname: self.hostname,
+            has_nameservers: self.has_nameservers,
+        })
+    }
+}
+
+/// What the engine last told the driver of an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Word {
+    Made,
+    Deleted,
+}
+
+/// Speaks to managers for this engine's containers.
+#[derive(Debug)]
+pub(crate) struct Attachments {
+    engine: Engine,
+    managers: watch::Sender<Option<Arc<dyn Attacher>>>,
+    recent: Mutex<HashMap<String, (Word, Instant)>>,
+    /// Records and engine may differ.
+    doubt: Notify,
+}
+
+impl Attachments {
+    pub(crate) fn new(engine: Engine) -> Self {
+        Self {
+            engine,
+            managers: watch::Sender::new(None),
+            recent: Mutex::default(),
+            doubt: Notify::new(),
+        }
+    }
+
+    pub(crate) fn ask_through(&self, managers: Arc<dyn Attacher>) {
+        self.managers.send_replace(Some(managers));
+    }
+
+    /// Asks until there is an answer, each time through the newest session.
+    async fn ask<T, F: Future<Output = Result<T, ExecError>>>(
+        &self,
+        limit: Duration,
+        call: impl Fn(Arc<dyn Attacher>) -> F,
+    ) -> Result<T, ExecError> {
+        let mut why = "this node has no session".to_owned();
+        let answered = async {
+            loop {
+                let managers = self.managers.borrow().clone();
+                if let Some(managers) = managers {
+                    match call(managers).await {
+                        Err(ExecError::Retry(text)) => why = text,
+                        answer => return answer,
+                    }
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        let answer = timeout(limit, answered).await;
+        answer.unwrap_or_else(|_| Err(ExecError::retry(format!("no manager answers: {why}"))))
+    }
+
+    async fn find(&self, name: &str) -> Result<Option<Network>, ExecError> {
+        let find = |managers: Arc<dyn Attacher>| async move { managers.find(name).await };
+        self.ask(MANAGERS_TIME_MAX, find).await
+    }
+
+    async fn attach(&self, wanted: &Attachment) -> Result<(TaskId, String), ExecError> {
+        let attach = |to: Arc<dyn Attacher>| async move { to.attach(wanted.clone()).await };
+        self.ask(MANAGERS_TIME_MAX, attach).await
+    }
+
+    async fn detach(&self, endpoint: &str) -> Result<(), ExecError> {
+        let detach = |from: Arc<dyn Attacher>| async move { from.detach(endpoint).await };
+        self.ask(DETACH_TIME_MAX, detach).await
+    }
+
+    fn recent(&self) -> MutexGuard<'_, HashMap<String, (Word, Instant)>> {
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.retain(|_, (_, at)| at.elapsed() < SETTLING_TIME);
+        recent
+    }
+
+    fn note(&self, endpoint: &str, word: Word) {
+        let noted = (word, Instant::now());
+        self.recent().insert(endpoint.to_owned(), noted);
+    }
+
+    fn last_word(&self, endpoint: &str) -> Option<Word> {
+        self.recent().get(endpoint).map(|(word, _)| *word)
+    }
+
+    /// From the list: a container that is starting cannot be inspected.
+    async fn listed(&self, container: &str) -> Option<ContainerSummary> {
+        let options = ListContainersOptionsBuilder::default()
+            .all(true)
+            .filters(&HashMap::from([("id", vec![container])]));
+        let docker = self.engine.docker();
+        let rows = timeout(NAME_TIME_MAX, docker.list_containers(Some(options.build())));
+        rows.await.ok()?.ok()?.pop()
+    }
+
+    async fn grant(&self, endpoint: &str, option: &str) -> Result<Granted, String> {
+        let unreadable = || format!("the option {option} cannot be read");
+        let wish: Wish = serde_json::from_str(option).map_err(|_| unreadable())?;
+        let row = self.listed(&wish.container).await;
+        let wanted = wish.attachment(endpoint, row.as_ref().and_then(name_of));
+        let wanted = wanted.ok_or_else(unreadable)?;
+        let (task, address) = self.attach(&wanted).await.map_err(|e| e.to_string())?;
+        Ok(Granted {
+            network: wanted.network,
+            task,
+            address,
+        })
+    }
+}
+
+/// The name of a container; those with a slash in them are its links.
+fn name_of(row: &ContainerSummary) -> Option<&str> {
+    let mut names = row.names.iter().flatten();
+    names.find_map(|name| name.strip_prefix('/').filter(|name| !name.contains('/')))
+}
+
+impl Attaching for Attachments {
+    fn begin<'a>(
+        &'a self,
+        endpoint: &'a str,
+        option: &'a str,
+    ) -> Pending<'a, Result<Granted, String>> {
+        Box::pin(async move {
+            self.note(endpoint, Word::Made);
+            let granted = self.grant(endpoint, option).await;
+            if granted.is_err() {
+                // A call without an answer may have made a record.
+                self.note(endpoint, Word::Deleted);
+                self.doubt.notify_one();
+            }
+            granted
+        })
+    }
+
+    fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            self.note(endpoint, Word::Deleted);
+            if self.detach(endpoint).await.is_err() {
+                self.doubt.notify_one();
+            }
+        })
+    }
+}

@@ -1,0 +1,188 @@
+//! Makes the records of this node agree with its engine: containers are renamed without a word to
+//! the driver, end while this process is not there, and outlive their records on a node that was
+//! lost for a day.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bollard::models::{ContainerSummary, EventMessage};
+use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptions};
+use executor::{ExecError, LABEL_TASK};
+use futures_util::StreamExt;
+use overlay::{Attached, read_attached_network_name};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::rewrite::{self, LABEL_SERVERS, text};
+use super::{Attachments, Proxy, Word, name_of, resolv};
+use crate::engine::Engine;
+use crate::networks::Networks;
+
+/// Pause after the engine or the managers did not answer.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// How often records and engine are compared without a reason, while either has attachments.
+const LOOK_PERIOD: Duration = Duration::from_secs(60);
+
+/// The names of containers, by their endpoints.
+type Names = BTreeMap<String, String>;
+
+/// Follows both for as long as it is wanted.
+pub(crate) async fn follow(networks: Arc<Networks>, engine: Engine) {
+    let Some(told) = networks.told().map(watch::Sender::subscribe) else {
+        return;
+    };
+    let proxy = Proxy::new(&engine, &networks);
+    let events = async {
+        loop {
+            listen(&proxy, &networks).await;
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    tokio::join!(events, compare(&proxy, &networks.attachments, told));
+}
+
+/// Follows one stream of the engine's events to its end.
+async fn listen(proxy: &Proxy, networks: &Networks) {
+    let kinds = vec!["start", "rename", "destroy", "connect", "disconnect"];
+    let options = EventsOptionsBuilder::default().filters(&HashMap::from([("event", kinds)]));
+    let mut events = Box::pin(proxy.engine.docker().events(Some(options.build())));
+    // For what happened while there was no stream.
+    networks.attachments.doubt.notify_one();
+    while let Some(Ok(event)) = events.next().await {
+        react(proxy, networks, event).await;
+    }
+}
+
+async fn react(proxy: &Proxy, networks: &Networks, event: EventMessage) {
+    let actor = event.actor.unwrap_or_default();
+    let about = actor.attributes.unwrap_or_default();
+    let is_ours = about
+        .get("name")
+        .is_some_and(|name| read_attached_network_name(name).is_some());
+    let moved = match event.action.as_deref().unwrap_or_default() {
+        _ if about.contains_key(LABEL_TASK) => None,
+        "rename" => return networks.attachments.doubt.notify_one(),
+        "destroy" => return networks.released.notify_one(),
+        "start" if about.contains_key(LABEL_SERVERS) => actor.id.as_ref(),
+        "connect" if is_ours => about.get("container"),
+        "disconnect" if is_ours => {
+            networks.released.notify_one();
+            about.get("container")
+        }
+        _ => None,
+    };
+    if let Some(container) = moved {
+        resolv::amend(proxy, container).await;
+    }
+}
+
+fn recorded(attached: &Attached) -> Names {
+    let all = attached
+        .networks
+        .values()
+        .flat_map(|d| d.entries().values());
+    let own = all.filter(|entry| entry.node == attached.node && entry.is_attachment());
+    own.map(|entry| (entry.endpoint.clone(), entry.name.clone()))
+        .collect()
+}
+
+async fn compare(
+    proxy: &Proxy,
+    attachments: &Attachments,
+    mut told: watch::Receiver<Option<Attached>>,
+) {
+    let (mut compared, mut again) = (None, None);
+    loop {
+        let names = told.borrow_and_update().as_ref().map(recorded);
+        if let Some(names) = names.filter(|names| compared.as_ref() != Some(names)) {
+            let pause = match reconcile(proxy, attachments, &names).await {
+                Ok(count) => (count > 0).then_some(LOOK_PERIOD),
+                Err(error) => {
+                    tracing::debug!(%error, "attached containers are looked at again");
+                    Some(RETRY_PAUSE)
+                }
+            };
+            again = pause.map(|pause| Instant::now() + pause);
+            compared = Some(names);
+        }
+        tokio::select! {
+            changed = told.changed() => if changed.is_err() { return },
+            () = attachments.doubt.notified() => compared = None,
+            () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {
+                compared = None;
+            }
+        }
+    }
+}
+
+/// The endpoints that a running container has on networks of the cluster.
+fn endpoints_of(row: &ContainerSummary) -> impl Iterator<Item = &String> {
+    let networks = row
+        .network_settings
+        .iter()
+        .flat_map(|s| s.networks.iter().flatten());
+    let ours = networks.filter(|(name, _)| read_attached_network_name(name).is_some());
+    ours.filter_map(|(_, endpoint)| endpoint.endpoint_id.as_ref().filter(|id| !id.is_empty()))
+}
+
+/// Returns how many endpoints either side has.
+async fn reconcile(
+    proxy: &Proxy,
+    attachments: &Attachments,
+    recorded: &Names,
+) -> Result<usize, ExecError> {
+    let engine = &proxy.engine;
+    let rows = engine
+        .docker()
+        .list_containers(None::<ListContainersOptions>)
+        .await;
+    let rows = rows.map_err(|error| engine.unclear("cannot list containers", &error))?;
+    let running = rows
+        .iter()
+        .flat_map(|row| endpoints_of(row).map(move |id| (id, row)));
+    let running: BTreeMap<_, _> = running.collect();
+    for endpoint in recorded.keys() {
+        let word = attachments.last_word(endpoint);
+        if word.map_or(!running.contains_key(endpoint), |word| {
+            word == Word::Deleted
+        }) {
+            attachments.detach(endpoint).await?;
+        }
+    }
+    for (endpoint, row) in &running {
+        if recorded.get(*endpoint).map(String::as_str) != name_of(row) {
+            restate(proxy, attachments, row, endpoint).await?;
+        }
+    }
+    Ok(recorded.len() + running.len())
+}
+
+/// Tells managers of an endpoint as it is, with the address that it has.
+async fn restate(
+    proxy: &Proxy,
+    attachments: &Attachments,
+    row: &ContainerSummary,
+    endpoint: &str,
+) -> Result<(), ExecError> {
+    let container = proxy.inspect(row.id.as_deref().unwrap_or_default()).await;
+    let container = container.unwrap_or_default();
+    let name = text(&container["Name"]).trim_start_matches('/');
+    let found = rewrite::endpoints(&container).find(|(_, e)| e["EndpointID"] == endpoint);
+    let wanted = found.and_then(|(_, settings)| {
+        let mut wish = rewrite::wish(settings)?;
+        wish.address = Some(text(&settings["IPAddress"]).parse().ok()?);
+        wish.attachment(endpoint, Some(name))
+    });
+    let is_gone = attachments.last_word(endpoint) == Some(Word::Deleted);
+    let Some(wanted) = wanted.filter(|_| !is_gone) else {
+        return Ok(());
+    };
+    match attachments.attach(&wanted).await {
+        Err(error) if error.is_temporary() => return Err(error),
+        Err(error) => tracing::warn!(%error, name, "a container is off its network; restart it"),
+        Ok(_) => {}
+    }
+    Ok(())
+}

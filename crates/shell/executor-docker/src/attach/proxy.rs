@@ -1,0 +1,368 @@
+//! The one way by which clients' requests reach this node's engine. What names no network of the
+//! cluster passes as it is.
+
+use std::fmt::Display;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use executor::{BoxFuture, EngineProxy, ExecError, HttpBody};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use overlay::attached_network_name;
+use serde_json::{Value, json};
+use types::Network;
+
+use super::resolv;
+use super::rewrite::{self, text};
+use crate::engine::Engine;
+use crate::networks::Networks;
+
+type Request = http::Request<HttpBody>;
+type Response = http::Response<HttpBody>;
+
+/// Largest body of a request that is read here.
+const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// Why a request ends before the engine has answered it.
+pub(super) enum Failure {
+    Silent(io::Error),
+    Refused(StatusCode, String),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Silent(error)
+    }
+}
+
+fn invalid(why: impl Display) -> Failure {
+    Failure::Refused(StatusCode::BAD_REQUEST, why.to_string())
+}
+
+fn not_attached(name: &str, error: &ExecError) -> Failure {
+    let status = match error.is_temporary() {
+        true => StatusCode::SERVICE_UNAVAILABLE,
+        false => StatusCode::FORBIDDEN,
+    };
+    Failure::Refused(
+        status,
+        format!("Could not attach to network {name}: {error}"),
+    )
+}
+
+/// This node's engine, with the attachable networks of the cluster.
+#[derive(Debug, Clone)]
+pub(crate) struct Proxy {
+    pub(crate) engine: Engine,
+    networks: Arc<Networks>,
+}
+
+impl EngineProxy for Proxy {
+    fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
+        Box::pin(self.pass(request))
+    }
+
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>> {
+        Box::pin(self.networks.attachments.find(name))
+    }
+}
+
+impl Proxy {
+    pub(crate) fn new(engine: &Engine, networks: &Arc<Networks>) -> Self {
+        Self {
+            engine: engine.clone(),
+            networks: networks.clone(),
+        }
+    }
+
+    /// Sends a client's request over a connection of its own.
+    ///
+    /// # Errors
+    /// If the engine gives no answer.
+    pub(crate) async fn pass(&self, request: Request) -> io::Result<Response> {
+        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
+        let has_version = parts.first().is_some_and(|first| first.starts_with("v1."));
+        let answer = match (method.as_str(), &parts[usize::from(has_version)..]) {
+            ("POST", ["containers", "create"]) => Box::pin(self.create(request)).await,
+            ("POST", ["networks", name, "connect"]) => Box::pin(self.connect(name, request)).await,
+            ("POST", ["networks", name, "disconnect"]) => {
+                Box::pin(self.disconnect(name, request)).await
+            }
+            ("GET", ["containers", "json"] | ["containers", _, "json"]) => {
+                Box::pin(self.show(request)).await
+            }
+            _ => return self.unchanged(request).await,
+        };
+        match answer {
+            Ok(answer) => Ok(answer),
+            Err(Failure::Silent(error)) => Err(error),
+            Err(Failure::Refused(status, why)) => Ok(answer_with(status, &json!({"message": why}))),
+        }
+    }
+
+    async fn unchanged(&self, request: Request) -> io::Result<Response> {
+        let answer = self.engine.address.send(request).await?;
+        Ok(answer.map(|body| body.map_err(io::Error::other).boxed_unsync()))
+    }
+
+    async fn resend(&self, mut head: Parts, body: Bytes) -> Result<Response, Failure> {
+        let body = sized(&mut head.headers, body);
+        Ok(self.unchanged(Request::from_parts(head, body)).await?)
+    }
+
+    /// A call of our own; `null` is no body.
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value, Failure> {
+        let (mut head, ()) = http::Request::new(()).into_parts();
+        (head.method, head.uri) = (method, path.parse().map_err(invalid)?);
+        head.headers.insert(CONTENT_TYPE, JSON);
+        let body = if body.is_null() {
+            Bytes::new()
+        } else {
+            body.to_string().into()
+        };
+        let (head, body) = self.resend(head, body).await?.into_parts();
+        let said = parse(&body.collect().await?.to_bytes());
+        match head.status.is_success() {
+            true => Ok(said),
+            false => Err(Failure::Refused(
+                head.status,
+                text(&said["message"]).to_owned(),
+            )),
+        }
+    }
+
+    pub(super) async fn inspect(&self, container: &str) -> Result<Value, Failure> {
+        let name = container.trim_start_matches('/').as_bytes();
+        let name: String = form_urlencoded::byte_serialize(name).collect();
+        let path = format!("/containers/{name}/json");
+        self.call(Method::GET, &path, &Value::Null).await
+    }
+
+    /// The network of the cluster that a name means. The engine's own go first, as they did before
+    /// the node was in a cluster.
+    async fn resolve(&self, name: &str) -> Result<Option<Network>, Failure> {
+        if !rewrite::may_be_ours(name) {
+            return Ok(None);
+        }
+        let path = format!("/networks/{name}");
+        let by_prefix = match self.call(Method::GET, &path, &Value::Null).await {
+            Ok(own) if own["Name"] == name || own["Id"] == name => return Ok(None),
+            Ok(_) => true,
+            Err(Failure::Refused(StatusCode::NOT_FOUND, _)) => false,
+            Err(Failure::Refused(..)) => return Ok(None),
+            Err(silent) => return Err(silent),
+        };
+        if by_prefix && name.len() >= overlay::SHORT_ID_LEN {
+            return Ok(None);
+        }
+        match self.networks.attachments.find(name).await {
+            Ok(found) => Ok(found.filter(|n| !by_prefix || n.spec.annotations.name == name)),
+            Err(_) if by_prefix => Ok(None),
+            Err(error) => Err(not_attached(name, &error)),
+        }
+    }
+
+    async fn provide(&self, network: &Network) -> Result<(), Failure> {
+        let name = attached_network_name(network);
+        let provided = self
+            .networks
+            .provide_one(&self.engine, &name, network)
+            .await;
+        provided.map_err(|error| not_attached(&network.spec.annotations.name, &error))
+    }
+
+    /// Runs what puts containers on the engine's networks to its end, also if its client goes away.
+    async fn holding<F>(&self, work: impl FnOnce(Self) -> F) -> Result<Response, Failure>
+    where
+        F: Future<Output = Result<Response, Failure>> + Send + 'static,
+    {
+        let (networks, work) = (self.networks.clone(), work(self.clone()));
+        let done = tokio::spawn(async move {
+            let held = networks.hold().await;
+            let answer = work.await;
+            drop(held);
+            if !answer
+                .as_ref()
+                .is_ok_and(|answer| answer.status().is_success())
+            {
+                networks.released.notify_one();
+            }
+            answer
+        });
+        done.await.map_err(io::Error::other)?
+    }
+
+    async fn create(&self, request: Request) -> Result<Response, Failure> {
+        let (head, bytes) = read(request).await?;
+        let mut body = parse(&bytes);
+        let mut ours: Vec<(Network, Value)> = Vec::new();
+        for name in rewrite::named(&body) {
+            if let Some(network) = self.resolve(&name).await? {
+                let asked = rewrite::take_endpoint(&mut body, &name, &network);
+                rewrite::address(&asked).map_err(invalid)?;
+                // It may be named once by its id and once by its name.
+                match ours.iter_mut().find(|(known, _)| known.id == network.id) {
+                    Some((_, settings)) => *settings = asked,
+                    None => ours.push((network, asked)),
+                }
+            }
+        }
+        let Some((first, _)) = ours.first() else {
+            return self.resend(head, bytes).await;
+        };
+        rewrite::ask_for_names(&mut body, first, &dataplane::name_servers());
+        self.holding(|this| async move { this.create_on(head, &body, &ours).await })
+            .await
+    }
+
+    async fn create_on(
+        &self,
+        head: Parts,
+        body: &Value,
+        ours: &[(Network, Value)],
+    ) -> Result<Response, Failure> {
+        for (network, _) in ours {
+            self.provide(network).await?;
+        }
+        let answer = self.resend(head, body.to_string().into()).await?;
+        if !answer.status().is_success() {
+            return Ok(answer);
+        }
+        let made = parse(&answer.into_body().collect().await?.to_bytes());
+        let id = text(&made["Id"]);
+        if let Err(failure) = self.connect_anew(id, ours).await {
+            let path = format!("/containers/{id}?v=1");
+            let _or_its_start_says_why = self.call(Method::DELETE, &path, &Value::Null).await;
+            return Err(failure);
+        }
+        Ok(answer_with(StatusCode::CREATED, &made))
+    }
+
+    /// The driver is not told whose an endpoint is, so the settings of each must say it.
+    async fn connect_anew(&self, id: &str, ours: &[(Network, Value)]) -> Result<(), Failure> {
+        let container = self.inspect(id).await?;
+        for (network, asked) in ours {
+            let name = attached_network_name(network);
+            if rewrite::endpoints(&container).any(|(on, _)| *on == name) {
+                let path = format!("/networks/{name}/disconnect");
+                self.call(Method::POST, &path, &json!({"Container": id}))
+                    .await?;
+            }
+            self.connect_to(&container, network, asked).await?;
+        }
+        Ok(())
+    }
+
+    async fn connect_to(
+        &self,
+        container: &Value,
+        network: &Network,
+        asked: &Value,
+    ) -> Result<(), Failure> {
+        let body = rewrite::connection(container, network, asked).map_err(invalid)?;
+        let path = format!("/networks/{}/connect", attached_network_name(network));
+        self.call(Method::POST, &path, &body).await.map(drop)
+    }
+
+    async fn connect(&self, name: &str, request: Request) -> Result<Response, Failure> {
+        let (head, bytes) = read(request).await?;
+        let Some(network) = self.resolve(name).await? else {
+            return self.resend(head, bytes).await;
+        };
+        let body = parse(&bytes);
+        let container = self.inspect(text(&body["Container"])).await?;
+        if !container["Config"]["Labels"][executor::LABEL_TASK_ID].is_null() {
+            let why = "the container is a task; use `docker service update --network-add`";
+            return Err(not_attached(name, &ExecError::rejected(why)));
+        }
+        self.holding(|this| async move {
+            this.provide(&network).await?;
+            this.connect_to(&container, &network, &body["EndpointConfig"])
+                .await?;
+            resolv::amend(&this, text(&container["Id"])).await;
+            Ok(Response::default())
+        })
+        .await
+    }
+
+    /// Asks no manager: the container knows its networks, also those that were removed.
+    async fn disconnect(&self, name: &str, request: Request) -> Result<Response, Failure> {
+        let (head, bytes) = read(request).await?;
+        let body = parse(&bytes);
+        let container = self
+            .inspect(text(&body["Container"]))
+            .await
+            .unwrap_or_default();
+        let is_own = container["NetworkSettings"]["Networks"][name].is_object();
+        let found = rewrite::endpoints(&container).find(|(on, _)| rewrite::means(name, on));
+        let Some((of_engine, _)) = found.filter(|_| !is_own) else {
+            return self.resend(head, bytes).await;
+        };
+        let path = format!("/networks/{of_engine}/disconnect");
+        self.call(Method::POST, &path, &body).await?;
+        resolv::amend(self, text(&container["Id"])).await;
+        Ok(Response::default())
+    }
+
+    async fn show(&self, mut request: Request) -> Result<Response, Failure> {
+        let uri = request.uri().clone();
+        if let Some(query) = uri.query().filter(|q| rewrite::filter(q, &[]).is_some()) {
+            let all = self.call(Method::GET, "/networks", &Value::Null).await?;
+            let all = all.as_array().into_iter().flatten();
+            let names: Vec<_> = all.map(|n| text(&n["Name"]).to_owned()).collect();
+            let query = rewrite::filter(query, &names).unwrap_or_default();
+            *request.uri_mut() = format!("{}?{query}", uri.path()).parse().map_err(invalid)?;
+        }
+        let (mut head, body) = self.unchanged(request).await?.into_parts();
+        let mut bytes = body.collect().await?.to_bytes();
+        if head.status.is_success() && rewrite::may_differ(&bytes) {
+            let mut shown = parse(&bytes);
+            match &mut shown {
+                Value::Array(rows) => rows.iter_mut().for_each(rewrite::show),
+                one => rewrite::show(one),
+            }
+            bytes = format!("{shown}\n").into();
+        }
+        let body = sized(&mut head.headers, bytes);
+        Ok(Response::from_parts(head, body))
+    }
+}
+
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+
+async fn read(request: Request) -> Result<(Parts, Bytes), Failure> {
+    let (head, body) = request.into_parts();
+    let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
+    let body = body.map_err(|why| invalid(format!("the body cannot be read: {why}")))?;
+    Ok((head, body.to_bytes()))
+}
+
+/// What is no JSON names no network, and is the engine's to refuse.
+fn parse(bytes: &[u8]) -> Value {
+    serde_json::from_slice(bytes).unwrap_or_default()
+}
+
+fn sized(headers: &mut HeaderMap, bytes: Bytes) -> HttpBody {
+    headers.remove(TRANSFER_ENCODING);
+    headers.insert(CONTENT_LENGTH, bytes.len().into());
+    Full::new(bytes)
+        .map_err(|never| match never {})
+        .boxed_unsync()
+}
+
+fn answer_with(status: StatusCode, value: &Value) -> Response {
+    let (mut head, ()) = http::Response::new(()).into_parts();
+    head.status = status;
+    head.headers.insert(CONTENT_TYPE, JSON);
+    let body = sized(&mut head.headers, format!("{value}\n").into());
+    Response::from_parts(head, body)
+}

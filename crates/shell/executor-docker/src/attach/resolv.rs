@@ -1,0 +1,117 @@
+//! The name servers of a container that is not on the network that it was made on. The engine has
+//! no call to change them, so its `resolv.conf` is changed while it runs.
+
+use std::fs::File;
+use std::io::{self, Read};
+
+use serde_json::Value;
+
+use super::Proxy;
+use super::rewrite::{self, text, texts};
+
+/// Where the engine answers in each container.
+const OF_ENGINE: &str = "127.0.0.11";
+
+/// Most of the file that is read: the container can write to it.
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// Whom an inspected container is to ask, in this order.
+fn servers(container: &Value) -> Vec<String> {
+    let wishes = rewrite::endpoints(container).filter_map(|(_, endpoint)| rewrite::wish(endpoint));
+    let mut servers: Vec<_> = wishes.map(|wish| wish.resolver).collect();
+    match rewrite::added_servers(container).first() {
+        Some(first) if servers.iter().any(|server| server == first) => servers.clear(),
+        // The engine would wait for one that is out of reach now.
+        Some(_) => {
+            servers.truncate(1);
+            servers.extend(texts(&container["HostConfig"]["Dns"]).into_iter().nth(1));
+        }
+        None => servers.truncate(1),
+    }
+    servers.push(OF_ENGINE.to_owned());
+    servers
+}
+
+/// The file with these servers; `None` if it does not name the engine's, or is as it should be.
+fn amended(file: &str, servers: &[String]) -> Option<String> {
+    let server = |line: &str| Some(line.strip_prefix("nameserver")?.trim().to_owned());
+    let had: Vec<_> = file.lines().filter_map(server).collect();
+    let before = had.iter().position(|server| server == OF_ENGINE)?;
+    if had[..=before] == *servers {
+        return None;
+    }
+    let ours = servers.iter().chain(&had[before + 1..]);
+    let ours = ours.map(|server| format!("nameserver {server}\n"));
+    let rest = file.lines().filter(|line| server(line).is_none());
+    Some(ours.chain(rest.map(|line| format!("{line}\n"))).collect())
+}
+
+/// In place, since the file is mounted.
+fn write(path: &str, servers: &[String]) -> io::Result<()> {
+    let mut file = String::new();
+    File::open(path)?
+        .take(FILE_BYTES_MAX)
+        .read_to_string(&mut file)?;
+    amended(&file, servers).map_or(Ok(()), |file| std::fs::write(path, file))
+}
+
+/// Has a container ask for names on a network that it is on now.
+pub(super) async fn amend(proxy: &Proxy, id: &str) {
+    let Ok(container) = proxy.inspect(id).await else {
+        return;
+    };
+    let path = text(&container["ResolvConfPath"]);
+    // Any other file is its owner's, or another container's.
+    if container["State"]["Running"] == true
+        && path.ends_with(&format!("/{id}/resolv.conf"))
+        && let Err(error) = write(path, &servers(&container))
+    {
+        tracing::warn!(%error, container = id, "names of the cluster do not resolve in it");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::attach::rewrite::tests::network;
+
+    #[test]
+    fn a_container_asks_on_a_network_that_it_is_on() {
+        let (front, back) = (network("front", "10.9.0.1"), network("back", "10.8.0.1"));
+        let asks = |made_on: Option<_>, now_on: Option<_>| {
+            let mut body = json!({});
+            if let Some(network) = made_on {
+                rewrite::ask_for_names(&mut body, network, &[[192, 0, 2, 1].into()]);
+            }
+            let mut container =
+                json!({"Config": {"Labels": body["Labels"]}, "HostConfig": body["HostConfig"]});
+            if let Some(network) = now_on {
+                let mut asked = rewrite::connection(&container, network, &Value::Null).unwrap();
+                let name = overlay::attached_network_name(network);
+                container["NetworkSettings"]["Networks"][name] = asked["EndpointConfig"].take();
+            }
+            servers(&container).join(" ")
+        };
+        assert_eq!(asks(Some(&front), Some(&front)), OF_ENGINE);
+        assert_eq!(asks(None, None), OF_ENGINE);
+        assert_eq!(asks(None, Some(&back)), "10.8.0.1 127.0.0.11");
+        assert_eq!(
+            asks(Some(&front), Some(&back)),
+            "10.8.0.1 192.0.2.1 127.0.0.11"
+        );
+        assert_eq!(asks(Some(&front), None), "192.0.2.1 127.0.0.11");
+    }
+
+    #[test]
+    fn only_the_servers_before_the_engines_are_replaced() {
+        let file = "nameserver 127.0.0.11\nnameserver fd00::1\noptions ndots:0\n";
+        let servers = ["10.8.0.1", OF_ENGINE].map(str::to_owned);
+        let with = amended(file, &servers).unwrap();
+        assert_eq!(with, format!("nameserver 10.8.0.1\n{file}"));
+        assert_eq!(amended(&with, &servers), None);
+        assert_eq!(amended(&with, &servers[1..]).unwrap(), file);
+        assert_eq!(amended("nameserver 192.0.2.1\n", &servers), None);
+    }
+}

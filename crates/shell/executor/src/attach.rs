@@ -1,0 +1,36 @@
+//! Containers that are no tasks, on networks of the cluster: what an executor asks of managers for
+//! them, and how their owners' requests reach its engine.
+
+use std::io;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::combinators::UnsyncBoxBody;
+use types::{Attachment, Network, TaskId};
+
+use crate::{BoxFuture, ExecError};
+
+/// The managers, as one session reaches them. Each call may be repeated; [`ExecError::Retry`] says
+/// that it should be.
+pub trait Attacher: Send + Sync + std::fmt::Debug {
+    /// The attachable network that a name or an id means; `None` if it means none of the cluster.
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>>;
+
+    /// The record of a container on a network, and its address in CIDR notation.
+    fn attach(&self, wanted: Attachment) -> BoxFuture<'_, Result<(TaskId, String), ExecError>>;
+
+    /// Gives up what an endpoint holds.
+    fn detach<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, Result<(), ExecError>>;
+}
+
+/// The body of a request or an answer.
+pub type HttpBody = UnsyncBoxBody<Bytes, io::Error>;
+
+/// A node's Docker Engine as clients see it: it knows the attachable networks of the cluster.
+pub trait EngineProxy: Send + Sync {
+    /// Sends a client's request over a connection of its own. Fails if the engine gives no answer.
+    fn send(&self, request: Request<HttpBody>) -> BoxFuture<'_, io::Result<Response<HttpBody>>>;
+
+    /// As [`Attacher::find`], for a node that has no tables.
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>>;
+}

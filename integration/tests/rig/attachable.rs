@@ -1,0 +1,142 @@
+//! Containers of `docker run` on attachable networks, on a manager and a worker.
+
+use anyhow::Result;
+use integration::{Cluster, Docker};
+
+use crate::support::{cluster, service};
+
+/// A container that says its host name to whoever asks at port 80.
+const SERVER: &str = "--stop-signal KILL busybox nc -ll -p 80 -e hostname";
+
+/// Prints the networks of a container with their addresses.
+const NETWORKS: &str = "docker inspect -f '{{range $n, $e := .NetworkSettings.Networks}}\
+                        {{$n}} {{.IPAddress}} {{end}}'";
+
+/// The addresses of a name, as a container is told them.
+fn lookup(container: &str, name: &str) -> String {
+    let ask = format!("docker exec {container} nslookup -type=a {name}. 127.0.0.11");
+    format!("{ask} | sed -n 's/^Address: *\\(10\\.9\\.\\)/\\1/p' | sort")
+}
+
+#[test]
+fn containers_of_docker_run_are_on_attachable_networks() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let (manager, worker) = (cluster.docker(0), cluster.docker(1));
+    manager.ok(
+        "docker network create -d overlay --attachable --subnet 10.9.0.0/24 front
+         docker network create -d overlay closed",
+    )?;
+    cluster.ctl_ok(0, &["network", "create", "--attachable", "back"])?;
+    let flags = [
+        "--update-monitor=10ms",
+        "--network=front",
+        "--hostname=task",
+        "--constraint=node.hostname==n1",
+    ];
+    let command = ["nc", "-ll", "-p", "80", "-e", "hostname"];
+    service(&cluster, 0, "web", &flags, &command)?;
+    reach_and_are_reached(&manager, &worker)?;
+    are_shown_and_refused(&manager, &worker)?;
+    change_names_and_networks(&manager, &worker)?;
+    outlive_the_daemon_and_leave_nothing(&mut cluster)
+}
+
+fn reach_and_are_reached(manager: &Docker, worker: &Docker) -> Result<()> {
+    let first = "docker run --rm --network front busybox nc -w 20 web 80";
+    worker.prints(first, "task")?;
+    let run = "docker run -d --network front --network-alias db";
+    let far = worker.ok(&format!(
+        "{run} --name far -h a --ip 10.9.0.50 -p 8080:80 --restart always {SERVER}"
+    ))?;
+    manager.ok(&format!("{run} --name near -h b --ip 10.9.0.51 {SERVER}"))?;
+    manager.prints("docker exec near nc -w 20 far 80", "a")?;
+    let task = "$(docker ps -qf name=web)";
+    manager.prints(&format!("docker exec {task} nc -w 20 {far:.12} 80"), "a")?;
+    worker.eventually("docker exec far nc -w 20 near 80", "b")?;
+    worker.prints(&lookup("far", "db"), "10.9.0.50 10.9.0.51")?;
+    manager.prints(&lookup(task, "db"), "10.9.0.50 10.9.0.51")
+}
+
+fn are_shown_and_refused(manager: &Docker, worker: &Docker) -> Result<()> {
+    worker.prints(&format!("{NETWORKS} far"), "front 10.9.0.50")?;
+    let rows = "docker ps -f network=front --format '{{.Names}} {{.Networks}}'";
+    worker.prints(rows, "far front")?;
+    let listed = "docker network inspect front -f '{{.Attachable}} \
+                  {{range .Containers}}{{.Name}} {{end}}' | grep -ow 'true\\|far\\|near'";
+    worker.prints(listed, "true far")?;
+    manager.prints(listed, "true near")?;
+    let run = |flags| format!("docker run --rm {flags} busybox true");
+    for (flags, why) in [
+        ("--network closed", "network closed not manually attachable"),
+        ("--network front --ip 10.9.0.51", "already in use"),
+        ("--network nowhere", "network nowhere not found"),
+    ] {
+        worker.refuses(&run(flags), why)?;
+    }
+    manager.refuses("docker network disconnect back near", "back")
+}
+
+fn change_names_and_networks(manager: &Docker, worker: &Docker) -> Result<()> {
+    worker.ok("docker stop far")?;
+    manager.eventually(&lookup("near", "db"), "10.9.0.51")?;
+    worker.ok("docker start far; docker restart far; docker rename far other")?;
+    manager.eventually("docker exec near nc -w 5 other 80", "a")?;
+
+    // As compose does it; the second one begins on the engine's own network.
+    worker.ok(&format!(
+        "docker create --name moved -h c --network front {SERVER}
+         docker network disconnect front moved
+         docker network connect --alias one back moved
+         docker start moved"
+    ))?;
+    manager.ok(&format!(
+        "docker run -d --name late -h d {SERVER}
+         docker network connect --alias two $(docker network ls -qf name=back) late"
+    ))?;
+    manager.prints("docker exec late nc -w 20 one 80", "c")?;
+    worker.eventually("docker exec moved nc -w 5 two 80", "d")?;
+    manager.ok("docker network disconnect back late")?;
+    manager.refuses(
+        "docker network rm back",
+        "in use by container moved on node n2",
+    )?;
+    worker.ok("docker rm -f moved")?;
+    manager.ok("docker network rm back; docker rm -f late")?;
+    Ok(())
+}
+
+fn outlive_the_daemon_and_leave_nothing(cluster: &mut Cluster) -> Result<()> {
+    let (manager, worker) = (cluster.docker(0), cluster.docker(1));
+    let engine = cluster.rig()?.engine(2)?;
+    manager.ok("docker node update --availability drain n2")?;
+    worker.ok(&format!(
+        "docker run -d --name gone --network front --network-alias db {SERVER}"
+    ))?;
+    cluster.kill(1)?;
+    // The engine looks for the driver for a long time.
+    let _removal = engine.spawn("docker rm -f gone")?;
+    cluster.resume(1)?;
+    engine.eventually("docker ps -aqf name=gone", "")?;
+    manager.eventually(&lookup("near", "db"), "10.9.0.50 10.9.0.51")?;
+    worker.eventually("docker exec other nc -w 5 web 80", "task")?;
+    let published = ["curl", "-s", "telnet://127.0.0.1:8080"];
+    anyhow::ensure!(cluster.rig()?.on(2, &published)?.trim() == "a");
+
+    // Its restart policy starts it again, and swarmd's socket hears nothing of that.
+    let pid = engine.ok("docker inspect -f '{{.State.Pid}}' other")?;
+    cluster.rig()?.on(2, &["kill", "-9", &pid])?;
+    let restarts = "docker inspect -f '{{.RestartCount}} {{.State.Status}}' other";
+    engine.eventually(restarts, "1 running")?;
+    manager.eventually("docker exec near nc -w 5 other 80", "a")?;
+
+    engine.ok("docker rm -f other")?;
+    manager.ok("docker rm -f near; docker service rm web; docker network rm front")?;
+    engine.eventually("docker network ls -qf driver=swarmd", "")?;
+    cluster.wait("the namespace to go", crate::support::SOON, |cluster| {
+        let all = cluster.rig()?.on(2, &["ip", "netns"])?;
+        let mut names = all.lines().filter_map(|line| line.split(' ').next());
+        Ok((!names.any(|n| n.starts_with("swarmd-") && n != "swarmd-0")).then_some(()))
+    })
+}
