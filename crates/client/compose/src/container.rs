@@ -17,6 +17,9 @@ const UNSUPPORTED: [&str; 7] = [
     "volumes_from",
 ];
 
+/// Keys whose mappings may also be written as lists.
+pub(crate) const PAIRS: [&str; 3] = ["environment", "extra_hosts", "sysctls"];
+
 /// Adds the flags for one key.
 pub(crate) fn container(
     context: &Context<'_>,

@@ -7,23 +7,18 @@ use crate::mounts::parts;
 /// Lists that are one value: a later file replaces them.
 const WHOLE: [&str; 3] = ["command", "entrypoint", "test"];
 
-/// Mappings that may also be written as lists.
-const PAIRS: [&str; 8] = [
-    "depends_on",
-    "driver_opts",
-    "environment",
-    "extra_hosts",
-    "labels",
-    "networks",
-    "options",
-    "sysctls",
-];
+/// Mappings that may also be written as lists, beside those of containers.
+const PAIRS: [&str; 5] = ["depends_on", "driver_opts", "labels", "networks", "options"];
 
 /// Lists of which one item may stand alone.
 const LISTS: [&str; 4] = ["dns", "dns_search", "env_file", "tmpfs"];
 
 /// Lists with one item for each place, port or name.
 const PLACES: [&str; 4] = ["configs", "ports", "secrets", "volumes"];
+
+fn is_pairs(key: &str) -> bool {
+    PAIRS.contains(&key) || crate::container::PAIRS.contains(&key)
+}
 
 /// Puts `over` on top of what `key` has: mappings grow together, lists too unless they are one
 /// value.
@@ -40,7 +35,7 @@ pub(crate) fn merge(under: &mut Value, over: Value, key: &str) {
             for (name, value) in over {
                 let below = fields.entry(name.clone()).or_insert(Value::Null);
                 // Names in there are people's own.
-                let name = if PAIRS.contains(&key) { "" } else { &name };
+                let name = if is_pairs(key) { "" } else { &name };
                 merge(below, value, name);
             }
             *under = Value::Object(fields);
@@ -66,7 +61,7 @@ fn differs(under: &Map<String, Value>, over: &Map<String, Value>, key: &str) -> 
 /// The same in the form that all forms of it can be merged in.
 fn shaped(key: &str, value: Value) -> Value {
     match value {
-        Value::Array(items) if PAIRS.contains(&key) => {
+        Value::Array(items) if is_pairs(key) => {
             let pairs = items.iter().map(|item| pair(key, item.as_str()?));
             pairs
                 .collect::<Option<_>>()

@@ -5,6 +5,7 @@
 //! - [`names`]: which object a name or the beginning of an id means.
 //! - [`lines`]: the output of tasks as lines.
 
+mod container_spec;
 pub mod lines;
 pub mod names;
 pub mod object;

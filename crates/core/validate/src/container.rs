@@ -7,6 +7,7 @@ use std::time::Duration;
 use types::ContainerSpec;
 use types::container::{ConfigTarget, CredentialSpec, FileTarget, Healthcheck, Mount, MountKind};
 
+use crate::counts::{Counted, Counts};
 use crate::image::parse_image;
 use crate::problem::Check;
 
@@ -14,6 +15,46 @@ use crate::problem::Check;
 const HEALTH_TIME_MIN: Duration = Duration::from_millis(1);
 
 pub(crate) const PATH: &str = "task.container";
+
+impl Counted for ContainerSpec {
+    fn count(&self, counts: &mut Counts) {
+        // No `..`: a new field does not compile before it is counted or checked.
+        #[rustfmt::skip]
+        let Self {
+            labels, command, args, env, groups, sysctls, capability_add, capability_drop, ulimits,
+            secrets, configs, hosts, mounts, dns, healthcheck,
+            // In `check_container`.
+            image: _, pids_limit: _, oom_score_adj: _, privileges: _, stop_signal: _,
+            // Any value will do.
+            hostname: _, dir: _, user: _, pull_options: _, isolation: _, init: _, tty: _,
+            open_stdin: _, read_only: _, stop_grace_period: _,
+        } = self;
+        counts.add("task.container.labels", labels.len());
+        counts.add("task.container.command", command.len());
+        counts.add("task.container.args", args.len());
+        counts.add("task.container.env", env.len());
+        counts.add("task.container.groups", groups.len());
+        counts.add("task.container.sysctls", sysctls.len());
+        counts.add("task.container.capability_add", capability_add.len());
+        counts.add("task.container.capability_drop", capability_drop.len());
+        counts.add("task.container.ulimits", ulimits.len());
+        counts.add("task.container.secrets", secrets.len());
+        counts.add("task.container.configs", configs.len());
+        counts.add("task.container.hosts", hosts.len());
+        counts.add("task.container.mounts", mounts.len());
+        for volume in mounts.iter().filter_map(|mount| mount.volume.as_ref()) {
+            counts.add("task.container.mounts", volume.labels.len());
+            counts.options("task.container.mounts", &volume.driver);
+        }
+        if let Some(dns) = dns {
+            let entries = dns.nameservers.len() + dns.search.len() + dns.options.len();
+            counts.add("task.container.dns", entries);
+        }
+        if let Some(health) = healthcheck {
+            counts.add("task.container.healthcheck.test", health.test.len());
+        }
+    }
+}
 
 /// Checks a container spec.
 pub(crate) fn check_container(check: &mut Check, spec: &ContainerSpec) {

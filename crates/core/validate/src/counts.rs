@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use types::network::NetworkAttachmentConfig;
 use types::{
-    Annotations, ClusterSpec, ConfigSpec, ContainerSpec, Driver, NetworkSpec, SecretSpec,
-    ServiceSpec, TaskSpec,
+    Annotations, ClusterSpec, ConfigSpec, Driver, NetworkSpec, SecretSpec, ServiceSpec, TaskSpec,
 };
 
 use crate::problem::{Check, Invalid};
@@ -67,11 +66,11 @@ pub trait Counted {
 pub struct Counts(BTreeMap<&'static str, usize>);
 
 impl Counts {
-    fn add(&mut self, path: &'static str, entries: usize) {
+    pub(crate) fn add(&mut self, path: &'static str, entries: usize) {
         *self.0.entry(path).or_default() += entries;
     }
 
-    fn options(&mut self, path: &'static str, driver: &Option<Driver>) {
+    pub(crate) fn options(&mut self, path: &'static str, driver: &Option<Driver>) {
         self.add(path, driver.as_ref().map_or(0, |d| d.options.len()));
     }
 
@@ -157,37 +156,10 @@ impl Counted for TaskSpec {
     }
 }
 
-impl Counted for ContainerSpec {
-    fn count(&self, counts: &mut Counts) {
-        counts.add("task.container.labels", self.labels.len());
-        counts.add("task.container.command", self.command.len());
-        counts.add("task.container.args", self.args.len());
-        counts.add("task.container.env", self.env.len());
-        counts.add("task.container.groups", self.groups.len());
-        counts.add("task.container.sysctls", self.sysctls.len());
-        counts.add("task.container.capability_add", self.capability_add.len());
-        counts.add("task.container.capability_drop", self.capability_drop.len());
-        counts.add("task.container.ulimits", self.ulimits.len());
-        counts.add("task.container.secrets", self.secrets.len());
-        counts.add("task.container.configs", self.configs.len());
-        counts.add("task.container.hosts", self.hosts.len());
-        counts.add("task.container.mounts", self.mounts.len());
-        for volume in self.mounts.iter().filter_map(|mount| mount.volume.as_ref()) {
-            counts.add("task.container.mounts", volume.labels.len());
-            counts.options("task.container.mounts", &volume.driver);
-        }
-        if let Some(dns) = &self.dns {
-            let entries = dns.nameservers.len() + dns.search.len() + dns.options.len();
-            counts.add("task.container.dns", entries);
-        }
-        if let Some(health) = &self.healthcheck {
-            counts.add("task.container.healthcheck.test", health.test.len());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use types::ContainerSpec;
+
     use super::*;
 
     fn with_env(entries: usize) -> ContainerSpec {

@@ -6,7 +6,7 @@ mod network;
 
 use std::collections::HashMap;
 
-use bollard::models::{ContainerCreateBody, HealthConfig, NetworkingConfig};
+use bollard::models::{ContainerCreateBody, HealthConfig, HostConfig, NetworkingConfig};
 use executor::{ExecError, TaskRun, parse_signal, task_labels};
 use types::container::Healthcheck;
 use types::{ContainerSpec, Labels, defaults};
@@ -37,7 +37,7 @@ pub(crate) fn create_body(
     let ContainerSpec {
         image, command, args, hostname, env, dir, user, tty, open_stdin, healthcheck,
         stop_signal, stop_grace_period,
-        // In `host`.
+        // In `host_config`.
         groups: _, isolation: _, pids_limit: _, sysctls: _, capability_add: _, capability_drop: _,
         ulimits: _, oom_score_adj: _, privileges: _, init: _, read_only: _, hosts: _, dns: _,
         // In `mounts`, the latter two as `files`.
@@ -50,7 +50,7 @@ pub(crate) fn create_body(
     }
     let ports = host_ports(run)?;
     let exposed: Vec<_> = ports.iter().map(port_key).collect();
-    let mut host_config = host::host_config(run, spec)?;
+    let mut host_config = host_config(run, spec)?;
     mounts::add(&mut host_config, spec, files, api, has_selinux)?;
     network::add(&mut host_config, run, &ports)?;
     let endpoints = endpoints(run)?;
@@ -78,6 +78,33 @@ pub(crate) fn create_body(
         }),
         ..ContainerCreateBody::default()
     })
+}
+
+/// All of the host configuration but mounts and ports.
+fn host_config(run: &TaskRun, spec: &ContainerSpec) -> Result<HostConfig, ExecError> {
+    let dns = spec.dns.clone().unwrap_or_default();
+    let sysctls: HashMap<_, _> = spec.sysctls.clone().into_iter().collect();
+    let mut config = HostConfig {
+        pids_limit: (spec.pids_limit != 0).then_some(spec.pids_limit),
+        ulimits: some(host::ulimits(spec)),
+        oom_score_adj: (spec.oom_score_adj != 0).then_some(spec.oom_score_adj),
+        cap_add: some(spec.capability_add.clone()),
+        cap_drop: some(spec.capability_drop.clone()),
+        sysctls: (!sysctls.is_empty()).then_some(sysctls),
+        group_add: some(spec.groups.clone()),
+        init: spec.init,
+        isolation: host::isolation(spec.isolation),
+        readonly_rootfs: Some(spec.read_only),
+        extra_hosts: some(host::extra_hosts(&spec.hosts)?),
+        dns: some(dns.nameservers),
+        dns_search: some(dns.search),
+        dns_options: some(dns.options),
+        security_opt: some(host::security_options(spec.privileges.as_ref())?),
+        log_config: host::log_config(run),
+        ..HostConfig::default()
+    };
+    host::add_resources(&mut config, run.task.spec())?;
+    Ok(config)
 }
 
 /// Lowers a CPU limit to what the node has, if that is known: the engine refuses a higher one.

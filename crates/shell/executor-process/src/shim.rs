@@ -30,8 +30,6 @@ use crate::logfile::LogWriter;
 use crate::record::{ChildRecord, ExitRecord, ProcessRef, TaskDir, processes};
 use crate::spec::Launch;
 
-pub(crate) use launch::resource;
-
 /// Tells the second stage of the shim that it is one.
 const STAGE_ENV: &str = "SWARM_TASK_SHIM_STAGE";
 

@@ -1,11 +1,15 @@
-//! From a task to what its shim runs, or to the reason why a plain process cannot be that.
+//! From a task to what its process has, or to the reason why a plain process cannot be that.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use executor::{ExecError, TaskRun, parse_signal};
+use nix::sys::prctl;
+use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::Signal;
+use nix::unistd::setsid;
 use serde::{Deserialize, Serialize};
 use types::container::Isolation;
 use types::{ContainerSpec, defaults};
@@ -104,6 +108,30 @@ impl Launch {
             log_file_bytes_max,
             log_files_max,
         })
+    }
+
+    /// Gives this process what the command shall have, in the shim.
+    pub(crate) fn take_on(&self) -> Result<(), String> {
+        let fail = |what: &str, error: io::Error| format!("cannot set {what}: {error}");
+        setsid().map_err(|e| fail("the session", e.into()))?;
+        for (name, soft, hard) in &self.ulimits {
+            let resource = resource(name).ok_or_else(|| format!("there is no limit {name:?}"))?;
+            setrlimit(resource, *soft, *hard)
+                .map_err(|e| fail(&format!("the resource limit {name}"), e.into()))?;
+        }
+        if self.oom_score_adj != 0 {
+            fs::write("/proc/self/oom_score_adj", self.oom_score_adj.to_string())
+                .map_err(|e| fail("the out-of-memory score", e))?;
+        }
+        if self.no_new_privileges {
+            prctl::set_no_new_privs().map_err(|e| fail("no-new-privileges", e.into()))?;
+        }
+        if let Some(identity) = &self.identity {
+            user::assume(identity).map_err(|e| fail("the user", e.into()))?;
+        }
+        // After the user: it is the user that must be allowed to be there.
+        std::env::set_current_dir(&self.dir)
+            .map_err(|e| fail(&format!("the working directory {:?}", self.dir), e))
     }
 }
 
@@ -264,11 +292,34 @@ fn stop_signal(text: &str) -> Result<i32, ExecError> {
     }
 }
 
+/// The resource limit of a name as container users write it.
+fn resource(name: &str) -> Option<Resource> {
+    Some(match name {
+        "as" => Resource::RLIMIT_AS,
+        "core" => Resource::RLIMIT_CORE,
+        "cpu" => Resource::RLIMIT_CPU,
+        "data" => Resource::RLIMIT_DATA,
+        "fsize" => Resource::RLIMIT_FSIZE,
+        "locks" => Resource::RLIMIT_LOCKS,
+        "memlock" => Resource::RLIMIT_MEMLOCK,
+        "msgqueue" => Resource::RLIMIT_MSGQUEUE,
+        "nice" => Resource::RLIMIT_NICE,
+        "nofile" => Resource::RLIMIT_NOFILE,
+        "nproc" => Resource::RLIMIT_NPROC,
+        "rss" => Resource::RLIMIT_RSS,
+        "rtprio" => Resource::RLIMIT_RTPRIO,
+        "rttime" => Resource::RLIMIT_RTTIME,
+        "sigpending" => Resource::RLIMIT_SIGPENDING,
+        "stack" => Resource::RLIMIT_STACK,
+        _ => return None,
+    })
+}
+
 fn ulimits(spec: &ContainerSpec) -> Result<Vec<(String, u64, u64)>, ExecError> {
     // −1 is unlimited.
     let amount = |value: i64| u64::try_from(value).unwrap_or(u64::MAX);
     let limit = |limit: &types::container::Ulimit| {
-        crate::shim::resource(&limit.name).ok_or_else(|| {
+        resource(&limit.name).ok_or_else(|| {
             ExecError::rejected(format!("there is no resource limit {:?}", limit.name))
         })?;
         Ok((limit.name.clone(), amount(limit.soft), amount(limit.hard)))

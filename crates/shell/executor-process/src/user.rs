@@ -3,7 +3,7 @@
 use std::ffi::CString;
 
 use executor::ExecError;
-use nix::unistd::{Gid, Group, Uid, User, geteuid, getgrouplist};
+use nix::unistd::{Gid, Group, Uid, User, geteuid, getgrouplist, setgid, setgroups, setuid};
 use serde::{Deserialize, Serialize};
 
 /// A user with groups.
@@ -17,6 +17,14 @@ pub(crate) struct Identity {
     pub(crate) groups: Vec<u32>,
     /// Home directory.
     pub(crate) home: String,
+}
+
+/// Makes this process that user.
+pub(crate) fn assume(identity: &Identity) -> nix::Result<()> {
+    let groups: Vec<_> = identity.groups.iter().copied().map(Gid::from_raw).collect();
+    setgroups(&groups)?;
+    setgid(Gid::from_raw(identity.gid))?;
+    setuid(Uid::from_raw(identity.uid))
 }
 
 /// The identity of `name|uid[:group|gid]` and supplementary groups; `None` when neither is given.

@@ -9,7 +9,8 @@ use wire::api::{
     ServiceSpec, TaskSpec,
 };
 
-use super::args::{ContainerArgs, ResourceArgs, RestartArgs, SpecArgs};
+use super::args::{ResourceArgs, RestartArgs, SpecArgs};
+use super::container::ContainerArgs;
 use super::error::{Result, SpecError};
 use super::{container, edit, mode, options};
 use crate::flags::lists::Edits;

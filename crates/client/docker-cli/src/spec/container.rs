@@ -1,27 +1,127 @@
-//! Flags with one value that concern the container and its health check.
+//! The flags that concern the container and its health check, and what they do to its spec.
 
+use std::time::Duration;
+
+use clap::Args;
 use wire::api::config_reference::Target as ConfigTarget;
-use wire::api::container_spec::Isolation;
+use wire::api::container_spec::{DnsConfig, Isolation};
 use wire::api::privileges::CredentialSpec;
 use wire::api::privileges::credential_spec::Source;
-use wire::api::{ConfigReference, ContainerSpec, HealthConfig, RuntimeTarget};
+use wire::api::secret_reference::Target as SecretTarget;
+use wire::api::{ConfigReference, ContainerSpec, HealthConfig, RuntimeTarget, SecretReference};
 
-use super::args::{ContainerArgs, HealthArgs};
+use super::edit::{Edit, not_empty};
 use super::error::{Result, SpecError};
-use crate::parse::reference::Ids;
-use crate::parse::scalar::wire_duration;
-use crate::parse::words;
+use crate::flags::lists::{Edits, List};
+use crate::parse::reference::{self, FileReference, Ids};
+use crate::parse::scalar::{self, wire_duration};
+use crate::parse::{capability, env, mount, resource, words};
 
-/// Changes what a flag was given for.
+/// How containers are made.
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Container")]
+pub struct ContainerArgs {
+    /// Host name of the containers
+    #[arg(long, value_name = "NAME")]
+    pub hostname: Option<String>,
+    /// User, or user and group (format: <name|uid>[:<group|gid>])
+    #[arg(short, long, value_name = "USER")]
+    pub user: Option<String>,
+    /// Working directory inside the containers
+    #[arg(short, long, value_name = "DIR")]
+    pub workdir: Option<String>,
+    /// Replace the entry point of the image
+    #[arg(long, value_name = "COMMAND")]
+    pub entrypoint: Option<String>,
+    /// Allocate a terminal
+    #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub tty: Option<bool>,
+    /// Keep standard input open
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub stdin_open: Option<bool>,
+    /// Run an init inside the containers that forwards signals and reaps processes
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub init: Option<bool>,
+    /// Mount the root file system read-only
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub read_only: Option<bool>,
+    /// Signal that asks a container to stop
+    #[arg(long, value_name = "SIGNAL")]
+    pub stop_signal: Option<String>,
+    /// Time between the stop signal and the kill (default 10s)
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    pub stop_grace_period: Option<Duration>,
+    /// Isolation on Windows
+    #[arg(long, value_parser = ["default", "process", "hyperv"])]
+    pub isolation: Option<String>,
+    /// Credential spec for a managed account (config://, file:// or registry://)
+    #[arg(long, value_name = "SPEC")]
+    pub credential_spec: Option<String>,
+    /// Adjust the preference of the kernel for killing the containers (-1000 to 1000)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(-1000..=1000))]
+    pub oom_score_adj: Option<i64>,
+    /// Logging driver ("" for the default of each engine)
+    #[arg(long, value_name = "DRIVER")]
+    pub log_driver: Option<String>,
+    /// Option of the logging driver
+    #[arg(long = "log-opt", value_name = "KEY=VALUE")]
+    pub log_opts: Vec<String>,
+}
+
+/// Health checks.
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Health check")]
+pub struct HealthArgs {
+    /// Command that checks the health, run by a shell
+    #[arg(long, value_name = "COMMAND")]
+    pub health_cmd: Option<String>,
+    /// The same without a shell, for images that have none
+    #[arg(long, value_name = "COMMAND", conflicts_with = "health_cmd")]
+    pub health_exec: Option<String>,
+    /// Time between two checks
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    pub health_interval: Option<Duration>,
+    /// Longest time for one check
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    pub health_timeout: Option<Duration>,
+    /// Failures in a row that make a container unhealthy
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    pub health_retries: Option<i32>,
+    /// Time after the start in which failures do not count
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    pub health_start_period: Option<Duration>,
+    /// Time between two checks during the start period
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    pub health_start_interval: Option<Duration>,
+    /// Disable the check that the image has
+    #[arg(long, conflicts_with_all = ["health_cmd", "health_exec", "health_interval",
+        "health_timeout", "health_retries", "health_start_period", "health_start_interval"])]
+    pub no_healthcheck: bool,
+}
+
+/// Changes what a flag with one value was given for.
 ///
 /// # Errors
 /// If a value cannot be read, naming its flag.
 pub fn apply(container: &mut ContainerSpec, args: &ContainerArgs, ids: &Ids) -> Result<()> {
+    // No `..`: a new field does not compile before it has a flag.
+    #[rustfmt::skip]
+    let ContainerSpec {
+        hostname, user, dir, stop_signal, command, tty, open_stdin, read_only, init, oom_score_adj,
+        stop_grace_period,
+        // Further down.
+        isolation: _, privileges: _, healthcheck: _,
+        // In `lists`.
+        labels: _, sysctls: _, groups: _, env: _, mounts: _, secrets: _, configs: _, dns_config: _,
+        hosts: _, ulimits: _, capability_add: _, capability_drop: _,
+        // From the arguments, the resources and the registry's credentials.
+        image: _, args: _, pids_limit: _, pull_options: _,
+    } = container;
     let texts = [
-        (&args.hostname, &mut container.hostname),
-        (&args.user, &mut container.user),
-        (&args.workdir, &mut container.dir),
-        (&args.stop_signal, &mut container.stop_signal),
+        (&args.hostname, hostname),
+        (&args.user, user),
+        (&args.workdir, dir),
+        (&args.stop_signal, stop_signal),
     ];
     for (given, field) in texts {
         if let Some(text) = given {
@@ -30,15 +130,15 @@ pub fn apply(container: &mut ContainerSpec, args: &ContainerArgs, ids: &Ids) -> 
     }
     if let Some(entrypoint) = &args.entrypoint {
         let refuse = |why| SpecError::flag("entrypoint", entrypoint, why);
-        container.command = words::split(entrypoint).map_err(refuse)?;
+        *command = words::split(entrypoint).map_err(refuse)?;
     }
-    container.tty = args.tty.unwrap_or(container.tty);
-    container.open_stdin = args.stdin_open.unwrap_or(container.open_stdin);
-    container.read_only = args.read_only.unwrap_or(container.read_only);
-    container.init = args.init.or(container.init);
-    container.oom_score_adj = args.oom_score_adj.unwrap_or(container.oom_score_adj);
+    *tty = args.tty.unwrap_or(*tty);
+    *open_stdin = args.stdin_open.unwrap_or(*open_stdin);
+    *read_only = args.read_only.unwrap_or(*read_only);
+    *init = args.init.or(*init);
+    *oom_score_adj = args.oom_score_adj.unwrap_or(*oom_score_adj);
     if let Some(grace) = args.stop_grace_period {
-        container.stop_grace_period = Some(wire_duration(grace));
+        *stop_grace_period = Some(wire_duration(grace));
     }
     if let Some(isolation) = &args.isolation {
         container.set_isolation(match isolation.as_str() {
@@ -129,5 +229,96 @@ pub fn health(check: &mut Option<HealthConfig>, args: &HealthArgs) -> Result<()>
     if given {
         *check = Some(changed);
     }
+    Ok(())
+}
+
+/// Applies the flags that may be repeated.
+pub(super) fn lists(container: &mut ContainerSpec, edits: &Edits, ids: &Ids) -> Result<()> {
+    identity(container, edits)?;
+    files(container, edits, ids)?;
+    resolver(container, edits)?;
+    limits(container, edits)
+}
+
+fn identity(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    on(List::ContainerLabel).map(&mut container.labels)?;
+    on(List::Sysctl).map(&mut container.sysctls)?;
+    on(List::Group).texts(&mut container.groups, not_empty)?;
+    on(List::Env).items(
+        &mut container.env,
+        |variable, name| env::name(variable) == name,
+        |variable| env::name(variable).to_owned(),
+        |text| {
+            let lookup = |name: &str| std::env::var(name).ok();
+            env::variable(text, lookup).map(|v| vec![v])
+        },
+    )
+}
+
+fn files(container: &mut ContainerSpec, edits: &Edits, ids: &Ids) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    on(List::Mount).items(
+        &mut container.mounts,
+        |m, target| m.target == target,
+        |item| item.target.clone(),
+        |text| mount::mount(text).map(|m| vec![m]),
+    )?;
+    let secret = |FileReference { source, file }: FileReference| SecretReference {
+        secret_id: ids.secrets.get(&source).cloned().unwrap_or_default(),
+        secret_name: source,
+        target: Some(SecretTarget::File(file)),
+    };
+    on(List::Secret).items(
+        &mut container.secrets,
+        |s, name| s.secret_name == name || s.secret_id == name,
+        |item| item.target.clone(),
+        |text| Ok(vec![secret(reference::file(text)?)]),
+    )?;
+    let config = |FileReference { source, file }: FileReference| ConfigReference {
+        config_id: ids.configs.get(&source).cloned().unwrap_or_default(),
+        config_name: source,
+        target: Some(ConfigTarget::File(file)),
+    };
+    on(List::Config).items(
+        &mut container.configs,
+        |c, name| c.config_name == name || c.config_id == name,
+        |item| item.target.clone(),
+        |text| Ok(vec![config(reference::file(text)?)]),
+    )
+}
+
+fn resolver(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    let address = |text: &str| match text.parse::<std::net::IpAddr>() {
+        Ok(_) => Ok(()),
+        Err(_) => Err("expected an IP address".to_owned()),
+    };
+    let mut dns = container.dns_config.take().unwrap_or_default();
+    on(List::Dns).texts(&mut dns.nameservers, address)?;
+    on(List::DnsOption).texts(&mut dns.options, not_empty)?;
+    on(List::DnsSearch).texts(&mut dns.search, not_empty)?;
+    container.dns_config = (dns != DnsConfig::default()).then_some(dns);
+    on(List::Host).items(
+        &mut container.hosts,
+        |line, name| {
+            resource::host(name).is_ok_and(|wanted| wanted == *line)
+                || line.split_whitespace().nth(1) == Some(name)
+        },
+        Clone::clone,
+        |text| resource::host(text).map(|h| vec![h]),
+    )
+}
+
+fn limits(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
+    let on = |list| Edit { list, edits };
+    on(List::Ulimit).items(
+        &mut container.ulimits,
+        |u, name| u.name == name,
+        |u| u.name.clone(),
+        |text| resource::ulimit(text).map(|u| vec![u]),
+    )?;
+    let (add, drop) = (edits.added(List::CapAdd), edits.added(List::CapDrop));
+    capability::apply(add, drop, container);
     Ok(())
 }

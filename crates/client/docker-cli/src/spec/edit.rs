@@ -3,20 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
 
-use wire::api::config_reference::Target as ConfigTarget;
-use wire::api::container_spec::DnsConfig;
 use wire::api::placement_preference::Preference;
-use wire::api::secret_reference::Target as SecretTarget;
-use wire::api::{
-    ConfigReference, ContainerSpec, NetworkAttachmentConfig, Placement, PortConfig,
-    SecretReference, ServiceSpec, TaskSpec,
-};
+use wire::api::{NetworkAttachmentConfig, Placement, PortConfig, ServiceSpec, TaskSpec};
 
 use super::build::container_mut;
 use super::error::{Result, SpecError};
 use crate::flags::lists::{Edits, List};
-use crate::parse::reference::{FileReference, Ids};
-use crate::parse::{capability, env, keyed, mount, port, reference, resource};
+use crate::parse::reference::Ids;
+use crate::parse::{keyed, port, reference, resource};
 
 /// Applies all lists. `ids` has an id for every name that [`wanted`] gives.
 ///
@@ -31,11 +25,7 @@ pub fn apply(spec: &mut ServiceSpec, edits: &Edits, ids: &Ids) -> Result<()> {
     let task = spec.task.get_or_insert_default();
     placement(task, edits)?;
     networks(&mut task.networks, &on(List::Network), ids)?;
-    let container = container_mut(task)?;
-    identity(container, edits)?;
-    files(container, edits, ids)?;
-    resolver(container, edits)?;
-    limits(container, edits)
+    super::container::lists(container_mut(task)?, edits, ids)
 }
 
 /// Names of secrets, configs and networks that the flags add.
@@ -54,9 +44,10 @@ pub fn wanted(edits: &Edits, list: List) -> Result<Vec<String>> {
         .collect()
 }
 
-struct Edit<'a> {
-    list: List,
-    edits: &'a Edits,
+/// What the flags of one list say.
+pub(super) struct Edit<'a> {
+    pub(super) list: List,
+    pub(super) edits: &'a Edits,
 }
 
 type Read<T> = std::result::Result<T, String>;
@@ -64,7 +55,7 @@ type Read<T> = std::result::Result<T, String>;
 impl Edit<'_> {
     /// Takes away what `named` says, then adds, replacing what has the same `key`. Two files,
     /// mounts or ports of one command in the same place are a slip: one of them would be missing.
-    fn items<T, K: Eq + Hash>(
+    pub(super) fn items<T, K: Eq + Hash>(
         &self,
         items: &mut Vec<T>,
         named: impl Fn(&T, &str) -> bool,
@@ -95,12 +86,16 @@ impl Edit<'_> {
     }
 
     /// Items that are their own names.
-    fn texts(&self, items: &mut Vec<String>, check: impl Fn(&str) -> Read<()>) -> Result<()> {
+    pub(super) fn texts(
+        &self,
+        items: &mut Vec<String>,
+        check: impl Fn(&str) -> Read<()>,
+    ) -> Result<()> {
         let read = |text: &str| check(text).map(|()| vec![text.to_owned()]);
         self.items(items, |item, name| item == name, Clone::clone, read)
     }
 
-    fn map(&self, map: &mut BTreeMap<String, String>) -> Result<()> {
+    pub(super) fn map(&self, map: &mut BTreeMap<String, String>) -> Result<()> {
         for key in self.edits.removed(self.list) {
             map.remove(key);
         }
@@ -112,7 +107,7 @@ impl Edit<'_> {
     }
 }
 
-fn not_empty(text: &str) -> Read<()> {
+pub(super) fn not_empty(text: &str) -> Read<()> {
     if text.trim().is_empty() {
         Err("the value is empty".into())
     } else {
@@ -191,87 +186,4 @@ fn networks(networks: &mut Vec<NetworkAttachmentConfig>, edit: &Edit<'_>, ids: &
             Ok(vec![network])
         },
     )
-}
-
-fn identity(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
-    let on = |list| Edit { list, edits };
-    on(List::ContainerLabel).map(&mut container.labels)?;
-    on(List::Sysctl).map(&mut container.sysctls)?;
-    on(List::Group).texts(&mut container.groups, not_empty)?;
-    on(List::Env).items(
-        &mut container.env,
-        |variable, name| env::name(variable) == name,
-        |variable| env::name(variable).to_owned(),
-        |text| {
-            let lookup = |name: &str| std::env::var(name).ok();
-            env::variable(text, lookup).map(|v| vec![v])
-        },
-    )
-}
-
-fn files(container: &mut ContainerSpec, edits: &Edits, ids: &Ids) -> Result<()> {
-    let on = |list| Edit { list, edits };
-    on(List::Mount).items(
-        &mut container.mounts,
-        |m, target| m.target == target,
-        |item| item.target.clone(),
-        |text| mount::mount(text).map(|m| vec![m]),
-    )?;
-    let secret = |FileReference { source, file }: FileReference| SecretReference {
-        secret_id: ids.secrets.get(&source).cloned().unwrap_or_default(),
-        secret_name: source,
-        target: Some(SecretTarget::File(file)),
-    };
-    on(List::Secret).items(
-        &mut container.secrets,
-        |s, name| s.secret_name == name || s.secret_id == name,
-        |item| item.target.clone(),
-        |text| Ok(vec![secret(reference::file(text)?)]),
-    )?;
-    let config = |FileReference { source, file }: FileReference| ConfigReference {
-        config_id: ids.configs.get(&source).cloned().unwrap_or_default(),
-        config_name: source,
-        target: Some(ConfigTarget::File(file)),
-    };
-    on(List::Config).items(
-        &mut container.configs,
-        |c, name| c.config_name == name || c.config_id == name,
-        |item| item.target.clone(),
-        |text| Ok(vec![config(reference::file(text)?)]),
-    )
-}
-
-fn resolver(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
-    let on = |list| Edit { list, edits };
-    let address = |text: &str| match text.parse::<std::net::IpAddr>() {
-        Ok(_) => Ok(()),
-        Err(_) => Err("expected an IP address".to_owned()),
-    };
-    let mut dns = container.dns_config.take().unwrap_or_default();
-    on(List::Dns).texts(&mut dns.nameservers, address)?;
-    on(List::DnsOption).texts(&mut dns.options, not_empty)?;
-    on(List::DnsSearch).texts(&mut dns.search, not_empty)?;
-    container.dns_config = (dns != DnsConfig::default()).then_some(dns);
-    on(List::Host).items(
-        &mut container.hosts,
-        |line, name| {
-            resource::host(name).is_ok_and(|wanted| wanted == *line)
-                || line.split_whitespace().nth(1) == Some(name)
-        },
-        Clone::clone,
-        |text| resource::host(text).map(|h| vec![h]),
-    )
-}
-
-fn limits(container: &mut ContainerSpec, edits: &Edits) -> Result<()> {
-    let on = |list| Edit { list, edits };
-    on(List::Ulimit).items(
-        &mut container.ulimits,
-        |u, name| u.name == name,
-        |u| u.name.clone(),
-        |text| resource::ulimit(text).map(|u| vec![u]),
-    )?;
-    let (add, drop) = (edits.added(List::CapAdd), edits.added(List::CapDrop));
-    capability::apply(add, drop, container);
-    Ok(())
 }

@@ -1,7 +1,7 @@
-//! What a task runs.
+//! The parts of a container; the whole is in `container_spec`.
 
 use serde_json::Value;
-use wire::api::container_spec::{DnsConfig, Isolation, Ulimit};
+use wire::api::container_spec::{DnsConfig, Ulimit};
 use wire::api::mount::bind_options::Propagation;
 use wire::api::mount::{self, Consistency};
 use wire::api::privileges::app_armor_opts::AppArmorMode;
@@ -12,41 +12,6 @@ use wire::api::{self, config_reference, privileges, secret_reference};
 use super::{Json, Result, from_json};
 
 from_json! {
-    api::ContainerSpec => |j| Self {
-        image: j.get("Image")?,
-        labels: j.get("Labels")?,
-        command: j.get("Command")?,
-        args: j.get("Args")?,
-        hostname: j.get("Hostname")?,
-        env: j.get("Env")?,
-        dir: j.get("Dir")?,
-        user: j.get("User")?,
-        groups: j.get("Groups")?,
-        privileges: j.nonempty("Privileges")?,
-        init: j.get("Init")?,
-        tty: j.get("TTY")?,
-        open_stdin: j.get("OpenStdin")?,
-        read_only: j.get("ReadOnly")?,
-        mounts: j.get("Mounts")?,
-        stop_signal: j.get("StopSignal")?,
-        stop_grace_period: j.get("StopGracePeriod")?,
-        healthcheck: j.nonempty("Healthcheck")?,
-        hosts: j.get("Hosts")?,
-        dns_config: j.nonempty("DNSConfig")?,
-        secrets: j.get("Secrets")?,
-        configs: j.get("Configs")?,
-        isolation: j.word("Isolation", Isolation::Default, |isolation| {
-            isolation.as_str_name().trim_start_matches("ISOLATION_")
-        })?,
-        sysctls: j.get("Sysctls")?,
-        capability_add: j.get("CapabilityAdd")?,
-        capability_drop: j.get("CapabilityDrop")?,
-        ulimits: j.get("Ulimits")?,
-        oom_score_adj: j.get("OomScoreAdj")?,
-        // Docker has these among the resources, and in a header.
-        pids_limit: 0,
-        pull_options: None,
-    };
     DnsConfig => |j| Self {
         nameservers: j.get("Nameservers")?,
         search: j.get("Search")?,

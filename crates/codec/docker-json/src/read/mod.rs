@@ -31,7 +31,7 @@ pub enum ReadError {
     Unsupported(String),
 }
 
-type Result<T> = std::result::Result<T, ReadError>;
+pub(crate) type Result<T> = std::result::Result<T, ReadError>;
 
 /// What can be read from JSON.
 pub trait FromJson: Sized {
@@ -105,7 +105,10 @@ impl<'a> Json<'a> {
 
     /// A field for which empty means absent. Clients differ in which they send, and a spec that
     /// differs replaces all tasks.
-    fn nonempty<T: FromJson + Default + PartialEq>(&self, name: &str) -> Result<Option<T>> {
+    pub(crate) fn nonempty<T: FromJson + Default + PartialEq>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>> {
         self.get(name).map(unless_default)
     }
 
@@ -120,7 +123,12 @@ impl<'a> Json<'a> {
     }
 
     /// The number of a word of an enumeration, or `usual` without a word.
-    fn word<E>(&self, name: &str, usual: E, proto_name: fn(&E) -> &'static str) -> Result<i32>
+    pub(crate) fn word<E>(
+        &self,
+        name: &str,
+        usual: E,
+        proto_name: fn(&E) -> &'static str,
+    ) -> Result<i32>
     where
         E: TryFrom<i32> + Into<i32>,
     {

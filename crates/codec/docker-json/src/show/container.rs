@@ -2,16 +2,16 @@
 
 use serde_json::{Value, json};
 use wire::api::config_reference::Target as ConfigTarget;
-use wire::api::container_spec::Ulimit;
+use wire::api::container_spec::{DnsConfig, Ulimit};
 use wire::api::generic_resource::Resource;
 use wire::api::placement_preference::Preference;
 use wire::api::privileges::credential_spec::Source;
 use wire::api::secret_reference::Target as SecretTarget;
 use wire::api::task_spec::Runtime;
 use wire::api::{
-    ConfigReference, ContainerSpec, FileTarget, GenericResource, HealthConfig, Mount,
-    NetworkAttachmentConfig, Placement, Privileges, ResourceRequirements, Resources, RestartPolicy,
-    SecretReference, TaskSpec,
+    ConfigReference, FileTarget, GenericResource, HealthConfig, Mount, NetworkAttachmentConfig,
+    Placement, Privileges, ResourceRequirements, Resources, RestartPolicy, SecretReference,
+    TaskSpec,
 };
 
 use super::{Fields, base64, dashed, driver, each, nanos, texts};
@@ -28,7 +28,7 @@ pub fn task_spec(spec: &TaskSpec) -> Value {
     let none = ResourceRequirements::default();
     let resources = resources(spec.resources.as_ref().unwrap_or(&none), pids);
     Fields::default()
-        .maybe("ContainerSpec", container.map(container_spec))
+        .maybe("ContainerSpec", container.map(crate::container_spec::show))
         .with("Resources", resources)
         .maybe("RestartPolicy", spec.restart.as_ref().map(restart))
         .maybe("Placement", spec.placement.as_ref().map(placement))
@@ -39,56 +39,19 @@ pub fn task_spec(spec: &TaskSpec) -> Value {
         .done()
 }
 
-fn container_spec(spec: &ContainerSpec) -> Value {
-    let fields = Fields::default()
-        .with("Image", spec.image.as_str())
-        .unless_empty("Labels", texts(&spec.labels))
-        .unless_empty("Command", spec.command.clone())
-        .unless_empty("Args", spec.args.clone())
-        .unless_empty("Hostname", spec.hostname.as_str())
-        .unless_empty("Env", spec.env.clone())
-        .unless_empty("Dir", spec.dir.as_str())
-        .unless_empty("User", spec.user.as_str())
-        .unless_empty("Groups", spec.groups.clone())
-        .maybe("Privileges", spec.privileges.as_ref().map(privileges))
-        .unless_empty("TTY", spec.tty)
-        .unless_empty("OpenStdin", spec.open_stdin)
-        .unless_empty("ReadOnly", spec.read_only)
-        .unless_empty("Mounts", each(&spec.mounts, mount))
-        .unless_empty("StopSignal", spec.stop_signal.as_str())
-        .maybe("StopGracePeriod", nanos(spec.stop_grace_period.as_ref()))
-        .maybe("Healthcheck", spec.healthcheck.as_ref().map(health))
-        .unless_empty("Hosts", spec.hosts.clone());
-    kernel(fields, spec).done()
+pub(crate) fn dns(dns: &DnsConfig) -> Value {
+    Fields::default()
+        .unless_empty("Nameservers", dns.nameservers.clone())
+        .unless_empty("Search", dns.search.clone())
+        .unless_empty("Options", dns.options.clone())
+        .done()
 }
 
-fn kernel(fields: Fields, spec: &ContainerSpec) -> Fields {
-    let dns = spec.dns_config.as_ref().map(|dns| {
-        Fields::default()
-            .unless_empty("Nameservers", dns.nameservers.clone())
-            .unless_empty("Search", dns.search.clone())
-            .unless_empty("Options", dns.options.clone())
-            .done()
-    });
-    let ulimit = |u: &Ulimit| json!({"Name": u.name, "Soft": u.soft, "Hard": u.hard});
-    let isolation = spec
-        .isolation()
-        .as_str_name()
-        .trim_start_matches("ISOLATION_");
-    fields
-        .maybe("DNSConfig", dns)
-        .unless_empty("Secrets", each(&spec.secrets, secret))
-        .unless_empty("Configs", each(&spec.configs, config))
-        .with("Isolation", isolation.to_lowercase())
-        .maybe("Init", spec.init.map(Value::from))
-        .unless_empty("Sysctls", texts(&spec.sysctls))
-        .unless_empty("CapabilityAdd", spec.capability_add.clone())
-        .unless_empty("CapabilityDrop", spec.capability_drop.clone())
-        .unless_empty("Ulimits", each(&spec.ulimits, ulimit))
-        .unless_empty("OomScoreAdj", spec.oom_score_adj)
+pub(crate) fn ulimit(limit: &Ulimit) -> Value {
+    json!({"Name": limit.name, "Soft": limit.soft, "Hard": limit.hard})
 }
 
-fn privileges(privileges: &Privileges) -> Value {
+pub(crate) fn privileges(privileges: &Privileges) -> Value {
     let credential = privileges
         .credential_spec
         .as_ref()
@@ -122,7 +85,7 @@ fn privileges(privileges: &Privileges) -> Value {
         .done()
 }
 
-fn mount(mount: &Mount) -> Value {
+pub(crate) fn mount(mount: &Mount) -> Value {
     let bind = mount.bind_options.as_ref().map(|o| {
         Fields::default()
             .with("Propagation", dashed(o.propagation().as_str_name()))
@@ -162,7 +125,7 @@ fn mount(mount: &Mount) -> Value {
         .done()
 }
 
-fn health(check: &HealthConfig) -> Value {
+pub(crate) fn health(check: &HealthConfig) -> Value {
     Fields::default()
         .unless_empty("Test", check.test.clone())
         .maybe("Interval", nanos(check.interval.as_ref()))
@@ -177,7 +140,7 @@ fn file(file: &FileTarget) -> Value {
     json!({"Name": file.name, "UID": file.uid, "GID": file.gid, "Mode": file.mode})
 }
 
-fn secret(reference: &SecretReference) -> Value {
+pub(crate) fn secret(reference: &SecretReference) -> Value {
     let target = reference
         .target
         .as_ref()
@@ -189,7 +152,7 @@ fn secret(reference: &SecretReference) -> Value {
         .done()
 }
 
-fn config(reference: &ConfigReference) -> Value {
+pub(crate) fn config(reference: &ConfigReference) -> Value {
     let fields = match &reference.target {
         Some(ConfigTarget::File(target)) => Fields::default().with("File", file(target)),
         Some(ConfigTarget::Runtime(_)) => Fields::default().with("Runtime", json!({})),

@@ -1,44 +1,15 @@
 //! Resources, security and name service of a container.
 
-use std::collections::HashMap;
-
 use bollard::models::{HostConfig, HostConfigIsolationEnum, HostConfigLogConfig, ResourcesUlimits};
 use executor::{ExecError, TaskRun};
 use types::ContainerSpec;
 use types::container::{Isolation, Privileges, Seccomp, SelinuxContext};
 use types::task::TaskSpec;
 
-use super::{map, some, text};
-
-/// All of the host configuration but mounts and ports.
-pub(super) fn host_config(run: &TaskRun, spec: &ContainerSpec) -> Result<HostConfig, ExecError> {
-    let dns = spec.dns.clone().unwrap_or_default();
-    let sysctls: HashMap<_, _> = spec.sysctls.clone().into_iter().collect();
-    let mut host = HostConfig {
-        pids_limit: (spec.pids_limit != 0).then_some(spec.pids_limit),
-        ulimits: some(ulimits(spec)),
-        oom_score_adj: (spec.oom_score_adj != 0).then_some(spec.oom_score_adj),
-        cap_add: some(spec.capability_add.clone()),
-        cap_drop: some(spec.capability_drop.clone()),
-        sysctls: (!sysctls.is_empty()).then_some(sysctls),
-        group_add: some(spec.groups.clone()),
-        init: spec.init,
-        isolation: isolation(spec.isolation),
-        readonly_rootfs: Some(spec.read_only),
-        extra_hosts: some(extra_hosts(&spec.hosts)?),
-        dns: some(dns.nameservers),
-        dns_search: some(dns.search),
-        dns_options: some(dns.options),
-        security_opt: some(security_options(spec.privileges.as_ref())?),
-        log_config: log_config(run),
-        ..HostConfig::default()
-    };
-    add_resources(&mut host, run.task.spec())?;
-    Ok(host)
-}
+use super::{map, text};
 
 /// Limits only: reservations are for the scheduler, and the engine refuses small ones.
-fn add_resources(host: &mut HostConfig, spec: &TaskSpec) -> Result<(), ExecError> {
+pub(super) fn add_resources(host: &mut HostConfig, spec: &TaskSpec) -> Result<(), ExecError> {
     let positive = |amount: i64| (amount > 0).then_some(amount);
     let resources = &spec.resources;
     if let Some(limits) = &resources.limits {
@@ -60,7 +31,7 @@ fn add_resources(host: &mut HostConfig, spec: &TaskSpec) -> Result<(), ExecError
     Ok(())
 }
 
-fn ulimits(spec: &ContainerSpec) -> Vec<ResourcesUlimits> {
+pub(super) fn ulimits(spec: &ContainerSpec) -> Vec<ResourcesUlimits> {
     let ulimit = |limit: &types::container::Ulimit| ResourcesUlimits {
         name: Some(limit.name.clone()),
         soft: Some(limit.soft),
@@ -69,7 +40,7 @@ fn ulimits(spec: &ContainerSpec) -> Vec<ResourcesUlimits> {
     spec.ulimits.iter().map(ulimit).collect()
 }
 
-fn isolation(isolation: Isolation) -> Option<HostConfigIsolationEnum> {
+pub(super) fn isolation(isolation: Isolation) -> Option<HostConfigIsolationEnum> {
     match isolation {
         Isolation::Default => None,
         Isolation::Process => Some(HostConfigIsolationEnum::PROCESS),
@@ -78,7 +49,7 @@ fn isolation(isolation: Isolation) -> Option<HostConfigIsolationEnum> {
 }
 
 /// The lines of a hosts file, `IP name [name…]`, as the engine wants them: `name:IP`.
-fn extra_hosts(lines: &[String]) -> Result<Vec<String>, ExecError> {
+pub(super) fn extra_hosts(lines: &[String]) -> Result<Vec<String>, ExecError> {
     let mut hosts = Vec::new();
     for line in lines {
         let mut words = line.split_whitespace();
@@ -94,7 +65,7 @@ fn extra_hosts(lines: &[String]) -> Result<Vec<String>, ExecError> {
     Ok(hosts)
 }
 
-fn security_options(privileges: Option<&Privileges>) -> Result<Vec<String>, ExecError> {
+pub(super) fn security_options(privileges: Option<&Privileges>) -> Result<Vec<String>, ExecError> {
     let Some(privileges) = privileges else {
         return Ok(Vec::new());
     };
@@ -140,7 +111,7 @@ fn selinux_options(context: &SelinuxContext) -> Vec<String> {
         .collect()
 }
 
-fn log_config(run: &TaskRun) -> Option<HostConfigLogConfig> {
+pub(super) fn log_config(run: &TaskRun) -> Option<HostConfigLogConfig> {
     let allocated = run.task.log_driver.as_deref();
     let driver = allocated.or(run.task.spec().log_driver.as_ref())?;
     // Options without a name are for the engine's default driver.
