@@ -97,12 +97,14 @@ pub fn update(draft: &mut Draft, update: Update, now: Timestamp) -> Result<Arc<S
     let old = crud::find(draft.state().services(), &update.id)?.clone();
     let mut service = Service::clone(&old);
     service.meta.version = update.version;
+    // It numbers what begins here; a clock may be behind the tables.
+    let moment = draft.state().time();
     if update.rollback {
-        take_back(draft.state(), &mut service, now)?;
+        take_back(draft.state(), &mut service, moment)?;
     } else {
         check_update(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
-        orchestrator::revise(&mut service, update.spec, now);
+        orchestrator::revise(&mut service, update.spec, moment);
     }
     service.job_status = orchestrator::job_after_update(&old, &service.spec, now);
     crud::update(draft, service, State::services)

@@ -1,4 +1,5 @@
-//! What holds for every change of one service: where a rollback goes (O7), and its ports (W2, W4).
+//! What holds for every change of one service: where a rollback goes (O7), the numbers of its
+//! updates (O13), and its ports (W2, W4).
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ pub(crate) fn check(after: &State, diff: &Diff<Service>) -> Verdict {
     ports_are_its_own(after, new)?;
     if let Some(old) = &diff.old {
         goes_back_exactly(old, new)?;
+        numbers_rise(after, old, new)?;
         keeps_its_ports(after, old, new)?;
     }
     Ok(())
@@ -60,6 +62,24 @@ fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
         new.id,
         new.spec_version,
         old.previous_spec_version
+    );
+    Ok(())
+}
+
+/// O13: an update begins after the service was last written, and not after the transaction that
+/// says so. Its moment then tells its tasks from those of the update before.
+fn numbers_rise(after: &State, old: &Service, new: &Service) -> Verdict {
+    let number = |s: &Service| s.update_status.as_ref().map(|u| u.started_at);
+    let Some(begun) = number(new).filter(|at| at.is_set() && Some(*at) != number(old)) else {
+        return Ok(());
+    };
+    must!(
+        old.meta.updated_at < begun && begun <= after.time(),
+        "O13",
+        "an update of service {} begins at {begun}, not between {} and {}",
+        new.id,
+        old.meta.updated_at,
+        after.time()
     );
     Ok(())
 }

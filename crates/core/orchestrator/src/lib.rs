@@ -36,6 +36,7 @@ mod slot_step;
 mod spec_change;
 mod spec_diff;
 mod update;
+mod update_number;
 
 #[cfg(test)]
 mod tests;

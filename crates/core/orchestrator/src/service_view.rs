@@ -10,6 +10,7 @@ use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState
 use crate::slot::iteration;
 use crate::spec_change::is_resumed;
 use crate::spec_diff::Difference;
+use crate::update_number::UpdateNumber;
 
 /// One service in one view at one moment.
 #[derive(Debug)]
@@ -147,12 +148,12 @@ impl<'a> ServiceView<'a> {
 
     /// Whether a task is from before the newest update began.
     pub(crate) fn is_earlier(&self, task: &Task) -> bool {
-        task.meta.created_at < self.update_started_at()
+        !self.update().has_made(task)
     }
 
     /// Whether a task ended before the newest update began: it says nothing of that.
     pub(crate) fn was_tried(&self, task: &Task) -> bool {
-        task.desired_state >= TaskState::Shutdown && task.meta.updated_at < self.update_started_at()
+        task.desired_state >= TaskState::Shutdown && !self.update().has_changed(task)
     }
 
     /// The node of a task.
@@ -210,10 +211,14 @@ impl<'a> ServiceView<'a> {
         task.desired_state <= self.goal()
     }
 
-    /// When the newest update of the service began; never, if there is none.
-    pub(crate) fn update_started_at(&self) -> Timestamp {
-        let status = self.service.update_status.as_ref();
-        status.map_or(Timestamp::MAX, |s| s.started_at)
+    /// The number of the service's newest update.
+    pub(crate) fn update(&self) -> UpdateNumber {
+        UpdateNumber::of(self.service)
+    }
+
+    /// The number of an update that begins now.
+    pub(crate) fn next_update(&self) -> UpdateNumber {
+        UpdateNumber::next(self.view, self.now)
     }
 
     /// Where an update stands.

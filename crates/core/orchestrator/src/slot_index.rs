@@ -196,7 +196,7 @@ impl Touch {
             .or_else(|| runs.then(|| reached_at(first)));
         // One that was resumed is judged by what it made before as well, if that ends since.
         let present = !service_view.is_earlier(first) || is_resumed(service_view.service);
-        let ended = ended_by_itself(first) && reached_at(first) >= service_view.update_started_at();
+        let ended = ended_by_itself(first) && reached_at(first) >= service_view.update().0;
         let monitor = service_view
             .update_config()
             .monitor
@@ -265,7 +265,7 @@ impl Progress {
         let patience = update::patience(service_view, trial.iter().any(placed), old);
         let since = trial.last().map(|t| t.meta.created_at).or(newest);
         // Who asks again for what an earlier update did not come to gives it as much time again.
-        let began = service_view.update_started_at();
+        let began = service_view.update().0;
         let deadline = since.map_or(Timestamp::MAX, |at| at.max(began).plus(patience));
         Self::Waiting { deadline }
     }

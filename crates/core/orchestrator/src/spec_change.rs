@@ -58,7 +58,7 @@ impl Course {
 }
 
 /// Gives a service another spec, whose version is that of the service, and decides what becomes of
-/// its update.
+/// its update. `now` is the moment of the transaction: it numbers an update that is resumed.
 pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let course = Course::of(service, &spec);
     if let Course::New = course {

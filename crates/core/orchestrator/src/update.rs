@@ -121,7 +121,7 @@ fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> T
     let mut service = Service::clone(service_view.service);
     service.update_status = Some(UpdateStatus {
         state,
-        started_at: service_view.now,
+        started_at: service_view.next_update().0,
         completed_at: Timestamp::ZERO,
         message: message.to_owned(),
         stated_origin: Some(UpdateOrigin::Asked),
@@ -288,7 +288,7 @@ fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> 
             service.previous_spec = None;
             service.previous_spec_version = None;
             status.state = UpdateState::RollbackStarted;
-            status.started_at = service_view.now;
+            status.started_at = service_view.next_update().0;
             status.stated_origin = Some(UpdateOrigin::Failure);
             // At feature level 1 these words are all that says so.
             status.message = format!("update rolled back {reason}");

@@ -61,7 +61,7 @@ impl State {
     }
 
     /// The moment to stamp the next transaction with, by a clock that says `now`.
-    pub(crate) fn next_moment(&self, now: Timestamp) -> Timestamp {
+    pub fn next_moment(&self, now: Timestamp) -> Timestamp {
         now.max(Timestamp(self.time.0.saturating_add(1)))
     }
 

@@ -1035,3 +1035,18 @@ fn what_is_displaced_while_an_update_is_paused_comes_back_as_it_was() {
     c.run(20 * SECOND);
     all_run(&c, "v1", count);
 }
+
+#[test]
+fn an_update_tells_its_tasks_from_earlier_ones_although_the_clock_is_behind_the_tables() {
+    let mut c = service(2, |_| {});
+    c.run(10 * SECOND);
+    let earlier: Vec<_> = c.tasks().iter().map(|t| t.id).collect();
+    c.now = c.now.minus(60 * SECOND);
+    c.update(to("v2"));
+    c.settle();
+    assert!(c.tasks().len() > earlier.len());
+    let update = crate::update_number::UpdateNumber::of(c.get());
+    for task in c.tasks() {
+        assert_eq!(update.has_made(task), !earlier.contains(&task.id));
+    }
+}
