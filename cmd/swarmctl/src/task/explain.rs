@@ -6,6 +6,7 @@ use types::Timestamp;
 use wire::api::{Service, Task, TaskState};
 use wire::swarm::v1::{
     ExplainRequest, ExplainResponse, FilterVerdict, NodeRefusal, NodeScore, PastTask, Stage,
+    TaskReason,
 };
 
 use crate::client::{Client, call};
@@ -203,6 +204,12 @@ fn stage(stage: Stage) -> &'static str {
     }
 }
 
+/// A word for scripts; none where the manager names no reason.
+fn reason(reason: TaskReason) -> Option<String> {
+    let name = reason.as_str_name().trim_start_matches("TASK_REASON_");
+    (reason != TaskReason::Unspecified).then(|| show::dashed(name))
+}
+
 fn value(e: &ExplainResponse) -> Value {
     let refusal =
         |r: &NodeRefusal| json!({"NodeID": r.node_id, "Hostname": r.hostname, "Reason": r.reason});
@@ -223,6 +230,7 @@ fn value(e: &ExplainResponse) -> Value {
         json!({
             "TaskID": t.task_id, "State": show::task::state(t.state()), "NodeID": t.node_id,
             "Message": t.message, "Err": t.err, "ExitCode": t.exit_code, "At": at.to_string(),
+            "Reason": reason(t.reason()),
         })
     };
     let nearest = e.nearest.as_ref().map(|near| {
@@ -241,6 +249,7 @@ fn value(e: &ExplainResponse) -> Value {
         "State": show::task::state(e.state()),
         "DesiredState": show::task::state(e.desired_state()),
         "Summary": e.summary,
+        "Reason": reason(e.reason()),
         "WaitingFor": stage,
         "NodesTotal": e.nodes_total,
         "NodesFit": e.nodes_fit,

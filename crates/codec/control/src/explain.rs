@@ -23,6 +23,7 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
         state: task.status.state.number(),
         desired_state: task.desired_state.number(),
         summary: summary(state, task, now),
+        reason: wire::reason::number(task.status.reason()),
         waiting_for: stage(state, task).into(),
         node_id: task.node_id.map(|id| id.to_string()).unwrap_or_default(),
         node_hostname: task.node_id.map(hostname).unwrap_or_default(),
@@ -172,6 +173,7 @@ fn history(state: &State, task: &Task) -> Vec<pb::PastTask> {
         node_id: t.node_id.map(|id| id.to_string()).unwrap_or_default(),
         message: t.status.message.to_string(),
         err: t.status.err.to_string(),
+        reason: wire::reason::number(t.status.reason()),
         exit_code: t.status.container.as_ref().map_or(0, |c| c.exit_code),
         at_ns: i64::try_from(t.status.timestamp.0).unwrap_or(i64::MAX),
     };
@@ -290,6 +292,15 @@ mod tests {
         let left_out = "left out: 2 runs, last due 1970-01-01T00:03:00Z: this run was not over";
         assert!(hints.iter().any(|h| h.starts_with(left_out)), "{hints:?}");
         assert!(hints.iter().any(|h| h.contains("--schedule-concurrency")));
+    }
+
+    #[test]
+    fn clients_are_told_the_reason_where_state_and_sentence_do_not_show_it() {
+        let mut task = executor::testing::task("web", |_| {});
+        task.status.state = TaskState::Shutdown;
+        task.status.stated_reason = Some(types::TaskReason::Interrupted);
+        let reply = of(&State::default(), &task, 0, Timestamp::ZERO);
+        assert_eq!(reply.reason(), pb::TaskReason::Interrupted);
     }
 
     #[test]

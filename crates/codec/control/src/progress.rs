@@ -8,7 +8,7 @@ use std::sync::Arc;
 use orchestrator::Judge;
 use store::State;
 use types::node::{Availability, Membership};
-use types::service::UpdateState;
+use types::service::{UpdateState, UpdateStatus};
 use types::task::RestartCondition;
 use types::{Node, NodeState, Service, ServiceMode, SlotKey, Task, TaskState, defaults};
 use wire::{api, swarm::v1 as pb};
@@ -34,6 +34,10 @@ pub fn of(state: &State, id: types::ServiceId, rows_max: usize) -> pb::ServicePr
     };
     let rows = Rows::new(state, service);
     let phase = phase(service, &rows);
+    let origin = service
+        .update_status
+        .as_ref()
+        .and_then(UpdateStatus::origin);
     let limit = if rows_max == 0 {
         ROWS_DEFAULT
     } else {
@@ -64,6 +68,7 @@ pub fn of(state: &State, id: types::ServiceId, rows_max: usize) -> pb::ServicePr
             index: service.spec_version,
         }),
         monitor_ns: monitor(service),
+        update_origin: origin.map(wire::reason::origin).unwrap_or_default().into(),
     }
 }
 
@@ -301,6 +306,7 @@ impl<'a> Rows<'a> {
             desired_state: task.desired_state.number(),
             blocked_by: self.reason(task),
             err: task.status.err.to_string(),
+            reason: wire::reason::number(task.status.reason()),
             since_ns: i64::try_from(task.status.timestamp.0).unwrap_or(i64::MAX),
             up_to_date: !self.judge.is_outdated(task),
             restarts: self.failures.get(&SlotKey::of(task)).map_or(0, |f| f.count),
@@ -604,6 +610,7 @@ mod tests {
             (TaskState::Pending, TaskState::Running, "no node fits"),
         ]);
         assert_eq!(progress.blocked_by, "no node fits");
+        assert_eq!(progress.tasks[0].reason(), pb::TaskReason::Unplaceable);
     }
 
     #[test]

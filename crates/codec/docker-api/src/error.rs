@@ -5,6 +5,7 @@ use std::fmt::Display;
 use docker_json::read::ReadError;
 use http::StatusCode;
 use tonic::{Code, Status};
+use wire::Refusal;
 
 /// Tools retry an update if the message ends with these words.
 const STALE: &str = "update out of sequence";
@@ -63,8 +64,9 @@ impl From<ReadError> for ApiError {
 
 impl From<Status> for ApiError {
     fn from(status: Status) -> Self {
-        if let Some(rest) = status.message().strip_prefix(STALE) {
-            let why = rest.trim_start_matches([':', ' ']);
+        if Refusal::of(&status) == Some(Refusal::Outdated) {
+            let why = status.message().trim_start_matches(STALE);
+            let why = why.trim_start_matches([':', ' ']);
             return Self::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{why}: {STALE}"));
         }
         let code = match status.code() {

@@ -12,7 +12,7 @@ use crate::swarm::v1;
 const REASONS_KEY: &str = "swarm-reasons-bin";
 
 /// The number of a reason; 0 for none.
-pub(crate) fn number(reason: Option<TaskReason>) -> i32 {
+pub fn number(reason: Option<TaskReason>) -> i32 {
     let reason = reason.map_or(v1::TaskReason::Unspecified, |reason| match reason {
         TaskReason::Unallocated => v1::TaskReason::Unallocated,
         TaskReason::Unplaceable => v1::TaskReason::Unplaceable,
@@ -36,7 +36,8 @@ pub(crate) fn of_number(wanted: i32) -> Option<TaskReason> {
     all.find(|reason| number(Some(*reason)) == wanted)
 }
 
-pub(crate) fn origin(origin: UpdateOrigin) -> v1::UpdateOrigin {
+/// An origin as our messages have it.
+pub fn origin(origin: UpdateOrigin) -> v1::UpdateOrigin {
     match origin {
         UpdateOrigin::Asked => v1::UpdateOrigin::Asked,
         UpdateOrigin::Resumed => v1::UpdateOrigin::Resumed,

@@ -5,7 +5,7 @@ use control::rotation::{Wish, authorities, is_concerned, wish};
 use pki::files::NodeCredentials;
 use pki::rotation::{Signer, begin};
 use pki::{RootCa, Serial};
-use store::State;
+use store::{ApplyError, Kind, State};
 use types::cluster::RootCa as Roots;
 use types::{Cluster, ClusterSpec, Entropy, NodeId, SecretBytes, Timestamp};
 
@@ -30,9 +30,13 @@ pub async fn prepare(
         return Ok(None);
     };
     if old.meta.version != version {
-        return Err(failed(
-            "update out of sequence: the cluster has changed; read it again and repeat",
-        ));
+        let stale = ApplyError::Stale {
+            kind: Kind::Cluster,
+            id: old.id.to_string(),
+            have: old.meta.version,
+            given: version,
+        };
+        return Err(ControlError::Store(stale.into()));
     }
     validate::counts(&*spec, Some(&old.spec))?;
     validate::cluster(spec)?;
@@ -90,4 +94,32 @@ async fn rotate(
     };
     let bridge = Signing { cluster, ..signing }.bridge(successor).await?;
     Ok(begin(&old.root_ca, certificate, key, &bridge))
+}
+
+#[cfg(test)]
+mod tests {
+    use store::{Action, Draft, Dropped, Step};
+    use types::ClusterId;
+    use types::entropy::SeededEntropy;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_change_of_an_older_version_is_refused_like_any_such_update() {
+        let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
+        let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
+        draft
+            .add(Step::unguarded(Action::Create(cluster.into())))
+            .unwrap();
+        let mut spec = ClusterSpec::default();
+        spec.ca.force_rotate += 1;
+        let (state, mut entropy) = (draft.state(), SeededEntropy::new(1));
+        let refused = prepare(state, (0, &mut spec), None, Timestamp::ZERO, &mut entropy).await;
+        assert!(matches!(
+            refused,
+            Err(ControlError::Store(Dropped::Action(
+                ApplyError::Stale { .. }
+            )))
+        ));
+    }
 }

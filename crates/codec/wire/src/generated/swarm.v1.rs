@@ -399,6 +399,300 @@ pub mod authority_server {
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ObjectRecord {
+    /// Of a service that has an update status.
+    #[prost(enumeration = "UpdateOrigin", tag = "50")]
+    pub update_origin: i32,
+    #[prost(oneof = "object_record::Object", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40")]
+    pub object: ::core::option::Option<object_record::Object>,
+}
+/// Nested message and enum types in `ObjectRecord`.
+pub mod object_record {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Object {
+        #[prost(message, tag = "1")]
+        Cluster(super::ClusterRecord),
+        #[prost(message, tag = "2")]
+        Node(super::super::super::docker::swarmkit::v1::Node),
+        #[prost(message, tag = "3")]
+        Service(super::super::super::docker::swarmkit::v1::Service),
+        #[prost(message, tag = "4")]
+        Task(super::TaskRecord),
+        #[prost(message, tag = "5")]
+        Network(super::super::super::docker::swarmkit::v1::Network),
+        #[prost(message, tag = "6")]
+        Secret(super::super::super::docker::swarmkit::v1::Secret),
+        #[prost(message, tag = "7")]
+        Config(super::super::super::docker::swarmkit::v1::Config),
+        #[prost(message, tag = "8")]
+        Volume(super::super::super::docker::swarmkit::v1::Volume),
+        #[prost(message, tag = "9")]
+        Extension(super::super::super::docker::swarmkit::v1::Extension),
+        #[prost(message, tag = "10")]
+        Resource(super::super::super::docker::swarmkit::v1::Resource),
+        /// In place of `node`, where that cannot say it all.
+        #[prost(message, tag = "40")]
+        NodeRecord(super::NodeRecord),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ObjectKey {
+    #[prost(enumeration = "ObjectKind", tag = "1")]
+    pub kind: i32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: ::prost::bytes::Bytes,
+}
+/// The cluster with what SwarmKit's message has no field for.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClusterRecord {
+    #[prost(message, optional, tag = "1")]
+    pub cluster: ::core::option::Option<super::super::docker::swarmkit::v1::Cluster>,
+    #[prost(uint32, tag = "2")]
+    pub feature_level: u32,
+}
+/// A node with what SwarmKit's message has no field for.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeRecord {
+    #[prost(message, optional, tag = "1")]
+    pub node: ::core::option::Option<super::super::docker::swarmkit::v1::Node>,
+    /// The key that it still has if its last certificate never reached it: SubjectPublicKeyInfo, DER.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub previous_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TaskRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(fixed64, tag = "3")]
+    pub created_at_ns: u64,
+    #[prost(fixed64, tag = "4")]
+    pub updated_at_ns: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub service_id: ::prost::bytes::Bytes,
+    #[prost(uint64, optional, tag = "6")]
+    pub spec_version: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "7")]
+    pub slot: u64,
+    #[prost(bytes = "bytes", tag = "8")]
+    pub node_id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "9")]
+    pub annotations: ::core::option::Option<
+        super::super::docker::swarmkit::v1::Annotations,
+    >,
+    #[prost(message, optional, tag = "10")]
+    pub status: ::core::option::Option<TaskStatusRecord>,
+    #[prost(enumeration = "super::super::docker::swarmkit::v1::TaskState", tag = "11")]
+    pub desired_state: i32,
+    #[prost(message, repeated, tag = "12")]
+    pub networks: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::NetworkAttachment,
+    >,
+    #[prost(message, optional, tag = "13")]
+    pub endpoint: ::core::option::Option<super::super::docker::swarmkit::v1::Endpoint>,
+    #[prost(message, optional, tag = "14")]
+    pub log_driver: ::core::option::Option<super::super::docker::swarmkit::v1::Driver>,
+    #[prost(message, repeated, tag = "15")]
+    pub assigned_generic_resources: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::GenericResource,
+    >,
+    #[prost(uint64, optional, tag = "16")]
+    pub job_iteration: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "17")]
+    pub volumes: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::VolumeAttachment,
+    >,
+    /// Absent when it is the revision that service_id and spec_version name.
+    #[prost(message, optional, tag = "18")]
+    pub service_spec: ::core::option::Option<
+        super::super::docker::swarmkit::v1::ServiceSpec,
+    >,
+    #[prost(message, optional, tag = "19")]
+    pub eviction: ::core::option::Option<EvictionRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EvictionRecord {
+    /// The task that it made room for; empty where its node no longer fits it.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub preempted_by: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TaskStatusRecord {
+    #[prost(fixed64, tag = "1")]
+    pub timestamp_ns: u64,
+    #[prost(enumeration = "super::super::docker::swarmkit::v1::TaskState", tag = "2")]
+    pub state: i32,
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub err: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "5")]
+    pub container: ::core::option::Option<
+        super::super::docker::swarmkit::v1::ContainerStatus,
+    >,
+    #[prost(message, repeated, tag = "6")]
+    pub ports: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::PortConfig>,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub applied_by: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "8")]
+    pub applied_at_ns: u64,
+    #[prost(enumeration = "TaskReason", tag = "50")]
+    pub reason: i32,
+}
+/// Follows SwarmKit's TaskStatus in an agent's database, where older agents skip it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskStatusSuffix {
+    #[prost(enumeration = "TaskReason", tag = "50")]
+    pub reason: i32,
+}
+/// What began an update or a rollback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum UpdateOrigin {
+    Unspecified = 0,
+    Asked = 1,
+    Resumed = 2,
+    Failure = 3,
+}
+impl UpdateOrigin {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "UPDATE_ORIGIN_UNSPECIFIED",
+            Self::Asked => "UPDATE_ORIGIN_ASKED",
+            Self::Resumed => "UPDATE_ORIGIN_RESUMED",
+            Self::Failure => "UPDATE_ORIGIN_FAILURE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "UPDATE_ORIGIN_UNSPECIFIED" => Some(Self::Unspecified),
+            "UPDATE_ORIGIN_ASKED" => Some(Self::Asked),
+            "UPDATE_ORIGIN_RESUMED" => Some(Self::Resumed),
+            "UPDATE_ORIGIN_FAILURE" => Some(Self::Failure),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ObjectKind {
+    Unspecified = 0,
+    Cluster = 1,
+    Node = 2,
+    Service = 3,
+    Task = 4,
+    Network = 5,
+    Secret = 6,
+    Config = 7,
+    Volume = 8,
+    Extension = 9,
+    Resource = 10,
+}
+impl ObjectKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OBJECT_KIND_UNSPECIFIED",
+            Self::Cluster => "OBJECT_KIND_CLUSTER",
+            Self::Node => "OBJECT_KIND_NODE",
+            Self::Service => "OBJECT_KIND_SERVICE",
+            Self::Task => "OBJECT_KIND_TASK",
+            Self::Network => "OBJECT_KIND_NETWORK",
+            Self::Secret => "OBJECT_KIND_SECRET",
+            Self::Config => "OBJECT_KIND_CONFIG",
+            Self::Volume => "OBJECT_KIND_VOLUME",
+            Self::Extension => "OBJECT_KIND_EXTENSION",
+            Self::Resource => "OBJECT_KIND_RESOURCE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OBJECT_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "OBJECT_KIND_CLUSTER" => Some(Self::Cluster),
+            "OBJECT_KIND_NODE" => Some(Self::Node),
+            "OBJECT_KIND_SERVICE" => Some(Self::Service),
+            "OBJECT_KIND_TASK" => Some(Self::Task),
+            "OBJECT_KIND_NETWORK" => Some(Self::Network),
+            "OBJECT_KIND_SECRET" => Some(Self::Secret),
+            "OBJECT_KIND_CONFIG" => Some(Self::Config),
+            "OBJECT_KIND_VOLUME" => Some(Self::Volume),
+            "OBJECT_KIND_EXTENSION" => Some(Self::Extension),
+            "OBJECT_KIND_RESOURCE" => Some(Self::Resource),
+            _ => None,
+        }
+    }
+}
+/// Why a task waits for a node or has ended. Numbers stay below 256: agents report one byte each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TaskReason {
+    Unspecified = 0,
+    Unallocated = 1,
+    Unplaceable = 2,
+    Finished = 3,
+    Failed = 4,
+    OutOfMemory = 5,
+    Unhealthy = 6,
+    Stopped = 7,
+    Lost = 8,
+    Rejected = 9,
+    Ordered = 10,
+    Interrupted = 11,
+    Orphaned = 12,
+}
+impl TaskReason {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TASK_REASON_UNSPECIFIED",
+            Self::Unallocated => "TASK_REASON_UNALLOCATED",
+            Self::Unplaceable => "TASK_REASON_UNPLACEABLE",
+            Self::Finished => "TASK_REASON_FINISHED",
+            Self::Failed => "TASK_REASON_FAILED",
+            Self::OutOfMemory => "TASK_REASON_OUT_OF_MEMORY",
+            Self::Unhealthy => "TASK_REASON_UNHEALTHY",
+            Self::Stopped => "TASK_REASON_STOPPED",
+            Self::Lost => "TASK_REASON_LOST",
+            Self::Rejected => "TASK_REASON_REJECTED",
+            Self::Ordered => "TASK_REASON_ORDERED",
+            Self::Interrupted => "TASK_REASON_INTERRUPTED",
+            Self::Orphaned => "TASK_REASON_ORPHANED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TASK_REASON_UNSPECIFIED" => Some(Self::Unspecified),
+            "TASK_REASON_UNALLOCATED" => Some(Self::Unallocated),
+            "TASK_REASON_UNPLACEABLE" => Some(Self::Unplaceable),
+            "TASK_REASON_FINISHED" => Some(Self::Finished),
+            "TASK_REASON_FAILED" => Some(Self::Failed),
+            "TASK_REASON_OUT_OF_MEMORY" => Some(Self::OutOfMemory),
+            "TASK_REASON_UNHEALTHY" => Some(Self::Unhealthy),
+            "TASK_REASON_STOPPED" => Some(Self::Stopped),
+            "TASK_REASON_LOST" => Some(Self::Lost),
+            "TASK_REASON_REJECTED" => Some(Self::Rejected),
+            "TASK_REASON_ORDERED" => Some(Self::Ordered),
+            "TASK_REASON_INTERRUPTED" => Some(Self::Interrupted),
+            "TASK_REASON_ORPHANED" => Some(Self::Orphaned),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlaceContainerRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -909,6 +1203,9 @@ pub struct ExplainResponse {
     /// Of the nodes that refuse it, the one that comes closest; absent when a node fits.
     #[prost(message, optional, tag = "21")]
     pub nearest: ::core::option::Option<NearestNode>,
+    /// Why it waits for a node or has ended; unspecified otherwise, and from managers of 0.1.0.
+    #[prost(enumeration = "TaskReason", tag = "80")]
+    pub reason: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NearestNode {
@@ -981,6 +1278,8 @@ pub struct PastTask {
     pub exit_code: i32,
     #[prost(int64, tag = "7")]
     pub at_ns: i64,
+    #[prost(enumeration = "TaskReason", tag = "80")]
+    pub reason: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchServiceRequest {
@@ -1039,6 +1338,9 @@ pub struct ServiceProgress {
     /// A task that has run for this long counts as stable; 0 when running is enough.
     #[prost(int64, tag = "17")]
     pub monitor_ns: i64,
+    /// What began the update or rollback that is under way.
+    #[prost(enumeration = "UpdateOrigin", tag = "80")]
+    pub update_origin: i32,
 }
 /// Nested message and enum types in `ServiceProgress`.
 pub mod service_progress {
@@ -1127,6 +1429,9 @@ pub struct TaskProgress {
     /// Tasks that this slot has used up since the present spec.
     #[prost(uint32, tag = "11")]
     pub restarts: u32,
+    /// Why it waits for a node.
+    #[prost(enumeration = "TaskReason", tag = "80")]
+    pub reason: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanServiceRequest {
@@ -4025,300 +4330,6 @@ pub mod exec_server {
     pub const SERVICE_NAME: &str = "swarm.v1.Exec";
     impl<T> tonic::server::NamedService for ExecServer<T> {
         const NAME: &'static str = SERVICE_NAME;
-    }
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ObjectRecord {
-    /// Of a service that has an update status.
-    #[prost(enumeration = "UpdateOrigin", tag = "50")]
-    pub update_origin: i32,
-    #[prost(oneof = "object_record::Object", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40")]
-    pub object: ::core::option::Option<object_record::Object>,
-}
-/// Nested message and enum types in `ObjectRecord`.
-pub mod object_record {
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
-    pub enum Object {
-        #[prost(message, tag = "1")]
-        Cluster(super::ClusterRecord),
-        #[prost(message, tag = "2")]
-        Node(super::super::super::docker::swarmkit::v1::Node),
-        #[prost(message, tag = "3")]
-        Service(super::super::super::docker::swarmkit::v1::Service),
-        #[prost(message, tag = "4")]
-        Task(super::TaskRecord),
-        #[prost(message, tag = "5")]
-        Network(super::super::super::docker::swarmkit::v1::Network),
-        #[prost(message, tag = "6")]
-        Secret(super::super::super::docker::swarmkit::v1::Secret),
-        #[prost(message, tag = "7")]
-        Config(super::super::super::docker::swarmkit::v1::Config),
-        #[prost(message, tag = "8")]
-        Volume(super::super::super::docker::swarmkit::v1::Volume),
-        #[prost(message, tag = "9")]
-        Extension(super::super::super::docker::swarmkit::v1::Extension),
-        #[prost(message, tag = "10")]
-        Resource(super::super::super::docker::swarmkit::v1::Resource),
-        /// In place of `node`, where that cannot say it all.
-        #[prost(message, tag = "40")]
-        NodeRecord(super::NodeRecord),
-    }
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ObjectKey {
-    #[prost(enumeration = "ObjectKind", tag = "1")]
-    pub kind: i32,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub id: ::prost::bytes::Bytes,
-}
-/// The cluster with what SwarmKit's message has no field for.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClusterRecord {
-    #[prost(message, optional, tag = "1")]
-    pub cluster: ::core::option::Option<super::super::docker::swarmkit::v1::Cluster>,
-    #[prost(uint32, tag = "2")]
-    pub feature_level: u32,
-}
-/// A node with what SwarmKit's message has no field for.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct NodeRecord {
-    #[prost(message, optional, tag = "1")]
-    pub node: ::core::option::Option<super::super::docker::swarmkit::v1::Node>,
-    /// The key that it still has if its last certificate never reached it: SubjectPublicKeyInfo, DER.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub previous_key: ::prost::bytes::Bytes,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct TaskRecord {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub id: ::prost::bytes::Bytes,
-    #[prost(uint64, tag = "2")]
-    pub version: u64,
-    #[prost(fixed64, tag = "3")]
-    pub created_at_ns: u64,
-    #[prost(fixed64, tag = "4")]
-    pub updated_at_ns: u64,
-    #[prost(bytes = "bytes", tag = "5")]
-    pub service_id: ::prost::bytes::Bytes,
-    #[prost(uint64, optional, tag = "6")]
-    pub spec_version: ::core::option::Option<u64>,
-    #[prost(uint64, tag = "7")]
-    pub slot: u64,
-    #[prost(bytes = "bytes", tag = "8")]
-    pub node_id: ::prost::bytes::Bytes,
-    #[prost(message, optional, tag = "9")]
-    pub annotations: ::core::option::Option<
-        super::super::docker::swarmkit::v1::Annotations,
-    >,
-    #[prost(message, optional, tag = "10")]
-    pub status: ::core::option::Option<TaskStatusRecord>,
-    #[prost(enumeration = "super::super::docker::swarmkit::v1::TaskState", tag = "11")]
-    pub desired_state: i32,
-    #[prost(message, repeated, tag = "12")]
-    pub networks: ::prost::alloc::vec::Vec<
-        super::super::docker::swarmkit::v1::NetworkAttachment,
-    >,
-    #[prost(message, optional, tag = "13")]
-    pub endpoint: ::core::option::Option<super::super::docker::swarmkit::v1::Endpoint>,
-    #[prost(message, optional, tag = "14")]
-    pub log_driver: ::core::option::Option<super::super::docker::swarmkit::v1::Driver>,
-    #[prost(message, repeated, tag = "15")]
-    pub assigned_generic_resources: ::prost::alloc::vec::Vec<
-        super::super::docker::swarmkit::v1::GenericResource,
-    >,
-    #[prost(uint64, optional, tag = "16")]
-    pub job_iteration: ::core::option::Option<u64>,
-    #[prost(message, repeated, tag = "17")]
-    pub volumes: ::prost::alloc::vec::Vec<
-        super::super::docker::swarmkit::v1::VolumeAttachment,
-    >,
-    /// Absent when it is the revision that service_id and spec_version name.
-    #[prost(message, optional, tag = "18")]
-    pub service_spec: ::core::option::Option<
-        super::super::docker::swarmkit::v1::ServiceSpec,
-    >,
-    #[prost(message, optional, tag = "19")]
-    pub eviction: ::core::option::Option<EvictionRecord>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EvictionRecord {
-    /// The task that it made room for; empty where its node no longer fits it.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub preempted_by: ::prost::bytes::Bytes,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct TaskStatusRecord {
-    #[prost(fixed64, tag = "1")]
-    pub timestamp_ns: u64,
-    #[prost(enumeration = "super::super::docker::swarmkit::v1::TaskState", tag = "2")]
-    pub state: i32,
-    #[prost(string, tag = "3")]
-    pub message: ::prost::alloc::string::String,
-    #[prost(string, tag = "4")]
-    pub err: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "5")]
-    pub container: ::core::option::Option<
-        super::super::docker::swarmkit::v1::ContainerStatus,
-    >,
-    #[prost(message, repeated, tag = "6")]
-    pub ports: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::PortConfig>,
-    #[prost(bytes = "bytes", tag = "7")]
-    pub applied_by: ::prost::bytes::Bytes,
-    #[prost(fixed64, tag = "8")]
-    pub applied_at_ns: u64,
-    #[prost(enumeration = "TaskReason", tag = "50")]
-    pub reason: i32,
-}
-/// Follows SwarmKit's TaskStatus in an agent's database, where older agents skip it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TaskStatusSuffix {
-    #[prost(enumeration = "TaskReason", tag = "50")]
-    pub reason: i32,
-}
-/// What began an update or a rollback.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum UpdateOrigin {
-    Unspecified = 0,
-    Asked = 1,
-    Resumed = 2,
-    Failure = 3,
-}
-impl UpdateOrigin {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "UPDATE_ORIGIN_UNSPECIFIED",
-            Self::Asked => "UPDATE_ORIGIN_ASKED",
-            Self::Resumed => "UPDATE_ORIGIN_RESUMED",
-            Self::Failure => "UPDATE_ORIGIN_FAILURE",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "UPDATE_ORIGIN_UNSPECIFIED" => Some(Self::Unspecified),
-            "UPDATE_ORIGIN_ASKED" => Some(Self::Asked),
-            "UPDATE_ORIGIN_RESUMED" => Some(Self::Resumed),
-            "UPDATE_ORIGIN_FAILURE" => Some(Self::Failure),
-            _ => None,
-        }
-    }
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum ObjectKind {
-    Unspecified = 0,
-    Cluster = 1,
-    Node = 2,
-    Service = 3,
-    Task = 4,
-    Network = 5,
-    Secret = 6,
-    Config = 7,
-    Volume = 8,
-    Extension = 9,
-    Resource = 10,
-}
-impl ObjectKind {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "OBJECT_KIND_UNSPECIFIED",
-            Self::Cluster => "OBJECT_KIND_CLUSTER",
-            Self::Node => "OBJECT_KIND_NODE",
-            Self::Service => "OBJECT_KIND_SERVICE",
-            Self::Task => "OBJECT_KIND_TASK",
-            Self::Network => "OBJECT_KIND_NETWORK",
-            Self::Secret => "OBJECT_KIND_SECRET",
-            Self::Config => "OBJECT_KIND_CONFIG",
-            Self::Volume => "OBJECT_KIND_VOLUME",
-            Self::Extension => "OBJECT_KIND_EXTENSION",
-            Self::Resource => "OBJECT_KIND_RESOURCE",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "OBJECT_KIND_UNSPECIFIED" => Some(Self::Unspecified),
-            "OBJECT_KIND_CLUSTER" => Some(Self::Cluster),
-            "OBJECT_KIND_NODE" => Some(Self::Node),
-            "OBJECT_KIND_SERVICE" => Some(Self::Service),
-            "OBJECT_KIND_TASK" => Some(Self::Task),
-            "OBJECT_KIND_NETWORK" => Some(Self::Network),
-            "OBJECT_KIND_SECRET" => Some(Self::Secret),
-            "OBJECT_KIND_CONFIG" => Some(Self::Config),
-            "OBJECT_KIND_VOLUME" => Some(Self::Volume),
-            "OBJECT_KIND_EXTENSION" => Some(Self::Extension),
-            "OBJECT_KIND_RESOURCE" => Some(Self::Resource),
-            _ => None,
-        }
-    }
-}
-/// Why a task waits for a node or has ended. Numbers stay below 256: agents report one byte each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum TaskReason {
-    Unspecified = 0,
-    Unallocated = 1,
-    Unplaceable = 2,
-    Finished = 3,
-    Failed = 4,
-    OutOfMemory = 5,
-    Unhealthy = 6,
-    Stopped = 7,
-    Lost = 8,
-    Rejected = 9,
-    Ordered = 10,
-    Interrupted = 11,
-    Orphaned = 12,
-}
-impl TaskReason {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "TASK_REASON_UNSPECIFIED",
-            Self::Unallocated => "TASK_REASON_UNALLOCATED",
-            Self::Unplaceable => "TASK_REASON_UNPLACEABLE",
-            Self::Finished => "TASK_REASON_FINISHED",
-            Self::Failed => "TASK_REASON_FAILED",
-            Self::OutOfMemory => "TASK_REASON_OUT_OF_MEMORY",
-            Self::Unhealthy => "TASK_REASON_UNHEALTHY",
-            Self::Stopped => "TASK_REASON_STOPPED",
-            Self::Lost => "TASK_REASON_LOST",
-            Self::Rejected => "TASK_REASON_REJECTED",
-            Self::Ordered => "TASK_REASON_ORDERED",
-            Self::Interrupted => "TASK_REASON_INTERRUPTED",
-            Self::Orphaned => "TASK_REASON_ORPHANED",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "TASK_REASON_UNSPECIFIED" => Some(Self::Unspecified),
-            "TASK_REASON_UNALLOCATED" => Some(Self::Unallocated),
-            "TASK_REASON_UNPLACEABLE" => Some(Self::Unplaceable),
-            "TASK_REASON_FINISHED" => Some(Self::Finished),
-            "TASK_REASON_FAILED" => Some(Self::Failed),
-            "TASK_REASON_OUT_OF_MEMORY" => Some(Self::OutOfMemory),
-            "TASK_REASON_UNHEALTHY" => Some(Self::Unhealthy),
-            "TASK_REASON_STOPPED" => Some(Self::Stopped),
-            "TASK_REASON_LOST" => Some(Self::Lost),
-            "TASK_REASON_REJECTED" => Some(Self::Rejected),
-            "TASK_REASON_ORDERED" => Some(Self::Ordered),
-            "TASK_REASON_INTERRUPTED" => Some(Self::Interrupted),
-            "TASK_REASON_ORPHANED" => Some(Self::Orphaned),
-            _ => None,
-        }
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
