@@ -20,6 +20,7 @@
 mod bugs;
 mod clients;
 mod copy;
+mod environment;
 mod network;
 mod nodes;
 mod run;

@@ -240,6 +240,7 @@ async fn start(
             vault: storage::Vault::open(&raft_dir)?,
             origin,
             root_pem: stage.seed.root_cert.clone(),
+            environment: crate::environment::simulated(),
         });
         match started.await {
             Ok(manager) => return Ok(manager),

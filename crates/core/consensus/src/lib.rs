@@ -23,6 +23,7 @@
 //! This crate never reads a clock, never draws a random number, never touches disk or network, and
 //! knows nothing of what the entries mean.
 
+mod chains;
 mod changes;
 mod codec;
 mod config;
@@ -39,6 +40,7 @@ mod start;
 mod types;
 mod validate;
 
+pub use chains::Chains;
 pub use config::{
     COMMIT_WRITE_TICKS, Config, ELECTION_TICKS, FAREWELL_TICKS, FORGOTTEN_TICKS, HEARTBEAT_TICKS,
     Limits, LogLevel, LogSink, MEMBER_TEXT_BYTES_MAX, PROMOTE_LAG_ENTRIES_MAX, READS_WAITING_MAX,

@@ -1,5 +1,9 @@
 //! Members of the replicated log, and what removing one would mean.
 
+use std::sync::Arc;
+
+use dispatcher::Manager;
+use dispatcher::limits::MANAGER_WEIGHT;
 use types::NodeId;
 
 /// A member of the replicated log as this manager sees it.
@@ -24,6 +28,17 @@ pub struct Member {
 /// The member that belongs to a node.
 pub fn member_of(members: &[Member], node: NodeId) -> Option<&Member> {
     members.iter().find(|m| m.node_id == node)
+}
+
+/// The managers that agents are told of: those that vote.
+pub fn announced(members: &[Member]) -> Arc<[Manager]> {
+    let voters = members.iter().filter(|m| m.voter);
+    let managers = voters.map(|m| Manager {
+        node: m.node_id,
+        addr: m.addr.clone(),
+        weight: MANAGER_WEIGHT,
+    });
+    managers.collect()
 }
 
 /// Whether the voters that remain after `node` has left can still decide: a majority of them

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use store::State;
+use types::node::Membership;
 use types::{Node, NodeId, NodeRole};
 
 use crate::member::{Member, member_of, survives_without};
@@ -59,4 +60,34 @@ impl Duty {
             Self::Promote(_) | Self::Demote(_) => false,
         }
     }
+}
+
+/// Why a node may not become a member of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Unwelcome {
+    /// It was removed, or never there.
+    #[error("node {0} is not known to the cluster; join with a manager token")]
+    Unknown(NodeId),
+    /// It is a worker, or is to be one.
+    #[error("node {0} is a worker; promote it first")]
+    Worker(NodeId),
+    /// No operator has accepted it.
+    #[error("node {0} is not accepted into the cluster yet; accept it first")]
+    Pending(NodeId),
+}
+
+/// Whether a node may join the log. Its certificate says what it was when that was signed; the
+/// tables decide, so that a manager that was demoted or removed does not come back.
+///
+/// # Errors
+/// Why it may not.
+pub fn may_join(state: &State, id: NodeId) -> Result<(), Unwelcome> {
+    let node = state.nodes().get(id).ok_or(Unwelcome::Unknown(id))?;
+    if node.role != NodeRole::Manager || node.spec.desired_role != NodeRole::Manager {
+        return Err(Unwelcome::Worker(id));
+    }
+    if node.spec.membership != Membership::Accepted {
+        return Err(Unwelcome::Pending(id));
+    }
+    Ok(())
 }

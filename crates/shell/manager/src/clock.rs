@@ -5,13 +5,14 @@
 //! and is the runtime's, so that it can be simulated. A leadership that turns out to be far behind
 //! the machine's clock ends, and the next one begins at the right time.
 
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 use types::Timestamp;
 
 /// A clock that people and NTP set: the machine's, or a pretended one in tests.
-pub type Wall = Box<dyn Fn() -> Timestamp + Send + Sync>;
+pub type Wall = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// The present moment.
 pub fn now() -> Timestamp {
@@ -37,11 +38,6 @@ pub struct Steady {
 }
 
 impl Steady {
-    /// Starts at the present moment, but not before `earliest`.
-    pub fn from(earliest: Timestamp) -> Self {
-        Self::at(now().max(earliest))
-    }
-
     /// Starts at a moment, whatever the machine's clock says.
     pub fn at(start: Timestamp) -> Self {
         Self {

@@ -1,10 +1,6 @@
 //! Leadership: one piece of code starts everything that only the leader does, and stops it.
 //!
-//! A leadership begins when this manager leads, has applied everything before its term and has room
-//! on its disk. It ends when the manager no longer leads, when a proposal was refused (the view of
-//! the leadership is worthless then), when its time turns out to be far behind, or when a part of
-//! it ended by itself, which none may. A leader that lost a part gives leadership away rather than
-//! live on without it.
+//! [`LeaderLifecycle`] says when.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{Membership, RaftId, Role};
 use leadership::stages::MakeStages;
+use leadership::{End, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
 use replica::net::Addresses;
 use replica::{Disk, Handle, ProposeError, Status, Threads};
-use tokio::runtime::Handle as Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +18,7 @@ use types::NodeId;
 
 use crate::addresses;
 use crate::dispatch::{DispatchApi, Managers};
-use crate::ledger::{Leadership, Ledger, Proposal};
+use crate::ledger::{Ledger, Proposal};
 use crate::logs::LogBroker;
 use crate::pipeline;
 use crate::quorum::Quorum;
@@ -35,9 +31,6 @@ const LEARNERS_PERIOD: Duration = Duration::from_millis(20);
 
 /// Proposals of the pipeline whose outcome is awaited; the ledger bounds what is in flight.
 const OUTCOMES_QUEUE: usize = 4_096;
-
-/// Pause after a leadership that ended by itself, so that trouble does not spin.
-const LEADERSHIP_PAUSE: Duration = Duration::from_millis(200);
 
 /// Everything a leadership needs.
 pub struct Leader {
@@ -55,8 +48,8 @@ pub struct Leader {
     pub logs: LogBroker,
     /// Makes the stages of the pipeline.
     pub stages: Arc<MakeStages>,
-    /// Where the pipeline works.
-    pub threads: Threads,
+    /// Where the threads of the pipeline and the dispatcher come from.
+    pub threads: Arc<dyn Threads>,
     /// This node.
     pub own: NodeId,
     /// Where others reach this manager.
@@ -69,60 +62,38 @@ pub struct Leader {
     pub ready: watch::Sender<bool>,
 }
 
-/// Why a leadership ended.
-#[derive(Debug, thiserror::Error)]
-enum End {
-    /// Another manager leads, or none does.
-    #[error("this manager no longer leads")]
-    Deposed,
-    /// The log refused a proposal.
-    #[error("the log refused a proposal: {0}")]
-    Refused(String),
-    /// The leadership began with a clock that was behind.
-    #[error("the clock of this machine was set forward, or the machine slept")]
-    Behind,
-    /// A part ended although it never should.
-    #[error("{0} ended by itself")]
-    Lost(&'static str),
-    /// The manager stops.
-    #[error("the manager stops")]
-    Stopped,
-}
-
 impl Leader {
     /// Leads whenever this manager leads, until it is told to stop.
     pub async fn run(self, stop: CancellationToken) {
         let mut status = self.handle.status();
-        let mut epoch = 0;
+        let mut lifecycle = LeaderLifecycle::default();
         loop {
-            let term = tokio::select! {
-                term = ready_term(&mut status) => term,
-                () = stop.cancelled() => return,
+            let next = stop.run_until_cancelled(next_leadership(&mut status, &mut lifecycle));
+            let Some(leadership) = next.await.flatten() else {
+                return;
             };
-            let Some(term) = term else { return };
-            epoch += 1;
-            let leadership = Leadership { term, epoch };
+            let term = leadership.term;
             tracing::info!(term, "this manager leads");
             let end = self.lead(leadership, &stop).await;
             self.logs.reset();
+            let Some(end) = end else {
+                return tracing::info!(term, why = %"the manager stops", "leadership ended");
+            };
             tracing::info!(term, why = %end, "leadership ended");
-            match end {
-                End::Stopped => return,
-                End::Deposed => {}
-                End::Refused(_) | End::Behind => self.settle().await,
-                End::Lost(_) => {
-                    if let Err(why) = self.quorum.transfer(None).await {
-                        tracing::warn!(%why, "leadership could not be given away");
-                    }
-                    self.settle().await;
-                }
+            if end.gives_way()
+                && let Err(why) = self.quorum.transfer(None).await
+            {
+                tracing::warn!(%why, "leadership could not be given away");
+            }
+            if let Some(pause) = lifecycle.end(&end) {
+                tokio::time::sleep(pause).await;
+                lifecycle.resume(self.end_of_log().await);
             }
         }
     }
 
-    /// Waits until everything that the log did take is applied: the next view builds on it.
-    async fn settle(&self) {
-        tokio::time::sleep(LEADERSHIP_PAUSE).await;
+    /// The last index of the log, once it holds or has refused all that was proposed.
+    async fn end_of_log(&self) -> u64 {
         // What was proposed before the first round is in the log by then, or refused; by the
         // second, the status says so. No term is 0, so these are refused themselves.
         for _ in 0..2 {
@@ -130,18 +101,15 @@ impl Leader {
                 tokio::time::sleep(LEADERSHIP_PAUSE).await;
             }
         }
-        let mut status = self.handle.status();
-        let target = status.borrow().last;
-        let settled = |s: &Arc<Status>| s.applied >= target || s.role != Role::Leader;
-        // An error means that the replica has stopped, which the caller's loop sees next.
-        drop(status.wait_for(settled).await);
+        self.handle.status().borrow().last
     }
 
-    async fn lead(&self, leadership: Leadership, stop: &CancellationToken) -> End {
-        let _to_the_end = Leading::begin(&self.ledger, leadership);
+    /// One leadership, and why it ended; `None` if the manager stops.
+    async fn lead(&self, leadership: Leadership, stop: &CancellationToken) -> Option<End> {
+        let _to_the_end = Guard::begin(&self.ledger, leadership);
         self.logs.reset();
         if let Err(why) = seed::bootstrap(&self.ledger, self.seed.as_ref(), self.own).await {
-            return End::Refused(why);
+            return Some(End::Refused(why));
         }
         let (proposals, outcomes) = mpsc::channel(OUTCOMES_QUEUE);
         let mut parts = JoinSet::new();
@@ -152,14 +120,14 @@ impl Leader {
         });
         self.ready.send_replace(true);
         let end = tokio::select! {
-            () = deposed(self.handle.status(), leadership.term) => End::Deposed,
-            why = self.ledger.refusal(leadership) => End::Refused(why),
-            () = self.is_behind(leadership) => End::Behind,
-            ended = parts.join_next() => End::Lost(match ended {
+            () = deposed(self.handle.status(), leadership) => Some(End::Deposed),
+            why = self.ledger.refusal(leadership) => Some(End::Refused(why)),
+            () = self.ledger.is_behind(leadership) => Some(End::Behind),
+            ended = parts.join_next() => Some(End::Lost(match ended {
                 Some(Ok(name)) => name,
                 _ => "a part that panicked",
-            }),
-            () = stop.cancelled() => End::Stopped,
+            })),
+            () = stop.cancelled() => None,
         };
         // From here on nothing is answered as the leader, however long the parts take to end.
         self.ready.send_replace(false);
@@ -167,15 +135,6 @@ impl Leader {
         self.ledger.follow();
         parts.shutdown().await;
         end
-    }
-
-    /// Waits until the time of a leadership is far behind the machine's clock.
-    async fn is_behind(&self, leadership: Leadership) {
-        match self.threads {
-            Threads::Own => self.ledger.is_behind(leadership).await,
-            // Simulated time passes as it likes, whatever the machine's clock does.
-            Threads::Callers => std::future::pending().await,
-        }
     }
 
     fn spawn_parts(
@@ -186,21 +145,21 @@ impl Leader {
     ) {
         let (ledger, make) = (self.ledger.clone(), self.stages.clone());
         let plan = async move { pipeline::run(&ledger, leadership, make, &proposals).await };
-        let threads = self.threads;
+        let threads = self.threads.clone();
         parts.spawn(async move {
-            on_a_thread("pipeline", threads, plan).await;
+            on_a_thread("pipeline", &*threads, plan).await;
             "pipeline"
         });
         // Calls are taken from now on, so that an agent that comes early is not turned away.
         let ((calls, service), ledger) = (self.dispatch.open(), self.ledger.clone());
-        let (quorum, own) = (self.quorum.clone(), self.own);
+        let (quorum, own, threads) = (self.quorum.clone(), self.own, self.threads.clone());
         let managers = Managers::new(quorum, self.membership.clone());
         parts.spawn(async move {
             // It ends here and not on the thread, which may be busy until the next leadership has
             // begun.
             let _service = service;
             let dispatch = DispatchApi::lead(calls, ledger, managers, leadership, own);
-            on_a_thread("dispatcher", threads, dispatch).await;
+            on_a_thread("dispatcher", &*threads, dispatch).await;
             "dispatcher"
         });
         let (ledger, quorum) = (self.ledger.clone(), self.quorum.clone());
@@ -242,69 +201,70 @@ impl Leader {
     }
 }
 
-/// Does work on a thread of its own, if there are threads, and waits for its end; the work ends
-/// when nobody waits. On the runtime's threads it would hold up raft's messages, and those for
-/// blocking work are for what is over soon.
+/// Does work on a thread of its own and waits for its end; the work ends when nobody waits.
 async fn on_a_thread(
     name: &str,
-    threads: Threads,
+    threads: &dyn Threads,
     work: impl Future<Output = ()> + Send + 'static,
 ) {
-    if threads == Threads::Callers {
-        return work.await;
-    }
     let (mut done, ended) = oneshot::channel::<()>();
-    let runtime = Runtime::current();
-    let body = move || {
-        runtime.block_on(async {
-            tokio::select! {
-                // First, so that nothing asks for the time when the runtime is going away.
-                biased;
-                () = done.closed() => {}
-                () = work => {}
-            }
-        });
+    let body = async move {
+        tokio::select! {
+            biased;
+            () = done.closed() => {}
+            () = work => {}
+        }
     };
-    match std::thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(body)
-    {
+    match threads.spawn(name, Box::pin(body)) {
         // Nothing is ever sent: the end of the channel is the end of the work, by a panic too.
-        Ok(_) => drop(ended.await),
+        Ok(()) => drop(ended.await),
         Err(error) => tracing::error!(%error, name, "no thread could be started"),
     }
 }
 
 /// A leadership over the tables. However it ends, and be it that the runtime goes away, the
 /// pipeline's thread must not wait for more: it ends when its leadership is over in the ledger.
-struct Leading<'a>(&'a Ledger);
+struct Guard<'a>(&'a Ledger);
 
-impl<'a> Leading<'a> {
+impl<'a> Guard<'a> {
     fn begin(ledger: &'a Ledger, leadership: Leadership) -> Self {
         ledger.lead(leadership);
         Self(ledger)
     }
 }
 
-impl Drop for Leading<'_> {
+impl Drop for Guard<'_> {
     fn drop(&mut self) {
         self.0.follow();
     }
 }
 
-/// Waits until this manager leads a term, has applied everything before it and has room for more:
-/// without, the first write would end the leadership. `None` when the replica has stopped.
-async fn ready_term(status: &mut watch::Receiver<Arc<Status>>) -> Option<u64> {
-    let may_lead = |s: &Arc<Status>| {
-        let leads = s.role == Role::Leader && s.ready_term == Some(s.term);
-        s.stopped.is_some() || (leads && s.disk != Disk::Full)
-    };
-    let found = status.wait_for(may_lead).await.ok()?;
-    found.stopped.is_none().then_some(found.term)
+fn log_status(status: &Status) -> LogStatus {
+    let leads = status.role == Role::Leader && status.stopped.is_none();
+    LogStatus {
+        leads: leads.then_some(status.term),
+        ready_term: status.ready_term,
+        applied: status.applied,
+        has_room: status.disk != Disk::Full,
+    }
 }
 
-async fn deposed(mut status: watch::Receiver<Arc<Status>>, term: u64) {
-    let gone = |s: &Arc<Status>| s.term != term || s.role != Role::Leader || s.stopped.is_some();
+/// Waits until a leadership begins; `None` when the replica has stopped.
+async fn next_leadership(
+    status: &mut watch::Receiver<Arc<Status>>,
+    lifecycle: &mut LeaderLifecycle,
+) -> Option<Leadership> {
+    let mut begun = None;
+    let is_decided = |s: &Arc<Status>| {
+        begun = lifecycle.begin(&log_status(s));
+        begun.is_some() || s.stopped.is_some()
+    };
+    drop(status.wait_for(is_decided).await);
+    begun
+}
+
+async fn deposed(mut status: watch::Receiver<Arc<Status>>, leadership: Leadership) {
+    let gone = |s: &Arc<Status>| leadership.is_deposed(&log_status(s));
     // An error means that the replica is gone: deposed as well.
     drop(status.wait_for(gone).await);
 }

@@ -1,5 +1,6 @@
 //! The manager's hold on the tables: committed state for readers, the speculative view for the
-//! leader's writers, and the feeds of both.
+//! leader's writers, and the feeds of both. The rules are those of [`Leading`]; here are its lock,
+//! its clock and the waiting.
 //!
 //! No lock here is held across a wait. A writer drafts on the head of the speculative view,
 //! hands the encoded transaction to the log while it still holds the view, so that the order of
@@ -9,28 +10,20 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use leadership::{Encode, HISTORY_CHANGES_MAX, Limits, Proposer, TRANSACTION_BYTES_MAX};
+pub use leadership::Leadership;
+use leadership::{
+    Basis, CLOCK_PERIOD, Encode, FeedReader, HISTORY_CHANGES_MAX, Leading, Limits,
+    TRANSACTION_BYTES_MAX,
+};
 use store::{Change, Commit, Draft, History, Plan, Resume, State, Transaction};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
-use types::Timestamp;
 
 use crate::clock::{self, Steady, Wall};
 use crate::quorum::BoxFuture;
-
-/// A leadership that is further behind the machine's clock than this began with a wrong one.
-const BEHIND_MAX: Duration = Duration::from_secs(60);
-
-/// How often the time of the leadership is compared with the machine's clock.
-const CLOCK_PERIOD: Duration = Duration::from_secs(10);
-
-/// How often in a row it must be behind: the time of the tables never goes back, so a clock that
-/// somebody sets wrong is to be set right before they follow it.
-const BEHIND_LOOKS: u32 = 6;
 
 /// How a proposal ends. Dropping it does not take the proposal back.
 pub type Proposal = BoxFuture<'static, Result<(), ProposeFailure>>;
@@ -47,15 +40,6 @@ pub enum ProposeFailure {
          before you repeat it"
     )]
     Unknown,
-}
-
-/// One leadership over the tables: a term, and how often in it the speculative view was begun anew.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Leadership {
-    /// Term of the replicated log.
-    pub term: u64,
-    /// Rises when a refused proposal made the view of this term worthless.
-    pub epoch: u64,
 }
 
 /// Where transactions go to be replicated.
@@ -88,19 +72,11 @@ pub enum WriteError<E> {
     Log(ProposeFailure),
 }
 
-/// What a draft was made on.
-#[derive(Debug, Clone, Copy)]
-struct Judged {
-    leadership: Leadership,
-    /// Version of the head, everything in flight included.
-    version: u64,
-}
-
 /// A draft that was made.
 struct Drafted<R, E> {
     /// Its result, with the proposal if it changes anything, or why it was refused.
     outcome: Result<(R, Option<Proposal>), E>,
-    judged: Judged,
+    basis: Basis,
 }
 
 /// A proposal that is seen through although whoever made it has gone: a refusal that nobody hears
@@ -129,19 +105,10 @@ impl Drop for Followed {
     }
 }
 
-struct Leading {
-    leadership: Leadership,
-    /// The time of the leadership: it goes on from that of the one before, or what waits for a
-    /// moment would wait for this machine's clock to catch up as well.
+/// A leadership with the clock that tells its time.
+struct Timed {
+    core: Leading,
     clock: Steady,
-    proposer: Proposer,
-}
-
-impl Leading {
-    /// The present moment of the leadership.
-    fn now(&self) -> Timestamp {
-        self.clock.now()
-    }
 }
 
 /// The tables of one manager.
@@ -151,7 +118,7 @@ pub struct Ledger {
     /// Version since which the tables differ from those that the log was made from; 0 for never.
     differ_since: AtomicU64,
     feed: Mutex<History>,
-    leading: Mutex<Option<Leading>>,
+    leading: Mutex<Option<Timed>>,
     /// The head moved, or a leadership began or ended.
     moved: Notify,
     /// Something in flight was committed, or a leadership ended.
@@ -165,7 +132,7 @@ pub struct Ledger {
 impl Ledger {
     /// The ledger of a manager whose tables are at `state`.
     pub fn new(state: State, log: Box<dyn Log>, encode: Encode) -> Arc<Self> {
-        Self::with_clock(state, log, encode, Box::new(clock::now))
+        Self::with_clock(state, log, encode, Arc::new(clock::now))
     }
 
     /// As [`new`](Self::new), with leaderships that begin at the time of `wall`.
@@ -199,7 +166,7 @@ impl Ledger {
         let state = self.state();
         let cursor = Cursor {
             ledger: self.clone(),
-            seen: state.version(),
+            reader: FeedReader::after(state.version()),
             version,
         };
         (state, cursor)
@@ -225,11 +192,10 @@ impl Ledger {
     pub fn lead(&self, leadership: Leadership) {
         let mut leading = self.leading();
         let state = State::clone(&self.state());
-        *leading = Some(Leading {
-            leadership,
-            clock: Steady::at((self.wall)().max(state.time())),
-            proposer: Proposer::new(leadership.term, state, self.encode, Limits::default()),
-        });
+        let wall = (self.wall)();
+        let core = Leading::new(leadership, state, wall, self.encode, Limits::default());
+        let clock = Steady::at(core.began());
+        *leading = Some(Timed { core, clock });
         self.moved.notify_waiters();
     }
 
@@ -242,23 +208,22 @@ impl Ledger {
 
     /// The present leadership of this manager, if it leads.
     pub fn leadership(&self) -> Option<Leadership> {
-        self.leading().as_ref().map(|l| l.leadership)
+        self.leading().as_ref().map(|l| l.core.leadership())
     }
 
-    /// Waits until the time of a leadership has been far behind the machine's clock for a while:
-    /// that was wrong when the leadership began and is right now, or the machine slept. The next
-    /// leadership begins at the time of the clock.
+    /// The clock of a leadership; `None` if it is over.
+    pub fn clock(&self, leadership: Leadership) -> Option<Steady> {
+        self.during(leadership, |l| l.clock)
+    }
+
+    /// Waits until the time of a leadership has been far behind the machine's clock for a while.
     pub async fn is_behind(&self, leadership: Leadership) {
-        let mut looks = 0;
-        while looks < BEHIND_LOOKS {
+        let look = |l: &mut Timed| l.core.is_behind(l.clock.now(), (self.wall)());
+        loop {
             tokio::time::sleep(CLOCK_PERIOD).await;
-            let now = self
-                .leading()
-                .as_ref()
-                .filter(|l| l.leadership == leadership)
-                .map(Leading::now);
-            let is_behind = now.is_some_and(|now| (self.wall)().since(now) > BEHIND_MAX);
-            looks = if is_behind { looks + 1 } else { 0 };
+            if self.during(leadership, look) == Some(true) {
+                return;
+            }
         }
     }
 
@@ -302,7 +267,7 @@ impl Ledger {
             Ok((result, None)) => Ok(result),
             Err(refusal) => Err(WriteError::Refused(refusal)),
         };
-        if self.is_settled(drafted.judged).await && confirm(drafted.judged.leadership).await {
+        if self.is_settled(drafted.basis).await && confirm(drafted.basis.leadership).await {
             answer
         } else {
             Err(WriteError::NotLeader)
@@ -311,14 +276,13 @@ impl Ledger {
 
     /// Waits until everything that a draft was made on is committed; `false` if the leadership
     /// ended before.
-    async fn is_settled(&self, judged: Judged) -> bool {
+    async fn is_settled(&self, basis: Basis) -> bool {
         loop {
             let moved = self.room.notified();
-            if self.leadership() != Some(judged.leadership) {
-                return false;
-            }
-            if *self.committed_version.borrow() >= judged.version {
-                return true;
+            // In this order: what is committed after a leadership may be another's.
+            let committed = *self.committed_version.borrow();
+            if let Some(is_committed) = basis.is_committed(self.leadership(), committed) {
+                return is_committed;
             }
             moved.await;
         }
@@ -331,27 +295,23 @@ impl Ledger {
     ) -> Result<Option<Drafted<R, E>>, WriteError<E>> {
         let mut guard = self.leading();
         let leading = guard.as_mut().ok_or(WriteError::NotLeader)?;
-        if !leading.proposer.has_room_for_writes() {
+        let Some(mut draft) = leading.core.draft(leading.clock.now()) else {
             return Ok(None);
-        }
+        };
         let Some(edit) = edit.take() else {
             return Ok(None);
         };
-        let judged = Judged {
-            leadership: leading.leadership,
-            version: leading.proposer.head().version(),
-        };
-        let mut draft = Draft::new(leading.proposer.head(), leading.now());
+        let basis = leading.core.basis();
         let outcome = match edit(&mut draft) {
             Ok(result) if draft.is_empty() => Ok((result, None)),
             Ok(result) => {
-                let accepted = leading.proposer.accept(draft);
+                let accepted = leading.core.accept(draft);
                 let entry = accepted.map_err(|e| WriteError::TooLarge { bytes: e.bytes })?;
-                Ok((result, Some(self.propose(leading.leadership, entry))))
+                Ok((result, Some(self.propose(basis.leadership, entry))))
             }
             Err(refusal) => Err(refusal),
         };
-        Ok(Some(Drafted { outcome, judged }))
+        Ok(Some(Drafted { outcome, basis }))
     }
 
     /// Called under the lock of the head, so that the log gets entries in their order.
@@ -393,14 +353,12 @@ impl Ledger {
         let mut dropped = 0;
         let mut steps = plan.steps.into_iter().peekable();
         while steps.peek().is_some() {
-            let mut guard = self.leading();
-            let leading = guard.as_mut().filter(|l| l.leadership == leadership)?;
-            let accepted = leading
-                .proposer
-                .accept_steps(&mut steps, leading.clock.now());
-            let entries = accepted.entries.into_iter();
-            proposals.extend(entries.map(|entry| self.propose(leadership, entry)));
-            drop(guard);
+            let accepted = self.during(leadership, |l| {
+                let mut accepted = l.core.accept_steps(&mut steps, l.clock.now());
+                let entries = accepted.entries.drain(..);
+                proposals.extend(entries.map(|entry| self.propose(leadership, entry)));
+                accepted
+            })?;
             for reason in &accepted.dropped {
                 tracing::debug!(%reason, "step of a plan dropped");
             }
@@ -413,30 +371,25 @@ impl Ledger {
     }
 
     /// The head of a leadership, and what led to it since version `seen`; `None` if the leadership
-    /// is over. The pipeline alone reads that feed, so what it has seen is forgotten.
+    /// is over. For the pipeline alone.
     pub fn head(&self, leadership: Leadership, seen: u64) -> Option<Head> {
-        let mut guard = self.leading();
-        let leading = guard.as_mut().filter(|l| l.leadership == leadership)?;
-        leading.proposer.forget_news(seen);
-        Some(Head {
-            state: leading.proposer.head().clone(),
-            clock: leading.clock,
-            news: leading.proposer.news(seen, usize::MAX),
+        self.during(leadership, |l| Head {
+            state: l.core.head().clone(),
+            clock: l.clock,
+            news: l.core.news(seen),
         })
     }
 
     /// Waits until the head of a leadership is newer than `seen`, or the leadership is over.
     pub async fn head_moved(&self, leadership: Leadership, seen: u64) {
-        self.wait(&self.moved, leadership, |l| {
-            l.proposer.head().version() > seen
-        })
-        .await;
+        self.wait(&self.moved, leadership, |l| l.head().version() > seen)
+            .await;
     }
 
     /// Waits until fewer than half the allowed transactions are in flight, or the leadership is
     /// over.
     pub async fn is_roomy(&self, leadership: Leadership) {
-        self.wait(&self.room, leadership, |l| l.proposer.has_room_for_plans())
+        self.wait(&self.room, leadership, |l| l.has_room_for_plans())
             .await;
     }
 
@@ -444,8 +397,7 @@ impl Ledger {
     async fn wait(&self, news: &Notify, leadership: Leadership, holds: impl Fn(&Leading) -> bool) {
         loop {
             let told = news.notified();
-            let goes_on = |l: &&Leading| l.leadership == leadership;
-            if self.leading().as_ref().filter(goes_on).is_none_or(&holds) {
+            if self.during(leadership, |l| holds(&l.core)) != Some(false) {
                 return;
             }
             told.await;
@@ -463,7 +415,7 @@ impl Ledger {
         let own = self
             .leading()
             .as_mut()
-            .and_then(|l| l.proposer.commit(term, expected));
+            .and_then(|l| l.core.commit(term, expected));
         match own {
             Some(done) => self.publish(Arc::new(done.state), done.commit),
             None => {
@@ -521,7 +473,16 @@ impl Ledger {
         self.committed_version.send_replace(version);
     }
 
-    fn leading(&self) -> MutexGuard<'_, Option<Leading>> {
+    /// Does something under the lock of a leadership; `None` if it is over.
+    fn during<T>(&self, leadership: Leadership, work: impl FnOnce(&mut Timed) -> T) -> Option<T> {
+        let mut leading = self.leading();
+        let present = leading.as_mut();
+        present
+            .filter(|l| l.core.leadership() == leadership)
+            .map(work)
+    }
+
+    fn leading(&self) -> MutexGuard<'_, Option<Timed>> {
         lock(&self.leading)
     }
 }
@@ -545,7 +506,7 @@ pub struct Head {
 /// A reader of the committed feed.
 pub struct Cursor {
     ledger: Arc<Ledger>,
-    seen: u64,
+    reader: FeedReader,
     version: watch::Receiver<u64>,
 }
 
@@ -557,15 +518,12 @@ pub enum FeedItem {
     Afresh(Arc<State>),
 }
 
-/// Commits handed to a reader at once, so that one call stays short.
-const NEWS_COMMITS_MAX: usize = 256;
-
 impl Cursor {
     /// Waits for what comes after what was last seen. Safe to cancel: nothing is lost.
     ///
     /// Returns `None` when the manager is gone.
     pub async fn next(&mut self) -> Option<FeedItem> {
-        let seen = self.seen;
+        let seen = self.seen();
         self.version.wait_for(|v| *v != seen).await.ok()?;
         Some(self.take())
     }
@@ -591,28 +549,19 @@ impl Cursor {
     /// What came after what was last seen, if anything did.
     pub fn try_next(&mut self) -> Option<FeedItem> {
         let newest = *self.version.borrow_and_update();
-        (newest != self.seen).then(|| self.take())
+        (newest != self.seen()).then(|| self.take())
     }
 
     /// The version last seen.
     pub fn seen(&self) -> u64 {
-        self.seen
+        self.reader.seen()
     }
 
     fn take(&mut self) -> FeedItem {
-        let (resume, state) = {
-            let feed = lock(&self.ledger.feed);
-            (feed.after(self.seen, NEWS_COMMITS_MAX), self.ledger.state())
-        };
-        match resume {
-            Resume::Commits(commits) if state.version() >= self.seen && !commits.is_empty() => {
-                self.seen = commits.last().map_or(self.seen, |c| c.version);
-                FeedItem::Commits(commits, state)
-            }
-            _ => {
-                self.seen = state.version();
-                FeedItem::Afresh(state)
-            }
+        let feed = lock(&self.ledger.feed);
+        match self.reader.take(&feed) {
+            Resume::Commits(commits) => FeedItem::Commits(commits, self.ledger.state()),
+            Resume::Compacted => FeedItem::Afresh(self.ledger.state()),
         }
     }
 }

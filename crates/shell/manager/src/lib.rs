@@ -47,5 +47,5 @@ pub mod watch;
 
 mod manager;
 
-pub use manager::{Ended, Manager, ManagerConfig, Origin, StartError};
-pub use replica::{Failure, Handle as Replica};
+pub use manager::{Ended, Environment, Manager, ManagerConfig, Origin, StartError};
+pub use replica::{Failure, Handle as Replica, ThreadWork, Threads};

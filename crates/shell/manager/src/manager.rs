@@ -9,7 +9,7 @@ use authority::Authority;
 use consensus::{Member, Membership, RaftId, Removal};
 use overlay::Registry;
 use replica::net::{Addresses, Dial, DialError, GrpcPeers, Identity, RaftService};
-use replica::{Config, Failure, Handle, Replica, Status, Stopped, Storage, Threads};
+use replica::{Config, Failure, Handle, Replica, Status, Stopped, Storage, SystemThreads, Threads};
 use store::State;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -21,6 +21,7 @@ use types::{ClusterId, Entropy, NodeId};
 use wire::{api, swarm::v1 as pb};
 
 use crate::ca::CaApi;
+use crate::clock::{self, Wall};
 use crate::cluster_api::ClusterApi;
 use crate::control_api::ControlApi;
 use crate::dispatch::DispatchApi;
@@ -90,6 +91,25 @@ pub struct ManagerConfig {
     pub origin: Origin,
     /// Root certificate, PEM, for joiners that come before the tables are filled.
     pub root_pem: Vec<u8>,
+    /// Its threads and its clock.
+    pub environment: Environment,
+}
+
+/// What a manager takes from the process that it runs in; by default, the system's.
+pub struct Environment {
+    /// Where its threads come from.
+    pub threads: Arc<dyn Threads>,
+    /// The clock that its leaderships begin by.
+    pub wall: Wall,
+}
+
+impl Default for Environment {
+    fn default() -> Self {
+        Self {
+            threads: Arc::new(SystemThreads),
+            wall: Arc::new(clock::now),
+        }
+    }
 }
 
 /// Why a manager cannot start.
@@ -266,14 +286,6 @@ fn require_room(dir: &Path, free_bytes: u64) -> Result<(), StartError> {
     }
 }
 
-/// Simulated managers work in the time of their simulation.
-fn threads(config: &ManagerConfig) -> Threads {
-    match config.credentials.is_simulated() {
-        true => Threads::Callers,
-        false => Threads::Own,
-    }
-}
-
 async fn start_replica(
     config: &ManagerConfig,
     id: RaftId,
@@ -281,7 +293,7 @@ async fn start_replica(
     peers: Arc<GrpcPeers>,
 ) -> Result<Handle, StartError> {
     let mut settings = Config::new(id, SystemEntropy.next_u64());
-    settings.threads = threads(config);
+    settings.threads = config.environment.threads.clone();
     let mut storage = Storage::open(&config.raft_dir, id, config.vault.keys())?;
     let found = matches!(config.origin, Origin::Found(_) | Origin::Resume(Some(_)));
     let founder = Member {
@@ -311,7 +323,11 @@ impl Manager {
         let id = identity(&config).await?;
         let raft = Arc::new(Raft::default());
         let log = Box::new(raft.clone());
-        let ledger = Ledger::new(State::default(), log, wire::log::encode_transaction);
+        let (encode, wall) = (
+            wire::log::encode_transaction,
+            config.environment.wall.clone(),
+        );
+        let ledger = Ledger::with_clock(State::default(), log, encode, wall);
         let (machine, membership) = Machine::new(ledger.clone());
         let identity = Identity {
             cluster_id: config.cluster_id.to_string(),
@@ -354,7 +370,7 @@ impl Manager {
         quorum: Arc<dyn Quorum>,
         raft: RaftService,
     ) -> Self {
-        let (own, threads) = (config.node_id, threads(&config));
+        let (own, threads) = (config.node_id, config.environment.threads);
         let (known, registry) = watch::channel(Registry::new(&ledger.state()));
         let forks = force::forks(&config.raft_dir);
         let raft = raft.with_forks(forks.clone());

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use leadership::roles::{Unwelcome, may_join};
 use replica::net::Forks;
 use store::State;
 use tonic::{Request, Response, Status};
 use transport::Caller;
-use types::node::Membership;
-use types::{NodeId, NodeRole};
+use types::NodeId;
 use wire::api;
 
 use crate::ledger::Ledger;
@@ -45,22 +45,11 @@ impl MembershipApi {
     }
 }
 
-/// A certificate says what a node was when it was signed. Who may join the log is what the tables
-/// say now: a manager that was demoted or removed must not come back by its old certificate.
 fn check_may_join(state: &State, id: NodeId) -> Result<(), Status> {
-    let Some(node) = state.nodes().get(id) else {
-        let text = format!("node {id} is not known to the cluster; join with a manager token");
-        return Err(Status::permission_denied(text));
-    };
-    if node.role != NodeRole::Manager || node.spec.desired_role != NodeRole::Manager {
-        let text = format!("node {id} is a worker; promote it first");
-        return Err(Status::permission_denied(text));
-    }
-    if node.spec.membership != Membership::Accepted {
-        let text = format!("node {id} is not accepted into the cluster yet; accept it first");
-        return Err(Status::failed_precondition(text));
-    }
-    Ok(())
+    may_join(state, id).map_err(|why| match why {
+        Unwelcome::Unknown(_) | Unwelcome::Worker(_) => Status::permission_denied(why.to_string()),
+        Unwelcome::Pending(_) => Status::failed_precondition(why.to_string()),
+    })
 }
 
 /// Whether others can dial it: a host and a port.

@@ -54,7 +54,6 @@ impl Driver<'_> {
         }
         let seen = self.pipeline.head().version();
         tokio::select! {
-            // First, so that nothing asks for the time when the runtime is going away.
             biased;
             () = self.ledger.head_moved(self.leadership, seen) => {}
             () = sleep_until(due) => {}

@@ -145,7 +145,7 @@ pub(crate) struct Watch {
 impl Watch {
     /// Watches from now on.
     pub(crate) fn start() -> Self {
-        let expected = Steady::from(Timestamp::ZERO);
+        let expected = Steady::at(clock::now());
         Self { expected }
     }
 

@@ -478,6 +478,7 @@ impl Supervisor {
             vault: self.dir.vault().clone(),
             origin,
             root_pem: self.credentials.current().node().roots.pem().to_vec(),
+            environment: manager::Environment::default(),
         })
         .await?;
         manager.spawn(Protector::new(self.dir.vault().clone(), &manager).run());

@@ -10,6 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{Member, Membership, Progress, RaftId, Rejected, Removal, Role};
 
+use crate::threads::{SystemThreads, Threads};
+
 /// A committed entry, to be applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
@@ -48,7 +50,7 @@ pub trait SnapshotSource: Send {
 }
 
 /// Settings of one replica.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Config {
     /// Identity of this member. Never reused: a node that lost its log joins under a new one.
     pub id: RaftId,
@@ -60,19 +62,8 @@ pub struct Config {
     pub snapshot_bytes: u64,
     /// Time between two ticks. Only tests change it.
     pub tick: Duration,
-    /// Where it works. Only simulations change it.
-    pub threads: Threads,
-}
-
-/// Where a replica does its work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Threads {
-    /// On threads of its own: one for consensus, one for the log, one for the state machine.
-    #[default]
-    Own,
-    /// On the runtime that starts it, in its time and one thing after the other: the same inputs
-    /// in the same order give the same outputs. A write to the log holds everything up.
-    Callers,
+    /// Where its threads come from.
+    pub threads: Arc<dyn Threads>,
 }
 
 impl Config {
@@ -86,7 +77,7 @@ impl Config {
             // that reach back to the snapshot before.
             snapshot_bytes: 64 << 20,
             tick: Duration::from_millis(consensus::TICK_MS),
-            threads: Threads::Own,
+            threads: Arc::new(SystemThreads),
         }
     }
 }

@@ -4,10 +4,10 @@
 
 use std::io::Read;
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
 
 use consensus::{Apply, Committed, Payload, SnapshotMeta};
 use storage::{SnapshotInfo, SnapshotStore};
+use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::api::{Applied, Failure, RestoreError, StateMachine};
 use crate::events::{Event, EventSender};
@@ -27,27 +27,16 @@ pub(crate) enum ApplyTask {
 pub(crate) struct ApplyThread<S> {
     pub(crate) machine: S,
     pub(crate) applied: u64,
-    pub(crate) tasks: Receiver<ApplyTask>,
+    pub(crate) tasks: UnboundedReceiver<ApplyTask>,
     pub(crate) events: EventSender,
     pub(crate) snapshots: SnapshotStore,
 }
 
 impl<S: StateMachine> ApplyThread<S> {
     /// Runs until the tasks end.
-    pub(crate) fn run(mut self) {
-        while let Ok(task) = self.tasks.recv() {
+    pub(crate) async fn run(mut self) {
+        while let Some(task) = self.tasks.recv().await {
             if !self.work(task) {
-                return;
-            }
-        }
-    }
-
-    /// Does what waits and returns. After a failure nothing is done any more.
-    pub(crate) fn run_waiting(&mut self) {
-        while let Ok(task) = self.tasks.try_recv() {
-            if !self.work(task) {
-                // An end without a sender: whatever comes is never looked at.
-                self.tasks = std::sync::mpsc::channel().1;
                 return;
             }
         }

@@ -21,13 +21,11 @@ use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
-use std::thread::JoinHandle;
 use std::time::Instant;
 
 use consensus::{
-    Apply, Consensus, Effects, Input, Message, MessageKind, MessageRefused, Persist, RaftId, Role,
-    SnapshotMeta,
+    Apply, Chains, Consensus, Effects, Input, Message, MessageKind, MessageRefused, Persist,
+    RaftId, Role, SnapshotMeta,
 };
 use storage::{SnapshotError, SnapshotInfo, SnapshotMark, SnapshotStore};
 use tokio::sync::{mpsc, watch};
@@ -65,15 +63,13 @@ pub(crate) struct Driver {
     pub(crate) consensus: Consensus,
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) snapshots: SnapshotStore,
-    pub(crate) log: Sender<LogTask>,
-    pub(crate) apply: Sender<ApplyTask>,
+    pub(crate) log: mpsc::UnboundedSender<LogTask>,
+    pub(crate) apply: mpsc::UnboundedSender<ApplyTask>,
     pub(crate) events: EventSender,
     pub(crate) gauge: DiskGauge,
     pub(crate) status: watch::Sender<Arc<Status>>,
     pub(crate) requests: Requests,
-    /// The chain of proposals whose beginning is missing from the log. Chains are used one after
-    /// the other, so the latest broken one is all there is to know.
-    pub(crate) broken_chain: Option<u64>,
+    pub(crate) chains: Chains,
     pub(crate) policy: SnapshotPolicy,
     /// The newest snapshot that is durable.
     pub(crate) newest: Option<SnapshotInfo>,
@@ -82,8 +78,6 @@ pub(crate) struct Driver {
     pub(crate) ticks: u64,
     /// Why a message of each member was refused last.
     pub(crate) refusals: BTreeMap<RaftId, Discriminant<MessageRefused>>,
-    /// Does what waits for the log and the state machine, where they have no threads.
-    pub(crate) inline: Option<Box<dyn FnMut() + Send>>,
 }
 
 /// Why the loop ended.
@@ -199,7 +193,7 @@ impl Driver {
             data,
             reply,
         } = proposal;
-        let refused = if chain.is_some() && chain == self.broken_chain {
+        let refused = if self.chains.is_broken(chain) {
             Some(ProposeError::ChainBroken)
         } else if self.gauge.is_full() {
             Some(ProposeError::DiskFull)
@@ -209,16 +203,14 @@ impl Driver {
             None
         };
         if let Some(why) = refused {
-            self.broken_chain = chain.or(self.broken_chain);
+            self.chains.refused(chain);
             // A caller that gave up does not want the answer.
             let _gone = reply.send(Err(why));
             return;
         }
         let id = self.requests.add(Waiter::Proposal(reply));
-        self.consensus.handle(Input::Propose { id, term, data });
-        if self.consensus.has_refused(id) {
-            self.broken_chain = chain.or(self.broken_chain);
-        }
+        self.chains
+            .propose(&mut self.consensus, chain, (id, term, data));
     }
 
     fn control(&mut self, control: Control) -> ControlFlow<()> {
@@ -258,7 +250,7 @@ impl Driver {
             }
             Event::Restored(info) => {
                 let (store, keep) = (self.snapshots.clone(), self.config.retention.keep_snapshots);
-                snapshotter::prune(store, info.id.index, keep, self.config.threads);
+                snapshotter::prune(store, info.id.index, keep, &*self.config.threads);
                 self.newest = Some(info);
                 self.policy.restored();
             }
@@ -267,7 +259,7 @@ impl Driver {
                 Some(meta) if meta.index == index => {
                     let (store, keep) =
                         (self.snapshots.clone(), self.config.retention.keep_snapshots);
-                    let (events, threads) = (self.events.clone(), self.config.threads);
+                    let (events, threads) = (self.events.clone(), &*self.config.threads);
                     snapshotter::write((store, keep), meta, source, events, threads);
                 }
                 _ => self.policy.missed(Instant::now()),
@@ -413,9 +405,6 @@ impl Driver {
                 self.maybe_snapshot();
             }
         }
-        if let Some(work) = &mut self.inline {
-            work();
-        }
         self.publish();
         Ok(())
     }
@@ -554,7 +543,8 @@ impl Driver {
     }
 
     /// Ends the other threads, closes the links, and says that the replica has stopped.
-    pub(crate) fn finish(self, ended: Ended, threads: Vec<JoinHandle<()>>) {
+    /// `helpers` is closed when those threads have ended.
+    pub(crate) async fn finish(self, ended: Ended, mut helpers: mpsc::Receiver<()>) {
         // After a panic consensus may be half-way through something; it is not asked again.
         let mut status = Status::clone(&self.status.borrow());
         status.stopped = Some(match ended {
@@ -574,11 +564,7 @@ impl Driver {
         let published = self.status.clone();
         // The threads end when their queues do; what was given to the log is still written.
         drop(self);
-        for thread in threads {
-            if thread.join().is_err() {
-                tracing::error!("a thread of the raft replica panicked at its end");
-            }
-        }
+        helpers.recv().await;
         published.send_replace(Arc::new(status));
     }
 }

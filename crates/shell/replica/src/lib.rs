@@ -30,11 +30,13 @@ mod peers;
 mod replica;
 mod requests;
 mod snapshotter;
+mod threads;
 
 pub use api::{
     Applied, ChangeError, Config, Disk, Failure, ProposeError, ReadError, RestoreError, Retention,
-    SnapshotSource, StateMachine, Status, Stopped, Threads,
+    SnapshotSource, StateMachine, Status, Stopped,
 };
 pub use handle::{Closed, Handle, PeerReports};
 pub use peers::Peers;
 pub use replica::{Replica, StartError, Storage};
+pub use threads::{SystemThreads, ThreadWork, Threads};

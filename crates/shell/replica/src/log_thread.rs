@@ -9,11 +9,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use consensus::Persist;
 use storage::{AppendError, LogBatch, LogStore, SnapshotMark};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
 use crate::api::Failure;
@@ -57,7 +57,7 @@ impl DiskGauge {
 /// The log thread.
 pub(crate) struct LogThread {
     pub(crate) log: Box<dyn LogStore>,
-    pub(crate) tasks: Receiver<LogTask>,
+    pub(crate) tasks: UnboundedReceiver<LogTask>,
     pub(crate) events: EventSender,
     pub(crate) gauge: DiskGauge,
 }
@@ -67,24 +67,14 @@ struct End;
 
 impl LogThread {
     /// Runs until the tasks end or the log fails.
-    pub(crate) fn run(mut self) {
-        let mut next = None;
+    pub(crate) async fn run(mut self) {
         self.look_at_disk();
-        while let Some(task) = next.take().or_else(|| self.wait()) {
-            if self.work(task, &mut next).is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Does what waits and returns. After a failure nothing is done any more.
-    pub(crate) fn run_waiting(&mut self) {
-        let mut next = None;
-        while let Some(task) = next.take().or_else(|| self.tasks.try_recv().ok()) {
-            if self.work(task, &mut next).is_err() {
-                // An end without a sender: whatever comes is never looked at.
-                self.tasks = std::sync::mpsc::channel().1;
-                return;
+        while let Some(task) = self.wait().await {
+            let mut next = Some(task);
+            while let Some(task) = next.take() {
+                if self.work(task, &mut next).is_err() {
+                    return;
+                }
             }
         }
     }
@@ -104,22 +94,21 @@ impl LogThread {
     }
 
     /// The next task, looking at the disk meanwhile; `None` at the end.
-    fn wait(&mut self) -> Option<LogTask> {
+    async fn wait(&mut self) -> Option<LogTask> {
         loop {
             let poll = match self.gauge.is_full() {
                 true => FULL_POLL,
                 false => IDLE_POLL,
             };
-            match self.tasks.recv_timeout(poll) {
-                Ok(task) => return Some(task),
-                Err(RecvTimeoutError::Timeout) => self.look_at_disk(),
-                Err(RecvTimeoutError::Disconnected) => return None,
+            match tokio::time::timeout(poll, self.tasks.recv()).await {
+                Ok(task) => return task,
+                Err(_) => self.look_at_disk(),
             }
         }
     }
 
     /// Joins what is waiting to one write; returns the task that does not fit in.
-    fn join(&self, persist: &mut Persist) -> Option<LogTask> {
+    fn join(&mut self, persist: &mut Persist) -> Option<LogTask> {
         let mut bytes: usize = persist.entries.iter().map(|e| e.data.len()).sum();
         while bytes < JOIN_BYTES {
             match self.tasks.try_recv() {

@@ -6,28 +6,26 @@ mod offline;
 
 use std::fs;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc as std_mpsc;
-use std::thread::{Builder, JoinHandle};
 
-use consensus::{Consensus, Member, Persist, RaftId, Restored};
+use consensus::{Chains, Consensus, Member, Persist, RaftId, Restored};
 use storage::{
     AppendError, DamagedSnapshot, EngineLog, EngineLogConfig, Keys, LoadedLog, LogBatch, LogStore,
     OpenLogError, SmallFileError, SnapshotError, SnapshotInfo, SnapshotStore,
 };
 use tokio::sync::{mpsc, watch};
 
-use crate::api::{Config, Disk, Failure, RestoreError, StateMachine, Status, Threads};
+use crate::api::{Config, Disk, RestoreError, StateMachine, Status};
 use crate::apply_thread::{self, ApplyThread};
 use crate::driver::{Driver, Inbox};
-use crate::events::{self, Event, EventSender};
+use crate::events::{self, Event};
 use crate::handle::{CONTROLS, Handle, MESSAGES, PROPOSALS, PeerReports, READS};
 use crate::log_thread::{DiskGauge, LogThread};
 use crate::peers::Peers;
 use crate::requests::Requests;
 use crate::snapshotter::SnapshotPolicy;
+use crate::threads::{ThreadWork, caught};
 
 /// Why a replica cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -338,14 +336,14 @@ fn run<S: StateMachine>(
     });
 
     let gauge = DiskGauge::default();
-    let (log_tasks, tasks) = std_mpsc::channel();
+    let (log_tasks, tasks) = mpsc::unbounded_channel();
     let log_thread = LogThread {
         log,
         tasks,
         events: events.clone(),
         gauge: gauge.clone(),
     };
-    let (apply_tasks, tasks) = std_mpsc::channel();
+    let (apply_tasks, tasks) = mpsc::unbounded_channel();
     let apply_thread = ApplyThread {
         machine,
         applied,
@@ -353,17 +351,15 @@ fn run<S: StateMachine>(
         events: events.clone(),
         snapshots: snapshots.clone(),
     };
-    let (threads, inline) = put_to_work(config.threads, log_thread, apply_thread)?;
     let driver = Driver {
         policy: SnapshotPolicy::new(&config),
         requests: Requests::default(),
-        broken_chain: None,
+        chains: Chains::default(),
         log: log_tasks,
         apply: apply_tasks,
         handed_out: applied,
         ticks: 0,
         refusals: Default::default(),
-        inline,
         config,
         consensus,
         peers,
@@ -374,34 +370,8 @@ fn run<S: StateMachine>(
         newest,
         applied,
     };
-    drive(driver, inbox, threads)?;
+    put_to_work((driver, inbox), log_thread, apply_thread)?;
     Ok(handle)
-}
-
-/// Work that a replica without threads does itself.
-type Inline = Option<Box<dyn FnMut() + Send>>;
-
-/// Starts the threads of the log and the state machine, or says how to do their work without.
-fn put_to_work<S: StateMachine>(
-    threads: Threads,
-    mut log: LogThread,
-    mut apply: ApplyThread<S>,
-) -> Result<(Vec<JoinHandle<()>>, Inline), StartError> {
-    match threads {
-        Threads::Own => {
-            let (for_log, for_apply) = (log.events.clone(), apply.events.clone());
-            let log = spawn("raft-log", &for_log, move || log.run())?;
-            let apply = spawn("raft-apply", &for_apply, move || apply.run())?;
-            Ok((vec![log, apply], None))
-        }
-        Threads::Callers => {
-            let work = move || {
-                log.run_waiting();
-                apply.run_waiting();
-            };
-            Ok((Vec::new(), Some(Box::new(work))))
-        }
-    }
 }
 
 /// The queues into the raft thread, both ends.
@@ -434,57 +404,36 @@ fn entrance(
     (handle, inbox)
 }
 
-/// Starts the raft thread, or a task where there are no threads.
-fn drive(driver: Driver, inbox: Inbox, threads: Vec<JoinHandle<()>>) -> Result<(), StartError> {
-    if driver.config.threads == Threads::Callers {
-        let (mut driver, mut inbox) = (driver, inbox);
-        tokio::spawn(async move {
-            let ended = driver.run(&mut inbox).await;
-            drop(inbox);
-            driver.finish(ended, threads);
-        });
-        return Ok(());
+/// Starts the three threads.
+fn put_to_work<S: StateMachine>(
+    (mut driver, mut inbox): (Driver, Inbox),
+    log: LogThread,
+    apply: ApplyThread<S>,
+) -> io::Result<()> {
+    let threads = driver.config.threads.clone();
+    let (alive, helpers) = mpsc::channel(1);
+    let work: [(_, ThreadWork); 2] = [
+        ("raft-log", Box::pin(log.run())),
+        ("raft-apply", Box::pin(apply.run())),
+    ];
+    for (name, work) in work {
+        let (events, alive) = (driver.events.clone(), alive.clone());
+        let helper = async move {
+            if let Err(failure) = caught(name, work).await {
+                events.send(Event::Failed(failure));
+            }
+            // Last: by now the log is closed.
+            drop(alive);
+        };
+        threads.spawn(name, Box::pin(helper))?;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build()?;
-    let body = move || {
-        let (mut driver, mut inbox) = (driver, inbox);
-        let run = || runtime.block_on(driver.run(&mut inbox));
-        let ended = catch_unwind(AssertUnwindSafe(run))
-            .unwrap_or_else(|panic| Err(Failure::Program(panic_text("raft", panic.as_ref()))));
+    let raft = async move {
+        let ended = caught("raft", driver.run(&mut inbox)).await.flatten();
         // Everybody who waits is answered by the end of their channels.
         drop(inbox);
-        driver.finish(ended, threads);
+        driver.finish(ended, helpers).await;
     };
-    Builder::new().name("raft".to_owned()).spawn(body)?;
-    Ok(())
-}
-
-/// Starts a helper thread whose panic ends the replica.
-fn spawn(
-    name: &'static str,
-    events: &EventSender,
-    body: impl FnOnce() + Send + 'static,
-) -> io::Result<JoinHandle<()>> {
-    let events = events.clone();
-    Builder::new().name(name.to_owned()).spawn(move || {
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(body)) {
-            let failure = Failure::Program(panic_text(name, panic.as_ref()));
-            events.send(Event::Failed(failure));
-        }
-    })
-}
-
-fn panic_text(thread: &str, panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    format!(
-        "thread {thread} panicked: {}",
-        text.unwrap_or("without a message")
-    )
+    threads.spawn("raft", Box::pin(raft))
 }
 
 fn forward_log_line(level: consensus::LogLevel, line: &str) {

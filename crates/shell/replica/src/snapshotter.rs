@@ -6,14 +6,14 @@
 //! Never drops log entries before the file that covers them is durable.
 
 use std::io::{self, BufWriter, Write};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use consensus::SnapshotMeta;
 use storage::{SnapshotError, SnapshotInfo, SnapshotStore};
 
-use crate::api::{Config, SnapshotSource, Threads};
+use crate::api::{Config, SnapshotSource};
 use crate::events::{Event, EventSender};
+use crate::threads::Threads;
 
 /// How long after a failure (most likely a full disk) the next try comes. It doubles with each one.
 const RETRY: Duration = Duration::from_secs(5);
@@ -111,14 +111,14 @@ impl SnapshotPolicy {
     }
 }
 
-/// Writes a captured state, on a thread of its own if there are threads, and prunes older files
-/// down to the number that is to be kept.
+/// Writes a captured state, on a thread of its own, and prunes older files down to the number that
+/// is to be kept.
 pub(crate) fn write(
     (store, keep): (SnapshotStore, usize),
     meta: SnapshotMeta,
     source: Box<dyn SnapshotSource>,
     events: EventSender,
-    threads: Threads,
+    threads: &dyn Threads,
 ) {
     let (written_meta, written_events) = (meta.clone(), events.clone());
     let work = move || {
@@ -142,9 +142,9 @@ pub(crate) fn write(
     }
 }
 
-/// Prunes files up to `index`, the end of a received snapshot, on a thread of its own if there are
-/// threads. A member without room for entries lives on such snapshots and writes none itself.
-pub(crate) fn prune(store: SnapshotStore, index: u64, keep: usize, threads: Threads) {
+/// Prunes files up to `index`, the end of a received snapshot, on a thread of its own. A member
+/// without room for entries lives on such snapshots and writes none itself.
+pub(crate) fn prune(store: SnapshotStore, index: u64, keep: usize, threads: &dyn Threads) {
     if let Err(e) = run(threads, move || prune_files(&store, index, keep)) {
         tracing::warn!(error = %e, "old snapshots could not be removed");
     }
@@ -156,14 +156,8 @@ fn prune_files(store: &SnapshotStore, index: u64, keep: usize) {
     }
 }
 
-/// Runs disk work, on a thread of its own if there are threads.
-fn run(threads: Threads, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    if threads == Threads::Callers {
-        work();
-        return Ok(());
-    }
-    let thread = thread::Builder::new().name("raft-snapshot".to_owned());
-    thread.spawn(work).map(drop)
+fn run(threads: &dyn Threads, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    threads.spawn("raft-snapshot", Box::pin(async move { work() }))
 }
 
 pub(crate) fn write_file(

@@ -89,12 +89,6 @@ impl Credentials {
         self.network.clone()
     }
 
-    /// Whether the node is on a simulated network, and so in simulated time.
-    #[must_use]
-    pub fn is_simulated(&self) -> bool {
-        self.network.is_some()
-    }
-
     /// Takes new credentials into use for every handshake from now on. Connections that exist stay.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use control::{ControlError, crud, objects, service};
-use leadership::{Limits, Pipeline, Proposer, stages};
+use leadership::{Leadership, Leading, Limits, Pipeline, stages};
 use overlay::Registry;
 use store::{Action, Change, Draft, State, Step};
 use types::entropy::SeededEntropy;
@@ -34,7 +34,7 @@ const PASSES_MAX: usize = 100_000;
 
 /// A cluster with its leader.
 pub(crate) struct World {
-    proposer: Proposer,
+    leading: Leading,
     pipeline: Pipeline,
     registry: Registry,
     now: Timestamp,
@@ -47,11 +47,15 @@ impl World {
     /// A few nodes and one large network.
     pub(crate) fn new() -> Result<Self> {
         let (state, now) = (State::default(), Timestamp::from_secs(1_000_000));
+        let leadership = Leadership {
+            term: TERM,
+            epoch: 1,
+        };
         let encode = wire::log::encode_transaction;
         let mut world = Self {
             pipeline: Pipeline::new(Arc::new(stages::make), state.clone(), now),
             registry: Registry::new(&state),
-            proposer: Proposer::new(TERM, state, encode, Limits::default()),
+            leading: Leading::new(leadership, state, now, encode, Limits::default()),
             now,
             entropy: SeededEntropy::new(1),
             behind: BTreeSet::new(),
@@ -66,7 +70,7 @@ impl World {
 
     /// The tables.
     pub(crate) fn state(&self) -> &State {
-        self.proposer.head()
+        self.leading.head()
     }
 
     /// Tasks that run.
@@ -81,7 +85,7 @@ impl World {
     ) -> Result<T> {
         let mut draft = Draft::new(self.state(), self.now);
         let done = edit(&mut draft, &mut self.entropy)?;
-        let accepted = self.proposer.accept(draft);
+        let accepted = self.leading.accept(draft);
         accepted.map_err(|large| anyhow!("a write of {} bytes", large.bytes))?;
         self.commit();
         Ok(done)
@@ -146,7 +150,7 @@ impl World {
     fn propose(&mut self, steps: Vec<Step>) {
         let mut steps = steps.into_iter().peekable();
         while steps.peek().is_some() {
-            self.proposer.accept_steps(&mut steps, self.now);
+            self.leading.accept_steps(&mut steps, self.now);
             self.commit();
         }
     }
@@ -155,7 +159,7 @@ impl World {
     fn commit(&mut self) {
         let seen = self.pipeline.head().version();
         for version in seen + 1..=self.state().version() {
-            let Some(done) = self.proposer.commit(TERM, version) else {
+            let Some(done) = self.leading.commit(TERM, version) else {
                 continue;
             };
             for change in &done.commit.changes {
@@ -167,7 +171,7 @@ impl World {
             }
         }
         self.now = self.now.plus(Duration::from_millis(1));
-        let (head, news) = (self.state().clone(), self.proposer.news(seen, usize::MAX));
+        let (head, news) = (self.state().clone(), self.leading.news(seen));
         self.pipeline.catch_up(head, news, self.now);
     }
 }

@@ -1,9 +1,22 @@
-//! Bugs that can be planted in what stands around the cores, or in how they are driven, to prove
-//! that the invariants see them. The cores themselves are always the real ones.
+//! Bugs that can be planted, to prove that the invariants see them: in the source of `leadership`
+//! ([`planted`]), in the plans of the stages ([`spoil()`]), and in how the cores are driven.
 
+pub mod planted;
 mod spoil;
 
-pub use spoil::{is_silent, spoil};
+use std::cell::Cell;
+
+pub use spoil::spoil;
+
+thread_local! {
+    /// A run has one thread, and the product's functions take no bug.
+    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+}
+
+/// Says which bug [`planted`] has on this thread from now on.
+pub fn plant(bug: Option<Bug>) {
+    PLANTED.set(bug);
+}
 
 macro_rules! bugs {
     ($($(#[doc = $text:literal])+ $name:ident,)+) => {
@@ -17,6 +30,10 @@ macro_rules! bugs {
         pub const BUGS: &[Bug] = &[$(Bug::$name,)+];
 
         impl Bug {
+            fn is_planted(self) -> bool {
+                PLANTED.get() == Some(self)
+            }
+
             /// What is wrong, in words.
             pub fn text(self) -> &'static str {
                 match self {

@@ -10,15 +10,6 @@ use types::{Entropy, NetworkId, NodeId, Service, ServiceMode, Task, TaskId, Task
 
 use crate::Bug;
 
-/// Whether a stage plans nothing at all.
-pub fn is_silent(stage: StageKind, bug: Option<Bug>) -> bool {
-    match stage {
-        StageKind::Reaper => bug == Some(Bug::NoReaper),
-        StageKind::Enforcer => bug == Some(Bug::NoEnforcer),
-        _ => false,
-    }
-}
-
 /// Plants a bug in the plan of a stage.
 pub fn spoil(
     stage: StageKind,

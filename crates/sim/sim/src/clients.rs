@@ -4,6 +4,7 @@
 //! no search: a read sees at least the newest version that anybody was told of before it began.
 
 use consensus::{Input, ReadId};
+use leadership::FeedReader;
 use sim_script::params::{MS, SEC};
 use store::Resume;
 
@@ -133,7 +134,7 @@ impl World {
         if version <= watcher.seen {
             return;
         }
-        let news = process.feed.after(watcher.seen, 50);
+        let news = FeedReader::after(watcher.seen).take(&process.feed);
         match news {
             Resume::Compacted => {
                 self.mark("watch is told that it missed something");

@@ -8,11 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus::{
-    Apply, Committed, Config, Consensus, Effects, Input, Member, MessageRefused, Payload, Persist,
-    ProposalId, RaftId, ReadId, Rejected, Removal, RequestId, Role, SnapshotMeta, bootstrap,
+    Apply, Chains, Committed, Config, Consensus, Effects, Input, Member, MessageRefused, Payload,
+    Persist, ProposalId, RaftId, ReadId, Rejected, Removal, RequestId, Role, SnapshotMeta,
+    bootstrap,
 };
 use invariants::Position;
 use leadership::HISTORY_CHANGES_MAX;
+use sim_bugs::planted::{LeaderLifecycle, Leadership};
 use sim_disk::{Disk, changes_members};
 use sim_keys::{Identity, Safe};
 use sim_oracle::hash_of;
@@ -24,7 +26,7 @@ use types::NodeId;
 use crate::bugs::Bug;
 use crate::clock::Clock;
 use crate::damage::StateCopy;
-use crate::leader::{LeadershipId, Leading};
+use crate::leader::Leader;
 use crate::world::{Event, ManagerEvent, TICK, World};
 
 /// How often a full disk is looked at again, as the shell does.
@@ -93,16 +95,12 @@ pub(crate) struct Process {
     /// Whose tables equal these at the same version, unless they came from its own proposals.
     pub(crate) line: Option<u64>,
     pub(crate) feed: History,
-    pub(crate) leadership: Option<Leading>,
-    /// Rises with every leadership of this process.
-    pub(crate) epoch: u64,
-    /// The chain of proposals whose beginning is missing from the log.
-    pub(crate) broken_chain: Option<u64>,
-    pub(crate) waiters: BTreeMap<ProposalId, (LeadershipId, Waiter)>,
+    pub(crate) leadership: Option<Leader>,
+    pub(crate) lifecycle: LeaderLifecycle,
+    pub(crate) chains: Chains,
+    pub(crate) waiters: BTreeMap<ProposalId, (Leadership, Waiter)>,
     /// Reads of clients, and the version that each must see.
     pub(crate) reads: BTreeMap<ReadId, u64>,
-    /// A refused proposal: nothing is proposed before this index is applied.
-    pub(crate) settle: Option<u64>,
     /// A membership change that was asked for, and when.
     pub(crate) changing: Option<(ProposalId, u64)>,
     pub(crate) applied: u64,
@@ -239,11 +237,10 @@ impl World {
             state: state.clone(),
             line: None,
             leadership: None,
-            epoch: 0,
-            broken_chain: None,
+            lifecycle: LeaderLifecycle::default(),
+            chains: Chains::default(),
             waiters: BTreeMap::new(),
             reads: BTreeMap::new(),
-            settle: None,
             changing: None,
             applied,
             waiting: VecDeque::new(),
@@ -391,6 +388,10 @@ impl World {
         let tick = self.hosts[at].clock.stretch(TICK);
         self.schedule(at, tick, ManagerEvent::Tick);
         self.raft(at, Input::Tick);
+        if self.leading(at).is_none() && self.leads(at) {
+            // Room on the disk and what is applied are no part of the status here.
+            self.check_leadership(at);
+        }
         if (self.now / TICK).is_multiple_of(ROLES_TICKS) {
             self.roles(at);
             self.raise_level(at);
@@ -701,7 +702,7 @@ impl World {
         };
         let expected = process.state.version() + 1;
         let leading = process.leadership.as_mut();
-        let own = leading.and_then(|l| l.proposer.commit(term, expected));
+        let own = leading.and_then(|l| l.core.commit(term, expected));
         let (commit, line) = if let Some(done) = own {
             process.state = done.state;
             process.line = None;

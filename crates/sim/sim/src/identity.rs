@@ -188,7 +188,7 @@ impl World {
 
     /// The leader hands out the next certificate of a node, once it is stored.
     pub(crate) fn renew(&mut self, at: usize, link: u64, node: NodeId) {
-        let (clock, now) = (self.clock(at), self.time());
+        let now = self.time();
         let Some(process) = self.process(at) else {
             return;
         };
@@ -211,10 +211,9 @@ impl World {
         let verdict = self.identities.issued.issued(&tables, given, now);
         self.judge(verdict);
         let kept = self.identities.record(new);
-        let Some(leading) = self.leading(at) else {
+        let Some(mut draft) = self.draft(at) else {
             return;
         };
-        let mut draft = Draft::new(leading.proposer.head(), clock);
         let is_current = signs_as_before(&draft, &tables).is_ok();
         self.mark_if(
             !is_current,

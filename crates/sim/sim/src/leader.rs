@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Input, ProposalId, Role};
-use leadership::level::Rise;
+use consensus::{Chains, ProposalId, Role};
+use leadership::member::announced;
 use leadership::stages::{self, StageKind};
-use leadership::{Limits, Pipeline, Proposer};
 use pki::rotation::Rotator;
+use sim_bugs::planted::level::Rise;
+use sim_bugs::planted::{End, Leadership, Leading, Limits, LogStatus, Pipeline};
 use sim_script::params::MS;
 use store::{Draft, Plan, State};
 use types::{Entropy, Timestamp};
@@ -24,16 +25,6 @@ const LIMITS: Limits = Limits {
     plan_actions_max: 20,
 };
 
-/// Pause after a refused proposal.
-const LEADERSHIP_PAUSE: u64 = 200 * MS;
-
-/// One leadership of one process: term and how often the view was begun anew.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LeadershipId {
-    pub(crate) term: u64,
-    pub(crate) epoch: u64,
-}
-
 /// A plan on its way to be proposed.
 #[derive(Debug)]
 pub(crate) struct Planned {
@@ -42,12 +33,12 @@ pub(crate) struct Planned {
 }
 
 /// A manager that leads.
-pub(crate) struct Leading {
-    pub(crate) leadership: LeadershipId,
+pub(crate) struct Leader {
+    pub(crate) leadership: Leadership,
     /// How far the newest transaction was ahead of the clock when the leadership began.
     ahead: Duration,
     pub(crate) since: u64,
-    pub(crate) proposer: Proposer,
+    pub(crate) core: Leading,
     pub(crate) serving: Serving,
     pub(crate) rise: Rise,
     pub(crate) rotator: Rotator,
@@ -78,69 +69,58 @@ impl World {
         clock.until(moment.minus(self.ahead(at)), self.now)
     }
 
-    pub(crate) fn leading(&mut self, at: usize) -> Option<&mut Leading> {
+    pub(crate) fn leading(&mut self, at: usize) -> Option<&mut Leader> {
         self.process(at)?.leadership.as_mut()
     }
 
-    fn leading_in(&mut self, at: usize, epoch: u64) -> Option<&mut Leading> {
+    fn leading_in(&mut self, at: usize, epoch: u64) -> Option<&mut Leader> {
         self.leading(at).filter(|l| l.leadership.epoch == epoch)
     }
 
     /// Begins or ends a leadership as raft says.
     pub(crate) fn check_leadership(&mut self, at: usize) {
-        let bug = self.bug;
+        let has_room = self.hosts[at].full_until <= self.now || self.calm;
         let Some(process) = self.process(at) else {
             return;
         };
         let status = process.consensus.status();
-        let leads = status.role == Role::Leader;
-        let term = status.term;
-        if let Some(leading) = &process.leadership
-            && (!leads || leading.leadership.term != term)
-        {
-            self.end_leadership(at, "deposed");
-        }
-        let Some(process) = self.process(at) else {
-            return;
+        let log = LogStatus {
+            leads: (status.role == Role::Leader).then_some(status.term),
+            ready_term: status.ready_term,
+            applied: process.applied,
+            has_room,
         };
-        let ready = status.ready_term == Some(term) || bug == Some(Bug::LeadTooEarly);
-        let spent = process.epoch > 0 && bug == Some(Bug::LeadOnce);
-        if leads && ready && !spent && process.leadership.is_none() && process.settle.is_none() {
-            self.begin_leadership(at, term);
+        let present = process.leadership.as_ref();
+        if present.is_some_and(|l| l.leadership.is_deposed(&log)) {
+            self.end_leadership(at, &End::Deposed);
+        }
+        if let Some(leadership) = self.process(at).and_then(|p| p.lifecycle.begin(&log)) {
+            self.begin_leadership(at, leadership);
         }
     }
 
-    fn begin_leadership(&mut self, at: usize, term: u64) {
-        let (clock, since) = (self.clock(at), self.now);
-        let status = self.process(at).map(|p| p.consensus.status());
-        let Some(status) = status else { return };
-        let members = self.manager_list(&status.membership);
-        let own = self.hosts[at].node;
+    fn begin_leadership(&mut self, at: usize, leadership: Leadership) {
+        let (clock, since, term) = (self.clock(at), self.now, leadership.term);
+        let (own, managers) = (self.hosts[at].node, announced(&self.log_members(at)));
         let Some(process) = self.process(at) else {
             return;
         };
-        process.epoch += 1;
-        let leadership = LeadershipId {
-            term,
-            epoch: process.epoch,
-        };
-        let state = process.state.clone();
-        let ahead = state.time().since(clock);
-        let now = clock.plus(ahead);
-        let leading = Leading {
+        let (state, encode) = (process.state.clone(), wire::log::encode_transaction);
+        let core = Leading::new(leadership, state.clone(), clock, encode, LIMITS);
+        let now = core.began();
+        process.leadership = Some(Leader {
             leadership,
-            ahead,
+            ahead: now.since(clock),
             since,
-            proposer: Proposer::new(term, state.clone(), wire::log::encode_transaction, LIMITS),
-            serving: Serving::new((term, own), members, &state, now),
+            core,
+            serving: Serving::new((term, own), managers, &state, now),
             rise: Rise::new(crate::upgrades::GRACE),
             rotator: Rotator::default(),
             pipeline: Pipeline::new(Arc::new(stages::make), state, now),
             wake_at: Some(Timestamp::ZERO),
             busy: false,
             due: None,
-        };
-        process.leadership = Some(leading);
+        });
         self.mark_leadership(at);
         self.note(("m", at), term, || format!("leads in term {term}"));
         self.plant(at);
@@ -174,14 +154,18 @@ impl World {
         self.mark_if(ahead, "leadership whose clock is behind the one before");
     }
 
-    pub(crate) fn end_leadership(&mut self, at: usize, why: &str) {
+    pub(crate) fn end_leadership(&mut self, at: usize, why: &End) {
         let Some(process) = self.process(at) else {
             return;
         };
         let Some(leading) = process.leadership.take() else {
             return;
         };
-        if leading.proposer.in_flight() > 0 {
+        if let Some(pause) = process.lifecycle.end(why) {
+            let us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
+            self.schedule(at, us, ManagerEvent::Resume);
+        }
+        if leading.core.in_flight() > 0 {
             self.mark("leadership ended with proposals in flight");
         }
         self.note(("m", at), leading.leadership.term, || {
@@ -190,11 +174,17 @@ impl World {
         self.links_end(leading.serving);
     }
 
+    /// An empty draft on a leader's head, unless too much is in flight.
+    pub(crate) fn draft(&mut self, at: usize) -> Option<Draft> {
+        let clock = self.clock(at);
+        self.leading(at)?.core.draft(clock)
+    }
+
     /// Hands a transaction drafted on the head to the log.
     pub(crate) fn accept(&mut self, at: usize, draft: Draft, waiter: Waiter) -> Option<ProposalId> {
         let leading = self.leading(at)?;
         let leadership = leading.leadership;
-        let data = leading.proposer.accept(draft).ok()?;
+        let data = leading.core.accept(draft).ok()?;
         let waiter = match waiter {
             Waiter::Api { serial, .. } => Waiter::Api {
                 serial,
@@ -208,7 +198,7 @@ impl World {
     fn propose(
         &mut self,
         at: usize,
-        leadership: LeadershipId,
+        leadership: Leadership,
         data: Bytes,
         waiter: Waiter,
     ) -> ProposalId {
@@ -220,16 +210,15 @@ impl World {
         };
         process.waiters.insert(id, (leadership, waiter));
         let chain = Some(leadership.epoch);
-        if process.broken_chain == chain || full {
-            process.broken_chain = chain;
+        if process.chains.is_broken(chain) || full {
+            process.chains.refused(chain);
             self.settle_proposal(at, id, ProposalOutcome::Refused);
             return id;
         }
-        let term = leadership.term;
-        process.consensus.handle(Input::Propose { id, term, data });
-        if process.consensus.has_refused(id) {
-            process.broken_chain = chain;
-        }
+        let proposal = (id, leadership.term, data);
+        process
+            .chains
+            .propose(&mut process.consensus, chain, proposal);
         self.drain_later(at);
         id
     }
@@ -238,7 +227,7 @@ impl World {
     pub(crate) fn proposal_settled(
         &mut self,
         at: usize,
-        leadership: LeadershipId,
+        leadership: Leadership,
         waiter: Waiter,
         outcome: ProposalOutcome,
     ) {
@@ -265,7 +254,7 @@ impl World {
     }
 
     /// The view of a leadership is worthless once a proposal was refused.
-    fn refused(&mut self, at: usize, leadership: LeadershipId) {
+    fn refused(&mut self, at: usize, leadership: Leadership) {
         let bug = self.bug;
         let Some(process) = self.process(at) else {
             return;
@@ -278,26 +267,18 @@ impl World {
             return;
         }
         if bug == Some(Bug::KeepRefusedView) {
-            process.broken_chain = None;
+            process.chains = Chains::default();
             return;
         }
-        process.settle = Some(process.consensus.last_index());
-        self.end_leadership(at, "a proposal was refused");
-        self.schedule(at, LEADERSHIP_PAUSE, ManagerEvent::Resume);
+        self.end_leadership(at, &End::Refused("it had no room, or did not lead".into()));
     }
 
-    /// Leads again once everything that the log did take is applied.
+    /// The pause after a leadership is over.
     pub(crate) fn resume(&mut self, at: usize) {
-        let Some(process) = self.process(at) else {
-            return;
-        };
-        let Some(target) = process.settle else { return };
-        let leads = process.consensus.status().role == Role::Leader;
-        if leads && process.applied < target {
-            return self.schedule(at, 5 * MS, ManagerEvent::Resume);
+        if let Some(process) = self.process(at) {
+            process.lifecycle.resume(process.consensus.last_index());
+            self.check_leadership(at);
         }
-        process.settle = None;
-        self.check_leadership(at);
     }
 
     // The pipeline.
@@ -386,17 +367,10 @@ impl World {
     }
 
     fn pass_ends(&mut self, at: usize) {
-        let (clock, bug) = (self.clock(at), self.bug);
+        let clock = self.clock(at);
         if let Some(leading) = self.leading(at) {
             leading.busy = false;
-            leading.wake_at = match bug {
-                Some(Bug::SleepThroughNews) => leading.pipeline.timer(),
-                _ => leading.pipeline.next_pass(clock),
-            };
-            if bug == Some(Bug::PollAtRest) {
-                let soon = clock.plus(Duration::from_secs(1));
-                leading.wake_at = Some(leading.wake_at.map_or(soon, |wake| wake.min(soon)));
-            }
+            leading.wake_at = leading.pipeline.next_pass(clock);
         }
         self.sleep(at);
     }
@@ -421,14 +395,11 @@ impl World {
     pub(crate) fn propose_plan(
         &mut self,
         at: usize,
-        mut plan: Plan,
+        plan: Plan,
         waiter: impl Fn(()) -> Waiter,
     ) -> Vec<ProposalId> {
-        let (clock, bug) = (self.clock(at), self.bug);
+        let clock = self.clock(at);
         let mut proposals = Vec::new();
-        if bug == Some(Bug::SkipGuards) {
-            plan.steps.iter_mut().for_each(|step| step.guards.clear());
-        }
         let mut steps = plan.steps.into_iter().peekable();
         while steps.peek().is_some() {
             let Some(leading) = self.leading(at) else {
@@ -436,7 +407,7 @@ impl World {
             };
             let (leadership, accepted) = (
                 leading.leadership,
-                leading.proposer.accept_steps(&mut steps, clock),
+                leading.core.accept_steps(&mut steps, clock),
             );
             self.mark_if(!accepted.dropped.is_empty(), "step of a plan dropped");
             for entry in accepted.entries {
@@ -448,9 +419,9 @@ impl World {
     }
 }
 
-// === impl Leading ===
+// === impl Leader ===
 
-impl Leading {
+impl Leader {
     /// What the pipeline has seen, if it has nothing to do about it.
     pub(crate) fn at_rest(&self, clock: Timestamp) -> Option<&State> {
         let waits = self.wake_at.is_none_or(|wake| wake > clock);
@@ -458,16 +429,14 @@ impl Leading {
     }
 
     fn has_news(&self) -> bool {
-        self.proposer.head().version() > self.pipeline.head().version()
+        self.core.head().version() > self.pipeline.head().version()
     }
 
     /// Takes in what changed on the head.
     fn refresh(&mut self, clock: Timestamp) {
-        let news = self
-            .proposer
-            .news(self.pipeline.head().version(), usize::MAX);
+        let news = self.core.news(self.pipeline.head().version());
         self.pipeline
-            .catch_up(self.proposer.head().clone(), news, clock);
+            .catch_up(self.core.head().clone(), news, clock);
     }
 
     /// The next plan of this pass that has steps.
@@ -479,9 +448,6 @@ impl Leading {
     ) -> Option<Planned> {
         loop {
             let stage = self.pipeline.advance()?;
-            if bugs::is_silent(stage, bug) {
-                continue;
-            }
             let mut plan = self.pipeline.plan(clock, rng);
             bugs::spoil(stage, &mut plan, self.pipeline.head(), bug, rng);
             if !plan.steps.is_empty() {

@@ -6,13 +6,13 @@
 use consensus::{
     Input, LogPosition, Member, MemberChange, Membership, ProposalId, RaftId, Removal, Role,
 };
+use leadership::member::announced;
 use leadership::roles;
+use sim_bugs::planted::End;
 use sim_disk::Disk;
 use sim_keys::Safe;
 use sim_script::params::SEC;
 use sim_script::rng::mix;
-use store::Draft;
-use types::node::Membership as Accepted;
 use types::{NodeId, NodeRole};
 
 use crate::bugs::Bug;
@@ -159,14 +159,7 @@ impl World {
             let up = h.process.is_some() && h.paused_until <= self.now;
             !h.gone && !known && up && reaches
         };
-        let may = |h: &&Host| {
-            let node = state.nodes().get(h.node);
-            node.is_some_and(|n| {
-                n.role == NodeRole::Manager
-                    && n.spec.desired_role == NodeRole::Manager
-                    && n.spec.membership == Accepted::Accepted
-            })
-        };
+        let may = |h: &&Host| roles::may_join(state, h.node).is_ok();
         let hosts = self.hosts.iter().filter(asks).filter(may);
         // A node that asks again has lost its log: its old identity is never used again.
         let duties =
@@ -185,11 +178,9 @@ impl World {
     }
 
     fn set_role(&mut self, at: usize, id: NodeId, role: NodeRole) {
-        let clock = self.clock(at);
-        let Some(leading) = self.leading(at) else {
+        let Some(mut draft) = self.draft(at) else {
             return;
         };
-        let mut draft = Draft::new(leading.proposer.head(), clock);
         let followed = control::node::follow_role(&mut draft, id, role);
         if followed.is_ok() && !draft.is_empty() {
             self.accept(at, draft, Waiter::Pipeline);
@@ -214,8 +205,8 @@ impl World {
             });
             self.start_promoted();
         }
-        let list = self.manager_list(members);
         if self.leading(at).is_some() {
+            let list = announced(&self.log_members(at));
             self.feed(at, dispatcher::Input::Managers(list));
         }
     }
@@ -252,7 +243,7 @@ impl World {
 
     /// A manager was removed and knows it: its process ends, and its state is set aside.
     pub(crate) fn manager_leaves(&mut self, at: usize) {
-        self.end_leadership(at, "removed");
+        self.end_leadership(at, &End::Deposed);
         let host = &mut self.hosts[at];
         (host.process, host.gone, host.safe) = (None, true, Safe::default());
         self.mark("a removed manager stops");

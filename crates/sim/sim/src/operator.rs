@@ -134,7 +134,7 @@ impl World {
 
     /// The newest tables of a leader, committed or not.
     pub(crate) fn head(&mut self, at: usize) -> State {
-        let head = self.leading(at).map(|l| l.proposer.head().clone());
+        let head = self.leading(at).map(|l| l.core.head().clone());
         head.unwrap_or_default()
     }
 
@@ -232,11 +232,9 @@ impl World {
 
     /// Drafts a change on the leader's speculative head, and proposes it unless it is refused.
     pub(crate) fn edit(&mut self, at: usize, edit: impl FnOnce(&mut Draft) -> Edited) {
-        let clock = self.clock(at);
-        let Some(leading) = self.leading(at) else {
+        let Some(mut draft) = self.draft(at) else {
             return;
         };
-        let mut draft = Draft::new(leading.proposer.head(), clock);
         if let Err(why) = edit(&mut draft) {
             self.mark("operator refused");
             self.note(("m", at), 40, || format!("refuses an operator: {why}"));
@@ -451,7 +449,7 @@ impl World {
     pub(crate) fn fresh_write(&mut self) -> Option<()> {
         let at = self.leader()?;
         let serial = self.operator.serial;
-        let mut cluster = Cluster::clone(self.leading(at)?.proposer.head().cluster()?);
+        let mut cluster = Cluster::clone(self.leading(at)?.core.head().cluster()?);
         let labels = &mut cluster.spec.annotations.labels;
         labels.insert("fresh".into(), serial.to_string());
         self.edit(at, |draft| {

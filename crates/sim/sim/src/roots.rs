@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use invariants::Verdict;
 use pki::rotation::{Phase, phase};
-use store::Draft;
 
 use crate::host::Waiter;
 use crate::world::World;
@@ -40,7 +39,9 @@ impl World {
         let Some(leading) = process.leadership.as_mut().filter(|_| rotates.is_some()) else {
             return;
         };
-        let mut draft = Draft::new(leading.proposer.head(), clock);
+        let Some(mut draft) = leading.core.draft(clock) else {
+            return;
+        };
         let step = trust.lead((&mut leading.rotator, &process.state), &mut draft, now);
         if let (Ok(ended), false) = (step, draft.is_empty()) {
             self.mark_if(ended == Some(Phase::Reissue), "trust changes to a new root");

@@ -96,6 +96,7 @@ pub fn run_scenario(
     options: &Options,
     show: Option<Show>,
 ) -> Result<RunOutcome, Failure> {
+    crate::bugs::plant(options.bug);
     let mut world = None;
     let went = catch_unwind(AssertUnwindSafe(|| {
         let world = world.insert(World::new(scenario, options.bug));

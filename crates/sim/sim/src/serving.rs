@@ -8,6 +8,8 @@ use dispatcher::{
     Answer, Assignments, BatchId, BatchOutcome, CallError, CallId, Dispatcher, Effect, Input,
     LeaderInfo, Manager, OpenSession, StreamId,
 };
+use leadership::FeedReader;
+use sim_bugs::planted::Leadership;
 use sim_script::params::MS;
 use store::{Resume, State};
 use types::{NodeId, Timestamp};
@@ -16,11 +18,7 @@ use crate::agent::{ToAgent, ToManager};
 use crate::bugs::Bug;
 use crate::host::{self, Waiter};
 use crate::identity;
-use crate::leader::LeadershipId;
 use crate::world::{Event, ManagerEvent, World};
-
-/// Commits handed to the dispatcher at a time.
-const NEWS_COMMITS_MAX: usize = 256;
 
 /// One agent's connection.
 struct Link {
@@ -39,7 +37,7 @@ enum Call {
 pub(crate) struct Serving {
     core: Dispatcher,
     view: State,
-    seen: u64,
+    reader: FeedReader,
     news_due: bool,
     alarm: Option<u64>,
     links: BTreeMap<u64, Link>,
@@ -67,7 +65,7 @@ impl Serving {
         Self {
             core: Dispatcher::new(leader_info, view, now),
             view: view.clone(),
-            seen: view.version(),
+            reader: FeedReader::after(view.version()),
             news_due: false,
             alarm: None,
             links: BTreeMap::new(),
@@ -86,18 +84,6 @@ impl Serving {
 }
 
 impl World {
-    /// The managers as agents are told of them.
-    pub(crate) fn manager_list(&self, members: &consensus::Membership) -> Arc<[Manager]> {
-        let known = members.members.keys();
-        let hosts = known.filter_map(|id| self.hosts.get(host::index(*id)));
-        let one = |h: &host::Host| Manager {
-            node: h.node,
-            addr: h.addr(),
-            weight: dispatcher::limits::MANAGER_WEIGHT,
-        };
-        hosts.map(one).collect()
-    }
-
     fn serving(&mut self, at: usize, epoch: u64) -> Option<&mut Serving> {
         let leading = self.leading(at)?;
         (leading.leadership.epoch == epoch).then_some(&mut leading.serving)
@@ -130,18 +116,17 @@ impl World {
         };
         let serving = &mut leading.serving;
         serving.news_due = false;
-        let (news, state) = if bug == Some(Bug::ShowSpeculation) {
-            let head = leading.proposer.head().clone();
-            (leading.proposer.news(serving.seen, NEWS_COMMITS_MAX), head)
-        } else {
-            (feed.after(serving.seen, NEWS_COMMITS_MAX), committed)
-        };
-        serving.view = state;
-        match news {
+        if bug == Some(Bug::ShowSpeculation) {
+            serving.view = leading.core.head().clone();
+            return self.feed(at, Input::Resync);
+        }
+        if serving.reader.seen() == committed.version() {
+            return;
+        }
+        serving.view = committed;
+        match serving.reader.take(feed) {
             Resume::Commits(commits) => {
-                let Some(last) = commits.last() else { return };
-                serving.seen = last.version;
-                let more = serving.seen < serving.view.version();
+                let more = serving.reader.seen() < serving.view.version();
                 for commit in commits {
                     self.feed(at, Input::Committed(commit));
                 }
@@ -149,10 +134,7 @@ impl World {
                     self.schedule_news(at);
                 }
             }
-            Resume::Compacted => {
-                serving.seen = serving.view.version();
-                self.feed(at, Input::Resync);
-            }
+            Resume::Compacted => self.feed(at, Input::Resync),
         }
     }
 
@@ -289,7 +271,7 @@ impl World {
     pub(crate) fn batch_settled(
         &mut self,
         at: usize,
-        leadership: LeadershipId,
+        leadership: Leadership,
         batch: BatchId,
         outcome: host::ProposalOutcome,
     ) {

@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use leadership::level::{self, Support};
+use sim_bugs::planted::level::{self, Support};
 use sim_script::params::SEC;
 use sim_script::rng::mix;
-use store::{Draft, Step};
+use store::Step;
 use types::level::{NEWEST, OLDEST};
 
-use crate::bugs::Bug;
 use crate::host::{Host, Waiter, index};
 use crate::world::World;
 
@@ -43,10 +42,9 @@ impl World {
         }
         let support = |member: &Host| {
             let answers = member.process.is_some() && !self.cut.contains(&(member.at, at));
-            let guess = (self.bug == Some(Bug::RaisePastSilence)).then_some(NEWEST);
             Support {
                 node: member.node,
-                level_max: answers.then_some(member.level_max).or(guess),
+                level_max: answers.then_some(member.level_max),
             }
         };
         let membership = process.consensus.status().membership;
@@ -56,8 +54,9 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        if let Some(raise) = leading.rise.look(leading.proposer.head(), &members, clock) {
-            let mut draft = Draft::new(leading.proposer.head(), clock);
+        if let Some(raise) = leading.rise.look(leading.core.head(), &members, clock)
+            && let Some(mut draft) = leading.core.draft(clock)
+        {
             draft
                 .add(Step::unguarded(raise))
                 .expect("U1: the next level fits");
@@ -69,11 +68,11 @@ impl World {
 
     /// A joiner that is refused for its age comes again with the newer program.
     pub(crate) fn admit(&mut self, at: usize, joiner: usize) {
-        let (known, bug) = (self.hosts[joiner].level_max, self.bug);
+        let known = self.hosts[joiner].level_max;
         let refused = self
             .leading(at)
-            .is_some_and(|l| level::admit(l.proposer.head(), known).is_err());
-        if refused && bug != Some(Bug::AdmitAnyProgram) {
+            .is_some_and(|l| level::admit(l.core.head(), known).is_err());
+        if refused {
             self.mark("a program is too old to join");
             self.hosts[joiner].level_max = NEWEST;
         }

@@ -15,10 +15,11 @@ use types::{ClusterId, NodeId, NodeRole, Timestamp, defaults};
 
 use crate::agent::{Agent, ToAgent, ToManager};
 use crate::bugs::Bug;
+use crate::bugs::planted::Leadership;
 use crate::clients::Clients;
 use crate::clock::Clock;
 use crate::host::{Host, ProposalOutcome, Waiter};
-use crate::leader::{LeadershipId, Planned};
+use crate::leader::Planned;
 use crate::link::Packet;
 use crate::operator::Operator;
 use crate::queue::Queue;
@@ -91,7 +92,7 @@ pub(crate) enum ManagerEvent {
     /// The dispatcher's alarm.
     Alarm(u64),
     /// A proposal ended.
-    Settled(LeadershipId, Waiter, ProposalOutcome),
+    Settled(Leadership, Waiter, ProposalOutcome),
     /// A stream took its last message.
     Taken(u64, dispatcher::StreamId),
 }

@@ -19,6 +19,7 @@ use dispatcher::{
 };
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use leadership::member::announced;
 use store::{Change, State};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
@@ -37,9 +38,6 @@ const CALLS_QUEUE: usize = 1_024;
 
 /// How often the managers are looked at, beside every change: their list, and which are silent.
 const MANAGERS_PERIOD: std::time::Duration = std::time::Duration::from_secs(1);
-
-/// Weight of every manager in the list agents choose from (SwarmKit's value).
-const MANAGER_WEIGHT: i64 = 10;
 
 type SessionOut = mpsc::Sender<Result<api::SessionMessage, Status>>;
 type AssignmentsOut = mpsc::Sender<Result<api::AssignmentsMessage, Status>>;
@@ -116,9 +114,10 @@ impl DispatchApi {
         leadership: Leadership,
         own: NodeId,
     ) {
-        Owner::new(ledger, managers, leadership, own)
-            .run(calls)
-            .await;
+        if let Some(clock) = ledger.clock(leadership) {
+            let owner = Owner::new(ledger, managers, (leadership, clock), own);
+            owner.run(calls).await;
+        }
     }
 }
 
@@ -139,14 +138,7 @@ impl Managers {
     fn look(&self) -> (Arc<[Manager]>, BTreeSet<NodeId>) {
         let members = self.quorum.members();
         let silent = members.iter().filter(|m| !m.reachable && !m.leader);
-        let silent = silent.map(|m| m.node_id).collect();
-        let voters = members.into_iter().filter(|m| m.voter);
-        let list = voters.map(|m| Manager {
-            node: m.node_id,
-            addr: m.addr,
-            weight: MANAGER_WEIGHT,
-        });
-        (list.collect(), silent)
+        (announced(&members), silent.map(|m| m.node_id).collect())
     }
 }
 
@@ -190,10 +182,13 @@ struct Owner {
 }
 
 impl Owner {
-    fn new(ledger: Arc<Ledger>, members: Managers, leadership: Leadership, own: NodeId) -> Self {
+    fn new(
+        ledger: Arc<Ledger>,
+        members: Managers,
+        (leadership, clock): (Leadership, Steady),
+        own: NodeId,
+    ) -> Self {
         let (view, cursor) = ledger.subscribe();
-        // As the time of the leadership: what waits for a moment compares it with what was stamped.
-        let clock = Steady::from(view.time());
         let leader_info = LeaderInfo {
             term: leadership.term,
             node: own,

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use leadership::stages::{Stage, StageKind};
 use replica::{
     Applied, Config, PeerReports, Peers, Replica, RestoreError, SnapshotSource, StateMachine,
-    Storage,
+    Storage, SystemThreads, ThreadWork,
 };
 use storage::SnapshotFile;
 use store::{Action, Change, Plan, State, Step, Transaction};
@@ -37,6 +37,17 @@ impl Peers for Nobody {
     fn send_snapshot(&self, _: RaftId, _: Message, _: SnapshotFile) {}
     fn tell_removed(&self, _: RaftId) {}
     fn close(&self) {}
+}
+
+/// Tasks in place of threads, so that all go by the test's clock.
+#[derive(Debug)]
+struct Tasks;
+
+impl Threads for Tasks {
+    fn spawn(&self, _: &str, work: ThreadWork) -> io::Result<()> {
+        tokio::spawn(work);
+        Ok(())
+    }
 }
 
 /// Keeps what is in the log from being applied.
@@ -104,7 +115,7 @@ struct Alone {
 }
 
 impl Alone {
-    fn start(threads: Threads, stages: Arc<MakeStages>) -> Self {
+    fn start(threads: Arc<dyn Threads>, stages: Arc<MakeStages>) -> Self {
         let raft = Arc::new(Raft::default());
         let ahead = Arc::new(AtomicU64::new(0));
         let (clock, set) = (Steady::at(START), ahead.clone());
@@ -116,7 +127,7 @@ impl Alone {
             tables(NodeId::MIN),
             Box::new(raft.clone()),
             wire::log::encode_transaction,
-            Box::new(wall),
+            Arc::new(wall),
         );
         let (machine, membership) = Machine::new(ledger.clone());
         let barrier = Arc::new(Barrier::default());
@@ -128,7 +139,7 @@ impl Alone {
             addr: "m:1".into(),
         };
         let mut config = Config::new(id, 1);
-        config.threads = threads;
+        config.threads = threads.clone();
         let storage = Storage::open(dir.path(), id, &Default::default()).unwrap();
         let machine = Held(machine, barrier.clone());
         let handle =
@@ -144,7 +155,7 @@ impl Alone {
             dispatch: DispatchApi::new(),
             logs: LogBroker::new(ledger.clone()),
             stages,
-            threads: Threads::Own,
+            threads,
             own,
             advertise_addr: founder.addr,
             moved: addresses,
@@ -196,7 +207,7 @@ async fn no_leadership_begins_over_what_one_that_lost_a_part_has_in_flight() {
         let stage: Box<dyn Stage> = Box::new(Fragile(panicked.clone()));
         vec![stage]
     };
-    let mut alone = Alone::start(Threads::Own, Arc::new(stages));
+    let mut alone = Alone::start(Arc::new(SystemThreads), Arc::new(stages));
     alone.leaderships(true).await;
     alone.barrier.set(true);
     let extension = Extension {
@@ -224,7 +235,7 @@ async fn no_leadership_begins_over_what_one_that_lost_a_part_has_in_flight() {
 #[tokio::test(start_paused = true)]
 async fn a_leadership_that_began_with_a_clock_behind_ends_and_the_next_goes_by_the_right_time() {
     let stages = |_: &State, _: Timestamp| Vec::<Box<dyn Stage>>::new();
-    let mut alone = Alone::start(Threads::Callers, Arc::new(stages));
+    let mut alone = Alone::start(Arc::new(Tasks), Arc::new(stages));
     alone.leaderships(true).await;
     let first = alone.ledger.leadership().unwrap();
     let night = Duration::from_secs(8 * 3_600);
@@ -261,7 +272,10 @@ async fn no_leadership_begins_while_there_is_no_room_on_the_disk() {
         })
     };
     let (told, mut status) = watch::channel(leads(Disk::Full));
-    assert_eq!(ready_term(&mut status).now_or_never(), None);
+    let mut lifecycle = LeaderLifecycle::default();
+    let early = next_leadership(&mut status, &mut lifecycle).now_or_never();
+    assert_eq!(early, None);
     told.send_replace(leads(Disk::Ok));
-    assert_eq!(ready_term(&mut status).await, Some(3));
+    let begun = next_leadership(&mut status, &mut lifecycle).await;
+    assert_eq!(begun.map(|l| l.term), Some(3));
 }

@@ -1,10 +1,11 @@
 //! Tests of the ledger with a log that commits when told to.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use store::ApplyError;
 use tokio::sync::oneshot;
-use types::{Annotations, Extension, ExtensionId, Meta};
+use types::{Annotations, Extension, ExtensionId, Meta, Timestamp};
 
 use leadership::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 use store::{Action, Step};
@@ -371,7 +372,7 @@ fn with_clock() -> (Arc<Ledger>, Arc<AtomicU64>) {
         clock.now().plus(ahead)
     };
     let log = Box::new(Arc::new(HeldLog::default()));
-    let ledger = Ledger::with_clock(State::default(), log, |_| Bytes::new(), Box::new(wall));
+    let ledger = Ledger::with_clock(State::default(), log, |_| Bytes::new(), Arc::new(wall));
     (ledger, ahead)
 }
 
@@ -386,7 +387,7 @@ async fn a_clock_that_is_set_wrong_for_a_moment_is_not_followed() {
     let hour = Duration::from_secs(3_600);
     assert!(tokio::time::timeout(hour, &mut behind).await.is_err());
     ahead.store(8 * 3_600, Ordering::Relaxed);
-    let moment = CLOCK_PERIOD * (BEHIND_LOOKS - 1);
+    let moment = Duration::from_secs(50);
     assert!(tokio::time::timeout(moment, &mut behind).await.is_err());
     ahead.store(0, Ordering::Relaxed);
     assert!(tokio::time::timeout(hour, &mut behind).await.is_err());

@@ -1,14 +1,18 @@
-//! How drafts and plans become log entries: the head of the tables, and what is in flight.
+//! What a leadership holds: its time, the head of the tables and what is in flight; and how drafts
+//! and plans become log entries.
 //!
 //! The caller hands the entries to the log in the order in which it gets them.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 use store::{
     Action, Commitment, Draft, Dropped, History, Resume, Speculative, State, Step, Transaction,
 };
 use types::Timestamp;
+
+use crate::lifecycle::Leadership;
 
 /// Changes kept for readers of the feeds: some six of the largest transactions, or seconds of
 /// small ones, which no healthy reader lags. One that does reads afresh. Each change keeps an
@@ -30,6 +34,16 @@ const PLANNED_CHANGES_MAX: usize = HISTORY_CHANGES_MAX / 4;
 /// Largest transaction (SwarmKit's number). The log takes entries of 2 MiB; one that it refused
 /// would end the leadership, so none is handed to it.
 pub const TRANSACTION_BYTES_MAX: usize = 3 << 19;
+
+/// A leadership that is further behind the machine's clock than this began with a wrong one.
+const BEHIND_MAX: Duration = Duration::from_secs(60);
+
+/// How often the time of a leadership is compared with the machine's clock.
+pub const CLOCK_PERIOD: Duration = Duration::from_secs(10);
+
+/// How often in a row it must be behind: the time of the tables never goes back, so a clock that
+/// somebody sets wrong is to be set right before they follow it.
+const BEHIND_LOOKS: u32 = 6;
 
 /// Writes a transaction as a log entry.
 pub type Encode = fn(&Transaction) -> Bytes;
@@ -69,8 +83,33 @@ pub struct Accepted {
     pub too_large: Vec<usize>,
 }
 
+/// What a draft was made on. An answer that changes nothing, such as a refusal, holds only once
+/// all of that is committed.
+#[derive(Debug, Clone, Copy)]
+pub struct Basis {
+    /// Who made it.
+    pub leadership: Leadership,
+    /// Version of the head, everything in flight included.
+    version: u64,
+}
+
+impl Basis {
+    /// Whether all of it is committed, given the `present` leadership and the `committed` version;
+    /// `None` while that is open. Versions of another leadership say nothing.
+    pub fn is_committed(&self, present: Option<Leadership>, committed: u64) -> Option<bool> {
+        match present == Some(self.leadership) {
+            true => (committed >= self.version).then_some(true),
+            false => Some(false),
+        }
+    }
+}
+
 /// The tables as one leadership has proposed them.
-pub struct Proposer {
+pub struct Leading {
+    leadership: Leadership,
+    began: Timestamp,
+    /// Looks in a row that found its time behind the machine's clock.
+    behind: u32,
     view: Speculative,
     feed: History,
     /// Sizes of what is in flight, oldest first, and their sum.
@@ -82,13 +121,22 @@ pub struct Proposer {
     limits: Limits,
 }
 
-impl Proposer {
-    /// Begins on tables that hold everything in the log.
-    pub fn new(term: u64, state: State, encode: Encode, limits: Limits) -> Self {
+impl Leading {
+    /// Begins on tables that hold everything in the log, when the machine's clock shows `wall`.
+    pub fn new(
+        leadership: Leadership,
+        state: State,
+        wall: Timestamp,
+        encode: Encode,
+        limits: Limits,
+    ) -> Self {
         assert!(limits.plan_actions_max > 0, "plans make progress");
         Self {
+            leadership,
+            began: wall.max(state.time()),
+            behind: 0,
             feed: History::new(state.version(), HISTORY_CHANGES_MAX),
-            view: Speculative::new(term, state),
+            view: Speculative::new(leadership.term, state),
             sizes: VecDeque::new(),
             bytes: 0,
             changes: 0,
@@ -97,19 +145,38 @@ impl Proposer {
         }
     }
 
+    /// Which leadership it is.
+    pub fn leadership(&self) -> Leadership {
+        self.leadership
+    }
+
+    /// Where its time begins; from there it runs steadily. It goes on from that of the leadership
+    /// before, or what waits for a moment would wait for this machine's clock to catch up as well.
+    pub fn began(&self) -> Timestamp {
+        self.began
+    }
+
+    /// Compares its time with the machine's clock, every [`CLOCK_PERIOD`]. Returns whether it has
+    /// been far behind for a while: the clock was wrong when it began and is right now, or the
+    /// machine slept. It has to end then, and the next one begins at the time of the clock.
+    pub fn is_behind(&mut self, now: Timestamp, wall: Timestamp) -> bool {
+        self.behind = match wall.since(now) > BEHIND_MAX {
+            true => self.behind + 1,
+            false => 0,
+        };
+        self.behind >= BEHIND_LOOKS
+    }
+
     /// Committed state plus everything in flight.
     pub fn head(&self) -> &State {
         self.view.head()
     }
 
-    /// Up to `commits_max` commits that follow version `seen` on the way to the head.
-    pub fn news(&self, seen: u64, commits_max: usize) -> Resume {
-        self.feed.after(seen, commits_max)
-    }
-
-    /// Nobody will ask for news up to version `seen` any more.
-    pub fn forget_news(&mut self, seen: u64) {
+    /// The commits that follow version `seen` on the way to the head. The pipeline alone asks, so
+    /// what it has seen is forgotten.
+    pub fn news(&mut self, seen: u64) -> Resume {
         self.feed.forget(seen);
+        self.feed.after(seen, usize::MAX)
     }
 
     /// Transactions that are not committed yet.
@@ -117,9 +184,18 @@ impl Proposer {
         self.view.in_flight()
     }
 
-    /// Whether a client's write may be drafted.
-    pub fn has_room_for_writes(&self) -> bool {
-        self.in_flight() < IN_FLIGHT_MAX && self.bytes < IN_FLIGHT_BYTES_MAX
+    /// What a draft would be made on now.
+    pub fn basis(&self) -> Basis {
+        Basis {
+            leadership: self.leadership,
+            version: self.head().version(),
+        }
+    }
+
+    /// An empty draft on the head, for a client's write; `None` while too much is in flight.
+    pub fn draft(&self, now: Timestamp) -> Option<Draft> {
+        let has_room = self.in_flight() < IN_FLIGHT_MAX && self.bytes < IN_FLIGHT_BYTES_MAX;
+        has_room.then(|| Draft::new(self.head(), now))
     }
 
     /// Whether the pipeline may plan on. It leaves half of the room to clients.

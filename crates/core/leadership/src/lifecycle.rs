@@ -1,0 +1,175 @@
+//! When a leadership begins and ends.
+//!
+//! One begins when this manager leads, has applied everything before its term and has room on its
+//! disk. One that ends while the manager still leads leaves entries behind that nobody holds any
+//! more, so the next waits until those are applied.
+
+use std::time::Duration;
+
+/// Pause after a leadership that ended by itself, so that trouble does not spin.
+pub const LEADERSHIP_PAUSE: Duration = Duration::from_millis(200);
+
+/// One leadership over the tables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Leadership {
+    /// Term of the replicated log.
+    pub term: u64,
+    /// Rises with every leadership of a process: there may be several in a term.
+    pub epoch: u64,
+}
+
+/// What a manager's member of the log says of itself.
+#[derive(Debug, Clone, Copy)]
+pub struct LogStatus {
+    /// The term in which it leads, if it does.
+    pub leads: Option<u64>,
+    /// The term before which it has applied everything, as its leader.
+    pub ready_term: Option<u64>,
+    /// Index of the last entry that it has applied.
+    pub applied: u64,
+    /// Whether its disk takes entries.
+    pub has_room: bool,
+}
+
+/// Why a leadership ended.
+#[derive(Debug, thiserror::Error)]
+pub enum End {
+    /// Another manager leads, or none does.
+    #[error("this manager no longer leads")]
+    Deposed,
+    /// The log refused a proposal, so the head is worthless.
+    #[error("the log refused a proposal: {0}")]
+    Refused(String),
+    /// The leadership began with a clock that was behind.
+    #[error("the clock of this machine was set forward, or the machine slept")]
+    Behind,
+    /// A part ended although it never should.
+    #[error("{0} ended by itself")]
+    Lost(&'static str),
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Following,
+    Leading,
+    /// Proposals of the last leadership may still be on their way into the log.
+    Pausing,
+    /// They are in it up to this index.
+    Settling(u64),
+}
+
+/// The leaderships of one process, one after the other.
+#[derive(Debug, Default)]
+pub struct LeaderLifecycle {
+    epoch: u64,
+    phase: Phase,
+}
+
+impl Leadership {
+    /// Whether the log says that it is over.
+    pub fn is_deposed(self, log: &LogStatus) -> bool {
+        log.leads != Some(self.term)
+    }
+}
+
+impl End {
+    /// Whether leadership is given away: better than to live on without a part.
+    pub fn gives_way(&self) -> bool {
+        matches!(self, Self::Lost(_))
+    }
+}
+
+impl LeaderLifecycle {
+    /// Begins a leadership, if one may begin. To be asked whenever the status changes.
+    pub fn begin(&mut self, log: &LogStatus) -> Option<Leadership> {
+        if let Phase::Settling(last) = self.phase
+            && (log.applied >= last || log.leads.is_none())
+        {
+            self.phase = Phase::Following;
+        }
+        let term = log.leads?;
+        let is_ready = log.ready_term == Some(term);
+        // Without room the first write would end it.
+        if self.phase != Phase::Following || !is_ready || !log.has_room {
+            return None;
+        }
+        (self.phase, self.epoch) = (Phase::Leading, self.epoch + 1);
+        let epoch = self.epoch;
+        Some(Leadership { term, epoch })
+    }
+
+    /// Ends the present leadership. Returns the pause after which [`Self::resume`] is due, if any.
+    pub fn end(&mut self, why: &End) -> Option<Duration> {
+        assert_eq!(self.phase, Phase::Leading, "what ends has begun");
+        let (phase, pause) = match why {
+            End::Deposed => (Phase::Following, None),
+            End::Refused(_) | End::Behind | End::Lost(_) => {
+                (Phase::Pausing, Some(LEADERSHIP_PAUSE))
+            }
+        };
+        self.phase = phase;
+        pause
+    }
+
+    /// The pause is over. All that was proposed is refused by now, or in the log up to `last`.
+    pub fn resume(&mut self, last: u64) {
+        assert_eq!(self.phase, Phase::Pausing, "one end has one pause");
+        self.phase = Phase::Settling(last);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const READY: LogStatus = LogStatus {
+        leads: Some(3),
+        ready_term: Some(3),
+        applied: 7,
+        has_room: true,
+    };
+
+    fn with(change: impl FnOnce(&mut LogStatus)) -> LogStatus {
+        let mut status = READY;
+        change(&mut status);
+        status
+    }
+
+    #[test]
+    fn a_leadership_needs_a_leader_that_has_caught_up_and_has_room() {
+        let mut lifecycle = LeaderLifecycle::default();
+        assert_eq!(lifecycle.begin(&with(|s| s.leads = None)), None);
+        assert_eq!(lifecycle.begin(&with(|s| s.ready_term = Some(2))), None);
+        assert_eq!(lifecycle.begin(&with(|s| s.has_room = false)), None);
+        let first = lifecycle.begin(&READY).unwrap();
+        assert_eq!(lifecycle.begin(&READY), None, "one at a time");
+        assert!(!first.is_deposed(&with(|s| s.has_room = false)));
+        assert!(first.is_deposed(&with(|s| s.leads = Some(4))));
+        assert_eq!(lifecycle.end(&End::Deposed), None);
+        assert!(lifecycle.begin(&READY) > Some(first));
+    }
+
+    #[test]
+    fn after_an_end_of_its_own_the_next_waits_for_what_the_log_took() {
+        for why in [End::Refused(String::new()), End::Behind, End::Lost("")] {
+            let mut lifecycle = LeaderLifecycle::default();
+            let first = lifecycle.begin(&READY);
+            assert_eq!(lifecycle.end(&why), Some(LEADERSHIP_PAUSE));
+            assert_eq!(lifecycle.begin(&READY), None);
+            lifecycle.resume(9);
+            assert_eq!(lifecycle.begin(&with(|s| s.applied = 8)), None);
+            assert!(lifecycle.begin(&with(|s| s.applied = 9)) > first);
+        }
+    }
+
+    #[test]
+    fn who_is_deposed_meanwhile_does_not_wait_for_entries_that_may_be_replaced() {
+        let mut lifecycle = LeaderLifecycle::default();
+        lifecycle.begin(&READY);
+        lifecycle.end(&End::Behind);
+        lifecycle.resume(9);
+        assert_eq!(lifecycle.begin(&with(|s| s.leads = None)), None);
+        assert!(lifecycle.begin(&READY).is_some());
+    }
+}

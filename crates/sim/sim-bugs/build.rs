@@ -1,0 +1,79 @@
+//! Plants bugs in the source of `leadership`, for the module `planted`. The product has no switch
+//! for them, and a line that was rewritten there fails this build until its bug is planted anew.
+
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+
+const SOURCE: &str = "../../core/leadership/src";
+
+/// The modules that are taken; the others are used as they are.
+const MODULES: [&str; 4] = ["leading", "level", "lifecycle", "pipeline"];
+
+const STAGE_PLANS: &str = "self.stages[self.turns - 1].plan(&self.head, now, entropy)";
+
+/// When a bug acts, an expression that stands once in those modules, and what stands there then.
+const MUTATIONS: [(&str, &str, &str); 9] = [
+    (
+        "LeadTooEarly.is_planted()",
+        "log.ready_term == Some(term)",
+        "true",
+    ),
+    (
+        "LeadOnce.is_planted()",
+        "self.phase != Phase::Following",
+        "self.epoch > 0",
+    ),
+    (
+        "SkipGuards.is_planted()",
+        "draft.add(step)",
+        "draft.add(Step::together(step.actions))",
+    ),
+    (
+        "SleepThroughNews.is_planted()",
+        "self.head.version() == self.began",
+        "true",
+    ),
+    (
+        "PollAtRest.is_planted()",
+        "plan.wake_at",
+        "plan.wake_at.into_iter().chain([now.plus(std::time::Duration::from_secs(1))]).min()",
+    ),
+    (
+        "NoReaper.is_planted() && self.stages[self.turns - 1].kind() == StageKind::Reaper",
+        STAGE_PLANS,
+        "Plan::default()",
+    ),
+    (
+        "NoEnforcer.is_planted() && self.stages[self.turns - 1].kind() == StageKind::Enforcer",
+        STAGE_PLANS,
+        "Plan::default()",
+    ),
+    (
+        "RaisePastSilence.is_planted()",
+        "member.level_max < Some(next)",
+        "member.level_max.is_some_and(|known| known < next)",
+    ),
+    ("AdmitAnyProgram.is_planted()", "level > known", "false"),
+];
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let mut code = String::new();
+    for module in MODULES {
+        let path = format!("{SOURCE}/{module}.rs");
+        println!("cargo::rerun-if-changed={path}");
+        let text = fs::read_to_string(&path)?;
+        let product = text.split("#[cfg(test)]").next().unwrap_or_default();
+        let product = product.replace("crate::", "super::");
+        code.push_str(&format!("pub mod {module} {{\n{product}}}\n"));
+    }
+    for (when, right, wrong) in MUTATIONS {
+        if code.matches(right).count() != 1 {
+            return Err(format!("{when}: `{right}` does not stand once in {SOURCE}").into());
+        }
+        let either = format!("(if crate::Bug::{when} {{ {wrong} }} else {{ {right} }})");
+        code = code.replace(right, &either);
+    }
+    let out = std::env::var("OUT_DIR")?;
+    Ok(fs::write(Path::new(&out).join("planted.rs"), code)?)
+}
