@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use store::{Change, State};
+use template::spec::{TemplateContext, expand_text};
 use types::naming::STACK_LABEL;
 use types::network::plain_address;
 use types::network_status;
-use types::template::{TemplateContext, expand_text};
 use types::{
     Attachment, Network, NetworkId, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp,
 };

@@ -27,7 +27,6 @@ pub mod standalone;
 pub mod state;
 pub mod subnet;
 pub mod task;
-pub mod template;
 pub mod time;
 pub mod timers;
 pub mod volume;

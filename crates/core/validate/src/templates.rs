@@ -1,31 +1,28 @@
 //! Templates that nodes would reject are refused here, before a task is stopped for one that cannot
-//! start. Our nodes know a part of Go's templates, stock engines all of them.
+//! start. Our nodes know most of Go's templates, stock engines all of them.
 
 use std::collections::BTreeSet;
 
 use store::State;
-use types::template::{Lookup, TemplateContext, TemplateError, expand_payload, expand_text};
-use types::{ContainerSpec, Driver, Labels, ServiceSpec};
+use template::spec::{Lookup, TemplateContext, TemplateError, expand_payload, expand_text};
+use types::{Annotations, ContainerSpec, Driver, ServiceSpec};
 
 use crate::container::PATH;
 use crate::problem::Check;
 
-/// What an action of a stock engine may begin with: Go's keywords and functions, and SwarmKit's.
-const GO_WORDS: &str = "and block break call config continue define else end env eq false ge gt \
-    html if index join js le len lt ne nil not or print printf println range secret slice \
-    template true urlquery with";
+/// Stands for a text that only a node knows. It is long, so that any part of it can be taken.
+const SOME_TEXT: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 /// How to keep the template of another program.
 const AS_TEXT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
 
 /// Expands what nodes expand, with the labels that the service has. What only stock engines know
 /// passes here; see [`check_supported`].
-pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, labels: &Labels) {
-    let facts = facts(labels);
+pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: &Annotations) {
+    let facts = facts(service);
     each_template(spec, |path, text| match expand_text(text, &facts) {
-        Err(TemplateError::Unsupported(expression)) if !expression.is_empty() => {}
+        Ok(_) | Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
         Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
-        Ok(_) => {}
     });
 }
 
@@ -45,16 +42,14 @@ pub(crate) fn check_supported(
         each_template(stored, |_, text| _ = known.insert(text));
         each_file(view, stored, |_, text| _ = known.insert(text));
     }
-    let facts = facts(&spec.annotations.labels);
+    let facts = facts(&spec.annotations);
     let on_stock_engine = std::cell::LazyCell::new(may_run_on_stock_engine);
-    let is_rejected = |error: &TemplateError, text: &str| match error {
-        TemplateError::Unsupported(action) if !is_go(action, text) => true,
-        _ => !*on_stock_engine,
-    };
+    let is_rejected =
+        |error: &TemplateError| matches!(error, TemplateError::Undefined(_)) || !*on_stock_engine;
     each_template(container, |path, text| {
         if !known.contains(text)
             && let Err(error) = expand_text(text, &facts)
-            && is_rejected(&error, text)
+            && is_rejected(&error)
         {
             check.fail(
                 path,
@@ -65,7 +60,7 @@ pub(crate) fn check_supported(
     each_file(view, container, |(kind, name), text| {
         if !known.contains(text)
             && let Err(error) = expand_payload(text, &facts, &Anything)
-            && is_rejected(&error, text)
+            && is_rejected(&error)
         {
             // The error quotes the template.
             let why = match kind {
@@ -80,21 +75,23 @@ pub(crate) fn check_supported(
     });
 }
 
-/// Whether Go may read an action of a template: it begins with no unknown function or variable.
-fn is_go(action: &str, template: &str) -> bool {
-    let mut words = action.split(|c: char| !c.is_alphanumeric() && !"$_".contains(c));
-    let first = words.next().unwrap_or_default();
-    match first.chars().next() {
-        Some('$') => first == "$" || template.contains(":="),
-        Some(c) if c.is_alphabetic() => GO_WORDS.split(' ').any(|word| word == first),
-        _ => true,
-    }
-}
-
-fn facts(labels: &Labels) -> TemplateContext {
+/// The facts of a first task.
+fn facts(service: &Annotations) -> TemplateContext {
+    let some = || SOME_TEXT.to_owned();
     TemplateContext {
-        service_labels: labels.clone(),
-        ..TemplateContext::default()
+        service_id: some(),
+        // A service may get its name later.
+        service_name: Some(service.name.clone())
+            .filter(|name| !name.is_empty())
+            .unwrap_or_else(some),
+        service_labels: service.labels.clone(),
+        node_id: some(),
+        node_hostname: some(),
+        node_os: some(),
+        node_architecture: some(),
+        task_id: some(),
+        task_name: some(),
+        task_slot: "1".to_owned(),
     }
 }
 
@@ -103,7 +100,7 @@ struct Anything;
 
 impl Lookup for Anything {
     fn lookup(&self, _: &str, _: &str) -> Result<String, TemplateError> {
-        Ok(String::new())
+        Ok(SOME_TEXT.to_owned())
     }
 }
 

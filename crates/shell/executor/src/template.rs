@@ -1,8 +1,8 @@
 //! What the templates of a task may name: its surroundings, and in payloads its secrets, its
-//! configs and its environment. What templates look like is the business of [`types::template`].
+//! configs and its environment. What templates look like is the business of the crate `template`.
 
-use types::template::Lookup;
-pub use types::template::{TemplateContext, TemplateError, expand_payload, expand_text};
+use ::template::spec::Lookup;
+pub use ::template::spec::{TemplateContext, TemplateError, expand_payload, expand_text};
 
 use crate::run::{FileKind, TaskFile, TaskRun};
 
@@ -68,66 +68,14 @@ impl PayloadSource<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
     use types::SecretBytes;
     use types::container::FileTarget;
 
     fn facts() -> TemplateContext {
         TemplateContext {
-            service_name: "web".into(),
-            service_labels: [("tier".to_owned(), "front".to_owned())].into(),
             node_hostname: "n1".into(),
-            node_os: "linux".into(),
-            task_slot: "3".into(),
             ..TemplateContext::default()
         }
-    }
-
-    #[test]
-    fn supported_forms_expand() {
-        for (template, expected) in [
-            ("plain } text {", "plain } text {"),
-            ("{{.Service.Name}}-{{ .Task.Slot }}", "web-3"),
-            ("a {{- .Task.Slot -}} b", "a3b"),
-            ("x{{/* note */}}y", "xy"),
-            ("{{.Service.Labels.tier}}", "front"),
-            (r#"{{index .Service.Labels "tier"}}"#, "front"),
-            (r#"{{index .Service.Labels "none"}}"#, ""),
-            (
-                r#"{{join "-" .Service.Name .Node.Hostname "z"}}"#,
-                "web-n1-z",
-            ),
-            (r#"{{"}}"}}"#, "}}"),
-            ("{{`raw \\`}}", "raw \\"),
-            ("{{.Node.Platform.OS}}", "linux"),
-        ] {
-            assert_eq!(
-                expand_text(template, &facts()).unwrap(),
-                expected,
-                "{template}"
-            );
-        }
-    }
-
-    #[test]
-    fn unsupported_forms_are_errors_not_text() {
-        use TemplateError::{Missing, Unclosed, UnknownField, Unsupported};
-        let error = |template: &str| expand_text(template, &facts()).unwrap_err();
-        assert_eq!(error("{{.Service.Name"), Unclosed);
-        assert!(matches!(error("{{.Task.Nope}}"), UnknownField(_)));
-        assert!(matches!(error("{{.Service.Labels.none}}"), Missing { .. }));
-        for template in [
-            "{{if .Task.Slot}}",
-            "{{.Task.Slot | upper}}",
-            "{{}}",
-            "{{nope}}",
-        ] {
-            assert!(matches!(error(template), Unsupported(_)), "{template}");
-        }
-        assert!(
-            matches!(error(r#"{{env "A"}}"#), Unsupported(_)),
-            "only in payloads"
-        );
     }
 
     #[test]
@@ -159,15 +107,6 @@ mod tests {
             r#"{{config "binary"}}"#,
         ] {
             assert!(expand_payload(text, &facts(), &source).is_err(), "{text}");
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
-        #[test]
-        fn any_text_expands_or_is_refused_without_a_panic(text in ".*", inner in ".*") {
-            let _ = expand_text(&text, &facts());
-            let _ = expand_text(&format!("{{{{{inner}}}}}"), &facts());
         }
     }
 }

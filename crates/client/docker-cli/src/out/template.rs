@@ -1,15 +1,11 @@
 //! The part of Go's templates that people use with Docker's `--format`.
 //!
-//! Text with actions in `{{ }}`: fields (`.A.B`, `$.A`), `json`, `join`, `split`, `upper`, `lower`,
-//! `title`, `len`, `index`, `truncate`, `println`, `printf` (`%s`, `%v`, `%d`, `%q`, with a width),
-//! `eq`, `ne`, `not`, `and`, `or`, pipelines, parentheses, `if`/`else`, `range`/`else`,
-//! `with`/`else`, variables (`$x := .A`, also in `if`, `with` and `range $key, $value := .A`),
-//! comments, `.Map "key"` and `{{-`/`-}}` trimming. A field that does not exist is an error that
-//! names it, except as a condition; a key that is not in a map gives `<no value>`. No assignments
-//! with `=`, no definitions.
+//! The language is that of the crate `template`. The functions: `json`, `join`, `split`, `upper`,
+//! `lower`, `title`, `len`, `index`, `truncate`, `print`, `println`, `printf`, `eq`, `ne`, `not`,
+//! and `.Map "key"`. A field that does not exist is an error that names it, except as a condition;
+//! a key that is not in a map gives `<no value>`.
 
 mod eval;
-mod parse;
 
 use serde_json::Value;
 
@@ -18,52 +14,10 @@ use super::{FormatError, escape};
 type Result<T> = std::result::Result<T, FormatError>;
 
 /// A parsed template.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Template {
-    nodes: Vec<Node>,
+    parsed: ::template::Template,
     keeps_lines: bool,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-enum Node {
-    Text(String),
-    Show(Pipeline),
-    /// Gives a variable its value.
-    Set(String, Pipeline),
-    Block(Block),
-}
-
-#[derive(Debug, Clone, PartialEq)]
-struct Block {
-    kind: BlockKind,
-    /// Variables for the value; of two in a `range` the first is for the key.
-    names: Vec<String>,
-    over: Pipeline,
-    body: Vec<Node>,
-    otherwise: Vec<Node>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BlockKind {
-    If,
-    Range,
-    With,
-}
-
-/// Calls whose results go into the next one as its last argument.
-type Pipeline = Vec<Vec<Term>>;
-
-#[derive(Debug, Clone, PartialEq)]
-enum Term {
-    /// Fields from the present value or from a variable; that without a name is the outermost
-    /// value.
-    Path {
-        variable: Option<String>,
-        fields: Vec<String>,
-    },
-    Function(String),
-    Literal(Value),
-    Nested(Pipeline),
 }
 
 impl Template {
@@ -76,12 +30,11 @@ impl Template {
             let known = "use json, or a Go template such as '{{.ID}}'";
             return Err(FormatError(format!("there is no format {text}: {known}")));
         }
-        parse::template(text)
-            .map(|nodes| Self {
-                nodes,
-                keeps_lines: false,
-            })
-            .map_err(FormatError)
+        let parsed = ::template::Template::parse(text);
+        Ok(Self {
+            parsed: parsed.map_err(|error| FormatError(error.to_string()))?,
+            keeps_lines: false,
+        })
     }
 
     /// Whether values keep their line feeds and tabs, for a script that reads one of them.
@@ -112,15 +65,13 @@ impl Template {
     }
 
     fn fill(&self, value: &Value, headers: bool) -> Result<String> {
-        let mut out = String::new();
         let escape = if self.keeps_lines {
             escape::lines
         } else {
             escape::line
         };
-        let mut known = eval::Bindings::new(value, headers, escape);
-        eval::nodes(&self.nodes, value, &mut known, &mut out).map_err(FormatError)?;
-        Ok(out)
+        let dialect = eval::Format { headers, escape };
+        self.parsed.fill(&dialect, value).map_err(FormatError)
     }
 }
 

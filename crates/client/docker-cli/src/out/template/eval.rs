@@ -1,8 +1,8 @@
-//! From a template and a value to text.
+//! The values and functions of `--format`.
 
 use serde_json::Value;
+use template::{Action, Dialect, Literal, Pairs, Pipeline, Term};
 
-use super::{Block, BlockKind, Node, Pipeline, Term};
 use crate::out::{escape, object};
 
 type Result<T> = std::result::Result<T, String>;
@@ -10,120 +10,82 @@ type Result<T> = std::result::Result<T, String>;
 /// What a map has for a key that is not in it, as Go prints it.
 const NO_VALUE: &str = "<no value>";
 
-/// What a template knows beside the present value.
-pub(super) struct Bindings {
-    /// Variables, the innermost last. The outermost value has the empty name.
-    variables: Vec<(String, Value)>,
+/// Templates over JSON.
+pub(super) struct Format {
     /// The values are headers of columns.
-    headers: bool,
+    pub(super) headers: bool,
     /// Makes a text harmless that is shown.
-    escape: fn(&str) -> String,
+    pub(super) escape: fn(&str) -> String,
 }
 
-impl Bindings {
-    pub(super) fn new(outermost: &Value, headers: bool, escape: fn(&str) -> String) -> Self {
-        Self {
-            variables: vec![(String::new(), outermost.clone())],
-            headers,
-            escape,
+impl Dialect for Format {
+    type Value = Value;
+    type Error = String;
+
+    fn literal(&self, literal: &Literal) -> Result<Value> {
+        Ok(match literal {
+            Literal::Nil => Value::Null,
+            Literal::Bool(truth) => (*truth).into(),
+            Literal::Number(number) => (*number).into(),
+            Literal::Text(text) | Literal::OddText(text) => text.as_str().into(),
+        })
+    }
+
+    fn field(&self, from: &Value, fields: &[String], is_tested: bool) -> Result<Value> {
+        field_of(from, fields, is_tested)
+    }
+
+    fn call(&self, name: &str, args: &[Value]) -> Result<Value> {
+        match args.first() {
+            Some(header) if self.headers && KEEPS_HEADERS.contains(&name) => Ok(header.clone()),
+            _ => function(name, args),
         }
     }
 
-    fn variable(&self, name: &str) -> Result<&Value> {
-        let found = self.variables.iter().rev().find(|(known, _)| known == name);
-        let value = found.map(|(_, value)| value);
-        value.ok_or_else(|| format!("no variable \"${name}\""))
+    /// One value of a map, as lists have `.Label "key"`. Its header is the end of the key.
+    fn apply(&self, map: &Value, key: &Value) -> Option<Value> {
+        let name = key.as_str()?;
+        if self.headers {
+            let end = name.rsplit('.').next().unwrap_or(name);
+            return Some(end.replace(['-', '_'], " ").into());
+        }
+        let found = index(map, std::slice::from_ref(key)).ok();
+        found.filter(|_| object::is_map(map))
     }
 
-    /// What an action writes. Where it adds control characters of its own, such as the line feed of
-    /// `println`, its result cannot be escaped; then what it reads is.
-    fn shown(&self, calls: &Pipeline, present: &Value) -> Result<String> {
-        if !adds_controls(calls) {
-            return Ok((self.escape)(&text(&self.value(calls, present, false)?)));
+    fn truth(&self, value: &Value) -> bool {
+        truth(value)
+    }
+
+    fn entries(&self, value: &Value) -> Result<Pairs<Value>> {
+        // A header stands for all that its column has.
+        if self.headers && value.is_string() {
+            return Ok(vec![(Value::Null, value.clone())]);
+        }
+        let entries = entries(value)?.into_iter();
+        Ok(entries.map(|(key, item)| (key, item.clone())).collect())
+    }
+
+    /// Where an action adds control characters of its own, such as the line feed of `println`, its
+    /// result cannot be escaped; then what it reads is.
+    fn show(&self, action: &Action<'_, Self>) -> Result<String> {
+        if !adds_controls(action.calls) {
+            return Ok((self.escape)(&text(&action.value()?)));
         }
         let escaped = |value: &Value| escape::value(value.clone(), self.escape);
-        let variables = self
-            .variables
-            .iter()
-            .map(|(name, value)| (name.clone(), escaped(value)));
-        let known = Self {
-            variables: variables.collect(),
-            ..*self
-        };
-        Ok(text(&known.value(calls, &escaped(present), false)?))
-    }
-
-    fn value(&self, calls: &Pipeline, present: &Value, lenient: bool) -> Result<Value> {
-        let scope = Scope {
-            present,
-            known: self,
-            lenient,
-        };
-        pipeline(calls, &scope)
+        Ok(text(&action.value_after(escaped)?))
     }
 }
 
 fn adds_controls(calls: &Pipeline) -> bool {
     calls.iter().flatten().any(|term| match term {
         Term::Function(name) => name == "println",
-        Term::Literal(value) => text(value).contains(char::is_control),
-        Term::Nested(calls) => adds_controls(calls),
-        Term::Path { .. } => false,
-    })
-}
-
-struct Scope<'a> {
-    present: &'a Value,
-    known: &'a Bindings,
-    /// Fields that do not exist are null instead of an error.
-    lenient: bool,
-}
-
-pub(super) fn nodes(
-    nodes_in: &[Node],
-    present: &Value,
-    known: &mut Bindings,
-    out: &mut String,
-) -> Result<()> {
-    for node in nodes_in {
-        match node {
-            Node::Text(text) => out.push_str(text),
-            Node::Show(calls) => out.push_str(&known.shown(calls, present)?),
-            Node::Set(name, calls) => {
-                let value = known.value(calls, present, false)?;
-                known.variables.push((name.clone(), value));
-            }
-            Node::Block(inner) => {
-                let outer = known.variables.len();
-                block(inner, present, known, out)?;
-                known.variables.truncate(outer);
-            }
+        Term::Literal(Literal::Text(text) | Literal::OddText(text)) => {
+            text.contains(char::is_control)
         }
-    }
-    Ok(())
-}
-
-fn block(block: &Block, present: &Value, known: &mut Bindings, out: &mut String) -> Result<()> {
-    let value = known.value(&block.over, present, true)?;
-    if !truth(&value) {
-        return nodes(&block.otherwise, present, known, out);
-    }
-    let rounds = match block.kind {
-        BlockKind::If | BlockKind::With => vec![(Value::Null, &value)],
-        // A header stands for all that its column has.
-        BlockKind::Range if known.headers && value.is_string() => vec![(Value::Null, &value)],
-        BlockKind::Range => entries(&value)?,
-    };
-    let outer = known.variables.len();
-    for (key, item) in rounds {
-        let values = block.names.iter().rev().zip([item.clone(), key]);
-        let named = values.map(|(name, value)| (name.clone(), value));
-        known.variables.extend(named);
-        let is_if = block.kind == BlockKind::If;
-        nodes(&block.body, if is_if { present } else { item }, known, out)?;
-        known.variables.truncate(outer);
-    }
-    Ok(())
+        Term::Nested(calls) => adds_controls(calls),
+        Term::Literal(_) | Term::Path { .. } => false,
+    })
 }
 
 /// Items with their keys: positions in a list, names in an object.
@@ -141,78 +103,6 @@ fn entries(value: &Value) -> Result<Vec<(Value, &Value)>> {
         }
         Value::Null => Ok(Vec::new()),
         other => Err(format!("cannot range over {}", kind(other))),
-    }
-}
-
-fn pipeline(calls: &Pipeline, scope: &Scope<'_>) -> Result<Value> {
-    let mut piped: Option<Value> = None;
-    for call in calls {
-        let value = match (call.first(), piped.take()) {
-            // A field after parentheses reads from what they gave.
-            (
-                Some(Term::Path {
-                    variable: None,
-                    fields,
-                }),
-                Some(from),
-            ) => field_of(&from, fields, scope.lenient)?,
-            (_, before) => one_call(call, before, scope)?,
-        };
-        piped = Some(value);
-    }
-    Ok(piped.unwrap_or(Value::Null))
-}
-
-fn one_call(call: &[Term], piped: Option<Value>, scope: &Scope<'_>) -> Result<Value> {
-    match call.split_first() {
-        Some((Term::Function(name), rest)) => {
-            let mut args = rest
-                .iter()
-                .map(|t| term(t, scope))
-                .collect::<Result<Vec<_>>>()?;
-            args.extend(piped);
-            match args.first() {
-                Some(header) if scope.known.headers && KEEPS_HEADERS.contains(&name.as_str()) => {
-                    Ok(header.clone())
-                }
-                _ => function(name, &args),
-            }
-        }
-        Some((only, [])) if piped.is_none() => term(only, scope),
-        Some((map, [key])) if piped.is_none() => {
-            let (map, key) = (term(map, scope)?, term(key, scope)?);
-            looked_up(&map, &key, scope.known.headers)
-        }
-        _ => Err(CALLED.into()),
-    }
-}
-
-const CALLED: &str = "a value cannot be called with arguments";
-
-/// One value of a map, as lists have `.Label "key"`. Its header is the end of the key.
-fn looked_up(map: &Value, key: &Value, headers: bool) -> Result<Value> {
-    match key {
-        Value::String(key) if headers => {
-            let end = key.rsplit('.').next().unwrap_or(key);
-            Ok(end.replace(['-', '_'], " ").into())
-        }
-        Value::String(_) if object::is_map(map) => index(map, std::slice::from_ref(key)),
-        _ => Err(CALLED.into()),
-    }
-}
-
-fn term(term: &Term, scope: &Scope<'_>) -> Result<Value> {
-    match term {
-        Term::Literal(value) => Ok(value.clone()),
-        Term::Nested(calls) => pipeline(calls, scope),
-        Term::Function(name) => function(name, &[]),
-        Term::Path { variable, fields } => {
-            let from = match variable {
-                Some(name) => scope.known.variable(name)?,
-                None => scope.present,
-            };
-            field_of(from, fields, scope.lenient)
-        }
     }
 }
 
@@ -273,8 +163,6 @@ fn function(name: &str, args: &[Value]) -> Result<Value> {
         ("eq", [first, rest @ ..]) if !rest.is_empty() => Ok(rest.contains(first).into()),
         ("ne", [first, second]) => Ok((first != second).into()),
         ("not", [value]) => Ok((!truth(value)).into()),
-        ("and", [.., last]) => Ok(args.iter().find(|v| !truth(v)).unwrap_or(last).clone()),
-        ("or", [.., last]) => Ok(args.iter().find(|v| truth(v)).unwrap_or(last).clone()),
         _ if FUNCTIONS.contains(&name) => Err(format!(
             "wrong number of arguments for \"{name}\": {}",
             args.len()
@@ -283,9 +171,9 @@ fn function(name: &str, args: &[Value]) -> Result<Value> {
     }
 }
 
-const FUNCTIONS: [&str; 17] = [
+const FUNCTIONS: [&str; 15] = [
     "json", "upper", "lower", "title", "println", "print", "printf", "join", "split", "truncate",
-    "len", "index", "eq", "ne", "not", "and", "or",
+    "len", "index", "eq", "ne", "not",
 ];
 
 /// Functions that give the header of a column back as it is.
@@ -293,46 +181,13 @@ const KEEPS_HEADERS: [&str; 8] = [
     "json", "upper", "lower", "title", "join", "split", "truncate", "index",
 ];
 
-/// Fills values into the places of a text.
 fn printf(format: &str, values: &[Value]) -> Result<String> {
-    let (mut out, mut rest, mut values) = (String::new(), format, values.iter());
-    let mut next = || {
-        let value = values.next().map(text);
-        value.ok_or("printf has fewer values than its text has places")
-    };
-    while let Some((before, place)) = rest.split_once('%') {
-        out.push_str(before);
-        let width = place.find(|c: char| c != '-' && !c.is_ascii_digit());
-        let (width, verb) = place.split_at(width.unwrap_or(place.len()));
-        let mut verb = verb.chars();
-        let shown = match verb.next() {
-            Some('%') => "%".to_owned(),
-            Some('s' | 'v' | 'd') => next()?,
-            Some('q') => Value::from(next()?).to_string(),
-            _ => {
-                let expected = "printf fills %s, %v, %d and %q in";
-                return Err(format!("{expected}, not \"%{place}\""));
-            }
-        };
-        out.push_str(&padded(&shown, width)?);
-        rest = verb.as_str();
-    }
-    out.push_str(rest);
-    Ok(out)
-}
-
-/// A text with blanks before it up to a width, or behind it if the width is negative.
-fn padded(shown: &str, width: &str) -> Result<String> {
-    let number = match width {
-        "" => Some(0),
-        _ if width.starts_with('0') => None,
-        _ => width.parse::<i16>().ok(),
-    };
-    let number = number.ok_or_else(|| format!("printf knows no width \"{width}\""))?;
-    let chars = usize::from(number.unsigned_abs());
-    Ok(match number < 0 {
-        true => format!("{shown:<chars$}"),
-        false => format!("{shown:>chars$}"),
+    let mut values = values.iter().map(text);
+    template::printf(format, |verb, _| {
+        Some(Ok(match verb {
+            'q' => Value::from(values.next()?).to_string(),
+            _ => values.next()?,
+        }))
     })
 }
 

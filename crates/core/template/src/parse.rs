@@ -1,10 +1,26 @@
 //! From text to a template.
 
-use serde_json::Value;
+use crate::{Block, BlockKind, Literal, Node, Pipeline, Term};
 
-use super::{Block, BlockKind, Node, Pipeline, Term};
+type Result<T> = std::result::Result<T, ParseError>;
 
-type Result<T> = std::result::Result<T, String>;
+/// Why a text is no template.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ParseError {
+    /// `{{` without `}}`, with the text from there on.
+    #[error("an action is not closed: \"}}}}\" is missing after \"{0}\"")]
+    Unclosed(String),
+    /// Nothing stands where a value must.
+    #[error("an action is empty")]
+    Empty,
+    /// Anything else, in words.
+    #[error("{0}")]
+    Other(String),
+}
+
+fn wrong<T>(why: impl Into<String>) -> Result<T> {
+    Err(ParseError::Other(why.into()))
+}
 
 /// Deepest nesting of parentheses and blocks; people write two or three.
 const DEPTH_MAX: usize = 32;
@@ -14,13 +30,13 @@ enum Piece {
     Action(String),
 }
 
-pub(super) fn template(text: &str) -> Result<Vec<Node>> {
+pub(crate) fn template(text: &str) -> Result<Vec<Node>> {
     let mut pieces = pieces(text)?.into_iter().peekable();
     let (nodes, end) = nodes(&mut pieces, 0)?;
     match end {
         End::Text => Ok(nodes),
-        End::Else(_) => Err("{{else}} without a beginning".into()),
-        End::Block => Err("{{end}} without a beginning".into()),
+        End::Else(_) => wrong("{{else}} without a beginning"),
+        End::Block => wrong("{{end}} without a beginning"),
     }
 }
 
@@ -30,26 +46,18 @@ fn pieces(text: &str) -> Result<Vec<Piece>> {
     let mut trim = false;
     while let Some(at) = rest.find("{{") {
         let inner = &rest[at + 2..];
-        let missing = || {
-            format!(
-                "an action is not closed: \"}}}}\" is missing after \"{}\"",
-                &rest[at..]
-            )
-        };
-        let end = inner.find("}}").ok_or_else(missing)?;
+        let end = action_end(inner).ok_or_else(|| ParseError::Unclosed(rest[at..].to_owned()))?;
+        let (action, trims_before, trims_after) = trim_markers(&inner[..end]);
         let mut before = &rest[..at];
-        let mut action = &inner[..end];
         if trim {
             before = before.trim_start();
         }
-        if let Some(cut) = action.strip_prefix("- ") {
-            action = cut;
+        if trims_before {
             before = before.trim_end();
         }
-        trim = action.ends_with(" -");
-        action = action.strip_suffix(" -").unwrap_or(action);
+        trim = trims_after;
         pieces.push(Piece::Text(before.to_owned()));
-        pieces.push(Piece::Action(action.trim().to_owned()));
+        pieces.push(Piece::Action(action.to_owned()));
         rest = &inner[end + 2..];
     }
     let last = if trim { rest.trim_start() } else { rest };
@@ -57,18 +65,59 @@ fn pieces(text: &str) -> Result<Vec<Piece>> {
     Ok(pieces)
 }
 
+/// Where the action's `}}` is, leaving out those inside quotes and comments.
+fn action_end(action: &str) -> Option<usize> {
+    if action.trim_start_matches(['-', ' ']).starts_with("/*") {
+        let end = action.find("*/").unwrap_or(0);
+        return Some(end + action[end..].find("}}")?);
+    }
+    let bytes = action.as_bytes();
+    let mut quote = None;
+    let mut at = 0;
+    while at < bytes.len() {
+        match (quote, bytes[at]) {
+            (None, b'}') if bytes.get(at + 1) == Some(&b'}') => return Some(at),
+            (None, open @ (b'"' | b'`')) => quote = Some(open),
+            (Some(b'"'), b'\\') => at += 1,
+            (Some(open), byte) if open == byte => quote = None,
+            _ => {}
+        }
+        at += 1;
+    }
+    None
+}
+
+/// The action without Go's `{{- ` and ` -}}` markers, and which of them it had.
+fn trim_markers(action: &str) -> (&str, bool, bool) {
+    let is_space = |c: Option<char>| c.is_some_and(char::is_whitespace);
+    let (mut inner, mut left, mut right) = (action, false, false);
+    if let Some(stripped) = inner
+        .strip_prefix('-')
+        .filter(|s| is_space(s.chars().next()))
+    {
+        (inner, left) = (stripped, true);
+    }
+    if let Some(stripped) = inner
+        .strip_suffix('-')
+        .filter(|s| is_space(s.chars().last()))
+    {
+        (inner, right) = (stripped, true);
+    }
+    (inner.trim(), left, right)
+}
+
 enum End {
     Text,
     Block,
-    /// With the condition of an `else if`.
-    Else(Option<String>),
+    /// With what follows the word.
+    Else(String),
 }
 
 type Pieces = std::iter::Peekable<std::vec::IntoIter<Piece>>;
 
 fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
     if depth > DEPTH_MAX {
-        return Err("blocks are nested too deep".into());
+        return wrong("blocks are nested too deep");
     }
     let mut nodes = Vec::new();
     while let Some(piece) = pieces.next() {
@@ -84,13 +133,10 @@ fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
             .split_once(char::is_whitespace)
             .unwrap_or((&action, ""));
         match word {
-            "" => return Err("an action is empty".into()),
+            "" => return Err(ParseError::Empty),
             _ if action.starts_with("/*") => {}
             "end" => return Ok((nodes, End::Block)),
-            "else" => {
-                let condition = rest.trim().strip_prefix("if ").map(str::to_owned);
-                return Ok((nodes, End::Else(condition)));
-            }
+            "else" => return Ok((nodes, End::Else(rest.trim().to_owned()))),
             "if" => nodes.push(block(BlockKind::If, rest, pieces, depth)?),
             "range" => nodes.push(block(BlockKind::Range, rest, pieces, depth)?),
             "with" => nodes.push(block(BlockKind::With, rest, pieces, depth)?),
@@ -102,10 +148,15 @@ fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
 
 /// An action that is no block.
 fn plain(action: &str) -> Result<Node> {
+    if let Some((name, value)) = action.split_once('=')
+        && let Some(name) = variable(name.trim())
+    {
+        return Ok(Node::Assign(name, pipeline(value)?));
+    }
     let (names, value) = declared(action, 1)?;
     let value = pipeline(value)?;
     Ok(match names.into_iter().next() {
-        Some(name) => Node::Set(name, value),
+        Some(name) => Node::Declare(name, value),
         None => Node::Show(value),
     })
 }
@@ -121,7 +172,7 @@ fn declared(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
         .collect();
     match names {
         Some(names) if names.len() > names_max => {
-            Err(format!("too many variables in \"{action}\""))
+            wrong(format!("too many variables in \"{action}\""))
         }
         Some(names) => Ok((names, value)),
         // The mark stands in a quoted text.
@@ -142,14 +193,8 @@ fn block(kind: BlockKind, over: &str, pieces: &mut Pieces, depth: usize) -> Resu
     let (body, end) = nodes(pieces, depth + 1)?;
     let otherwise = match end {
         End::Block => Vec::new(),
-        End::Text => return Err("{{end}} is missing".into()),
-        End::Else(Some(condition)) => {
-            vec![block(BlockKind::If, &condition, pieces, depth + 1)?]
-        }
-        End::Else(None) => match nodes(pieces, depth + 1)? {
-            (otherwise, End::Block) => otherwise,
-            _ => return Err("{{end}} is missing".into()),
-        },
+        End::Text => return wrong("{{end}} is missing"),
+        End::Else(rest) => otherwise(&rest, pieces, depth + 1)?,
     };
     Ok(Node::Block(Block {
         kind,
@@ -160,19 +205,32 @@ fn block(kind: BlockKind, over: &str, pieces: &mut Pieces, depth: usize) -> Resu
     }))
 }
 
+/// What follows an `else` that has these words behind it.
+fn otherwise(words: &str, pieces: &mut Pieces, depth: usize) -> Result<Vec<Node>> {
+    match words.split_once(char::is_whitespace) {
+        Some(("if", over)) => Ok(vec![block(BlockKind::If, over, pieces, depth)?]),
+        Some(("with", over)) => Ok(vec![block(BlockKind::With, over, pieces, depth)?]),
+        None if words.is_empty() => match nodes(pieces, depth)? {
+            (otherwise, End::Block) => Ok(otherwise),
+            _ => wrong("{{end}} is missing"),
+        },
+        _ => wrong(format!("unexpected \"{words}\" after else")),
+    }
+}
+
 fn pipeline(text: &str) -> Result<Pipeline> {
     let tokens = tokens(text)?;
     let mut rest = tokens.as_slice();
     let parsed = calls(&mut rest, 0)?;
     match rest {
         [] => Ok(parsed),
-        _ => Err(format!("unexpected \")\" in \"{text}\"")),
+        _ => wrong(format!("unexpected \")\" in \"{text}\"")),
     }
 }
 
 fn calls(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
     if depth > DEPTH_MAX {
-        return Err("parentheses are nested too deep".into());
+        return wrong("parentheses are nested too deep");
     }
     let mut calls = vec![Vec::new()];
     while let Some((token, after)) = rest.split_first() {
@@ -196,7 +254,7 @@ fn calls(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
         push(&mut calls, term);
     }
     match calls.iter().any(Vec::is_empty) {
-        true => Err("an action is empty".into()),
+        true => Err(ParseError::Empty),
         false => Ok(calls),
     }
 }
@@ -215,7 +273,7 @@ fn calls_closed(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
             }
             Ok(nested)
         }
-        _ => Err("\")\" is missing".into()),
+        _ => wrong("\")\" is missing"),
     }
 }
 
@@ -234,11 +292,11 @@ fn term(word: &str) -> Result<Term> {
         return path(None, fields);
     }
     match word {
-        "true" => Ok(Term::Literal(true.into())),
-        "false" => Ok(Term::Literal(false.into())),
-        "nil" => Ok(Term::Literal(Value::Null)),
+        "true" => Ok(Term::Literal(Literal::Bool(true))),
+        "false" => Ok(Term::Literal(Literal::Bool(false))),
+        "nil" => Ok(Term::Literal(Literal::Nil)),
         _ => match word.parse::<i64>() {
-            Ok(number) => Ok(Term::Literal(number.into())),
+            Ok(number) => Ok(Term::Literal(Literal::Number(number))),
             Err(_) => Ok(Term::Function(word.to_owned())),
         },
     }
@@ -251,7 +309,7 @@ fn path(variable: Option<String>, fields: &str) -> Result<Term> {
         .map(str::to_owned)
         .collect();
     match fields.iter().any(String::is_empty) {
-        true => Err(format!("a field has no name in \".{}\"", fields.join("."))),
+        true => wrong(format!("a field has no name in \".{}\"", fields.join("."))),
         false => Ok(Term::Path { variable, fields }),
     }
 }
@@ -261,7 +319,7 @@ enum Token {
     Open,
     Close,
     Pipe,
-    Literal(Value),
+    Literal(Literal),
     Word(String),
 }
 
@@ -292,20 +350,26 @@ fn tokens(text: &str) -> Result<Vec<Token>> {
 
 fn quoted(text: &str, quote: char) -> Result<(Token, &str)> {
     let mut value = String::new();
+    let mut literal: fn(String) -> Literal = Literal::Text;
     let mut chars = text.char_indices().skip(1);
     while let Some((at, c)) = chars.next() {
         match c {
             _ if c == quote => {
-                return Ok((Token::Literal(value.into()), &text[at + 1..]));
+                return Ok((Token::Literal(literal(value)), &text[at + 1..]));
             }
             '\\' if quote == '"' => match chars.next() {
                 Some((_, 'n')) => value.push('\n'),
                 Some((_, 't')) => value.push('\t'),
-                Some((_, other)) => value.push(other),
+                Some((_, 'r')) => value.push('\r'),
+                Some((_, same @ ('"' | '\\'))) => value.push(same),
+                Some((_, other)) => {
+                    literal = Literal::OddText;
+                    value.push(other);
+                }
                 None => break,
             },
             other => value.push(other),
         }
     }
-    Err(format!("a quoted text is not closed in {text}"))
+    wrong(format!("a quoted text is not closed in {text}"))
 }

@@ -1,0 +1,95 @@
+//! What a template names, also in branches that one value would not lead to.
+
+use crate::{Block, BlockKind, Node, Pipeline, Term};
+
+/// A name in a template.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Name<'a> {
+    Function(&'a str),
+    /// Fields of the outermost value.
+    Path(&'a [String]),
+    /// A variable that is made.
+    Declared,
+    /// A variable that is used where it does not exist.
+    Undeclared(&'a str),
+}
+
+/// Tells of each name, until that fails.
+pub(crate) fn each<'a, E>(
+    nodes: &'a [Node],
+    tell: impl FnMut(Name<'a>) -> Result<(), E>,
+) -> Result<(), E> {
+    let variables = vec![""];
+    Names { variables, tell }.nodes(nodes, true)
+}
+
+struct Names<'a, F> {
+    variables: Vec<&'a str>,
+    tell: F,
+}
+
+/// `is_outermost` says whether the present value is the outermost one.
+impl<'a, E, F: FnMut(Name<'a>) -> Result<(), E>> Names<'a, F> {
+    fn nodes(&mut self, nodes: &'a [Node], is_outermost: bool) -> Result<(), E> {
+        let outer = self.variables.len();
+        for node in nodes {
+            match node {
+                Node::Text(_) => {}
+                Node::Show(calls) => self.pipeline(calls, is_outermost)?,
+                Node::Declare(name, calls) => {
+                    self.pipeline(calls, is_outermost)?;
+                    (self.tell)(Name::Declared)?;
+                    self.variables.push(name);
+                }
+                Node::Assign(name, calls) => {
+                    self.pipeline(calls, is_outermost)?;
+                    self.variable(name)?;
+                }
+                Node::Block(block) => self.block(block, is_outermost)?,
+            }
+        }
+        self.variables.truncate(outer);
+        Ok(())
+    }
+
+    fn block(&mut self, block: &'a Block, is_outermost: bool) -> Result<(), E> {
+        let outer = self.variables.len();
+        self.pipeline(&block.over, is_outermost)?;
+        self.variables
+            .extend(block.names.iter().map(String::as_str));
+        self.nodes(&block.body, is_outermost && block.kind == BlockKind::If)?;
+        self.nodes(&block.otherwise, is_outermost)?;
+        self.variables.truncate(outer);
+        Ok(())
+    }
+
+    fn pipeline(&mut self, calls: &'a Pipeline, is_outermost: bool) -> Result<(), E> {
+        for (at, call) in calls.iter().enumerate() {
+            let reads_piped = at > 0 && matches!(call.first(), Some(Term::Path { .. }));
+            for term in call {
+                self.term(term, is_outermost && !reads_piped)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn term(&mut self, term: &'a Term, is_outermost: bool) -> Result<(), E> {
+        match term {
+            Term::Literal(_) => Ok(()),
+            Term::Function(name) => (self.tell)(Name::Function(name)),
+            Term::Nested(calls) => self.pipeline(calls, is_outermost),
+            Term::Path { variable, fields } => match variable.as_deref() {
+                None if !is_outermost => Ok(()),
+                None | Some("") => (self.tell)(Name::Path(fields)),
+                Some(name) => self.variable(name),
+            },
+        }
+    }
+
+    fn variable(&mut self, name: &'a str) -> Result<(), E> {
+        match self.variables.contains(&name) {
+            true => Ok(()),
+            false => (self.tell)(Name::Undeclared(name)),
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Templates in specs, secrets and configs: the task's surroundings, Go's own functions, `join`,
+//! and in payloads `secret`, `config` and `env`.
+//!
+//! What is expanded gives what a Docker Engine gives. All else is an error that says so; nothing is
+//! ever passed through unexpanded.
+
+mod functions;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use std::cell::Cell;
+
+use types::naming::task_name;
+use types::node::Platform;
+use types::{Labels, NodeId, Task};
+
+use self::value::{Part, Value};
+use crate::names::{self, Name};
+use crate::{Action, Dialect, Literal, Pairs, ParseError, Template};
+
+/// Bytes that the values of a spec's template may have in all: twice the longest variable that
+/// Linux passes to a program. Leaders expand templates too, and loops multiply.
+const FIELD_BYTES_MAX: usize = 256 << 10;
+
+/// The same for a payload, which may quote several others.
+const PAYLOAD_BYTES_MAX: usize = 32 << 20;
+
+/// What a step counts as, and what each byte of the template adds to the limit.
+const STEP_BYTES: usize = 32;
+
+/// Most variables that one template makes.
+const VARIABLES_MAX: usize = 1_024;
+
+/// What Go has beyond [`functions::KNOWN`].
+const ELSEWHERE: &str = "block break call continue define else html if js range template \
+    urlquery with";
+
+/// Why a template cannot be expanded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TemplateError {
+    /// `{{` without `}}`.
+    #[error("the template has {{{{ without }}}}")]
+    Unclosed,
+    /// `{{}}`.
+    #[error("the template has an empty action")]
+    Empty,
+    /// A function or variable that Go does not know either.
+    #[error("the template uses {0:?}, which is not defined")]
+    Undefined(String),
+    /// A form that is wrong, or that only Go knows.
+    #[error("the template is not supported: {0}")]
+    Unsupported(String),
+    /// A field that does not exist.
+    #[error("the template field {0:?} does not exist")]
+    UnknownField(String),
+    /// A label, secret, config or variable that does not exist.
+    #[error("the template asks for {kind} {name:?}, which does not exist")]
+    Missing {
+        /// Kind of thing.
+        kind: &'static str,
+        /// Its name.
+        name: String,
+    },
+    /// A secret or config that is not text.
+    #[error("the template asks for {0:?}, which is not UTF-8 text")]
+    NotText(String),
+}
+
+impl From<String> for TemplateError {
+    fn from(why: String) -> Self {
+        Self::Unsupported(why)
+    }
+}
+
+impl From<ParseError> for TemplateError {
+    fn from(error: ParseError) -> Self {
+        match error {
+            ParseError::Unclosed(_) => Self::Unclosed,
+            ParseError::Empty => Self::Empty,
+            ParseError::Other(why) => Self::Unsupported(why),
+        }
+    }
+}
+
+type Result<T, E = TemplateError> = std::result::Result<T, E>;
+
+/// What templates may name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TemplateContext {
+    /// `.Service.ID`.
+    pub service_id: String,
+    /// `.Service.Name`.
+    pub service_name: String,
+    /// `.Service.Labels`.
+    pub service_labels: Labels,
+    /// `.Node.ID`.
+    pub node_id: String,
+    /// `.Node.Hostname`.
+    pub node_hostname: String,
+    /// `.Node.Platform.OS`.
+    pub node_os: String,
+    /// `.Node.Platform.Architecture`.
+    pub node_architecture: String,
+    /// `.Task.ID`.
+    pub task_id: String,
+    /// `.Task.Name`.
+    pub task_name: String,
+    /// `.Task.Slot`.
+    pub task_slot: String,
+}
+
+impl TemplateContext {
+    /// The facts of a task on a node.
+    pub fn of(task: &Task, node: Option<NodeId>, hostname: &str, platform: &Platform) -> Self {
+        let node_id = node.map(|id| id.to_string()).unwrap_or_default();
+        Self {
+            service_id: task.service_id.map(|id| id.to_string()).unwrap_or_default(),
+            service_name: task.service_annotations().name.clone(),
+            service_labels: task.service_annotations().labels.clone(),
+            node_hostname: hostname.to_owned(),
+            node_os: platform.os.clone(),
+            node_architecture: platform.architecture.clone(),
+            task_id: task.id.to_string(),
+            task_name: task_name(task),
+            task_slot: if task.service_spec.mode.is_global() {
+                node_id.clone()
+            } else {
+                task.slot.to_string()
+            },
+            node_id,
+        }
+    }
+}
+
+/// What payload templates may name besides the facts.
+pub trait Lookup {
+    /// What a function (`secret`, `config` or `env`) gives for a name.
+    ///
+    /// # Errors
+    ///
+    /// [`TemplateError::Missing`] or [`TemplateError::NotText`].
+    fn lookup(&self, function: &str, name: &str) -> Result<String>;
+}
+
+/// Expands the template of a spec field.
+///
+/// # Errors
+///
+/// See [`TemplateError`].
+pub fn expand_text(text: &str, facts: &TemplateContext) -> Result<String> {
+    expand(text, facts, None, FIELD_BYTES_MAX)
+}
+
+/// Expands the template of a secret's or config's content.
+///
+/// # Errors
+///
+/// See [`TemplateError`].
+pub fn expand_payload(text: &str, facts: &TemplateContext, payload: &dyn Lookup) -> Result<String> {
+    expand(text, facts, Some(payload), PAYLOAD_BYTES_MAX)
+}
+
+fn expand(
+    text: &str,
+    facts: &TemplateContext,
+    payload: Option<&dyn Lookup>,
+    bytes_max: usize,
+) -> Result<String> {
+    if !text.contains("{{") {
+        return Ok(text.to_owned());
+    }
+    let template = Template::parse(text)?;
+    let scope = Scope {
+        facts,
+        payload,
+        bytes_left: Cell::new(bytes_max.saturating_add(text.len().saturating_mul(STEP_BYTES))),
+    };
+    scope.check_names(&template)?;
+    template.fill(&scope, &Value::Part(Part::All))
+}
+
+struct Scope<'a> {
+    facts: &'a TemplateContext,
+    payload: Option<&'a dyn Lookup>,
+    bytes_left: Cell<usize>,
+}
+
+impl Scope<'_> {
+    /// What is wrong for one task is refused for all, so that a leader sees it.
+    fn check_names(&self, template: &Template) -> Result<()> {
+        let mut variables = 0;
+        names::each(&template.nodes, |name| match name {
+            Name::Function(name) => self.check_function(name),
+            Name::Undeclared(name) => Err(TemplateError::Undefined(format!("${name}"))),
+            Name::Path(fields) => match Value::Part(Part::All).follow(fields, self.facts) {
+                // A branch may be there for the case that the label is.
+                Ok(_) | Err(TemplateError::Missing { .. }) => Ok(()),
+                Err(error) => Err(error),
+            },
+            Name::Declared if variables == VARIABLES_MAX => {
+                Err(format!("it makes more than {VARIABLES_MAX} variables").into())
+            }
+            Name::Declared => {
+                variables += 1;
+                Ok(())
+            }
+        })
+    }
+
+    fn check_function(&self, name: &str) -> Result<()> {
+        let among = |all: &str| all.split(' ').any(|known| known == name);
+        if among(functions::KNOWN) || (among(functions::OF_PAYLOADS) && self.payload.is_some()) {
+            return Ok(());
+        }
+        if among(functions::OF_PAYLOADS) {
+            return Err(format!("{name} is for secrets and configs only").into());
+        }
+        // What is no name may be a character or a number as Go writes them.
+        match among(ELSEWHERE) || !name.starts_with(char::is_alphabetic) {
+            true => Err(format!("it uses {name}").into()),
+            false => Err(TemplateError::Undefined(name.to_owned())),
+        }
+    }
+
+    fn paid(&self, value: Value) -> Result<Value> {
+        self.spend(value.bytes())?;
+        Ok(value)
+    }
+}
+
+impl Dialect for Scope<'_> {
+    type Value = Value;
+    type Error = TemplateError;
+
+    fn literal(&self, literal: &Literal) -> Result<Value> {
+        self.paid(match literal {
+            Literal::Bool(truth) => Value::Bool(*truth),
+            Literal::Number(number) => Value::Number(*number),
+            Literal::Text(text) => Value::Text(text.clone()),
+            Literal::Nil => return Err("it uses nil".to_owned().into()),
+            Literal::OddText(_) => {
+                return Err(r#"its escapes are not among \n \r \t \" \\"#.to_owned().into());
+            }
+        })
+    }
+
+    fn field(&self, from: &Value, fields: &[String], _: bool) -> Result<Value> {
+        self.paid(from.follow(fields, self.facts)?)
+    }
+
+    fn call(&self, name: &str, args: &[Value]) -> Result<Value> {
+        self.paid(functions::call(self, name, args)?)
+    }
+
+    fn truth(&self, value: &Value) -> bool {
+        match value {
+            Value::Bool(truth) => *truth,
+            Value::Number(number) => *number != 0,
+            Value::Text(text) => !text.is_empty(),
+            Value::Labels => !self.facts.service_labels.is_empty(),
+            Value::Part(_) => true,
+        }
+    }
+
+    fn entries(&self, value: &Value) -> Result<Pairs<Value>> {
+        if *value != Value::Labels {
+            return Err("range goes through .Service.Labels only".to_owned().into());
+        }
+        let text = |text: &String| self.paid(Value::Text(text.clone()));
+        let labels = self.facts.service_labels.iter();
+        labels.map(|(k, v)| Ok((text(k)?, text(v)?))).collect()
+    }
+
+    fn show(&self, action: &Action<'_, Self>) -> Result<String> {
+        match action.value()? {
+            Value::Text(paid) => Ok(paid),
+            other => functions::printed(self, &other),
+        }
+    }
+
+    fn spend(&self, bytes: usize) -> Result<()> {
+        let left = self
+            .bytes_left
+            .get()
+            .checked_sub(bytes.saturating_add(STEP_BYTES));
+        let left = left.ok_or_else(|| "it takes too many steps or bytes".to_owned())?;
+        self.bytes_left.set(left);
+        Ok(())
+    }
+}

@@ -1,0 +1,108 @@
+//! The values of a spec's template, and their fields.
+
+use super::{Result, TemplateContext, TemplateError};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Value {
+    Bool(bool),
+    Number(i64),
+    Text(String),
+    /// Those of the service.
+    Labels,
+    Part(Part),
+}
+
+/// A part of the facts that has fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    All,
+    Service,
+    Node,
+    Platform,
+    Task,
+}
+
+impl Part {
+    /// In the order in which they are printed.
+    fn names(self) -> &'static [&'static str] {
+        match self {
+            Self::All => &["Service", "Node", "Task"],
+            Self::Service => &["ID", "Name", "Labels"],
+            Self::Node => &["ID", "Hostname", "Platform"],
+            Self::Platform => &["Architecture", "OS"],
+            Self::Task => &["ID", "Name", "Slot"],
+        }
+    }
+
+    fn field(self, name: &str, facts: &TemplateContext) -> Option<Value> {
+        let text = match (self, name) {
+            (Self::All, "Service") => return Some(Value::Part(Self::Service)),
+            (Self::All, "Node") => return Some(Value::Part(Self::Node)),
+            (Self::All, "Task") => return Some(Value::Part(Self::Task)),
+            (Self::Node, "Platform") => return Some(Value::Part(Self::Platform)),
+            (Self::Service, "Labels") => return Some(Value::Labels),
+            (Self::Service, "ID") => &facts.service_id,
+            (Self::Service, "Name") => &facts.service_name,
+            (Self::Node, "ID") => &facts.node_id,
+            (Self::Node, "Hostname") => &facts.node_hostname,
+            (Self::Platform, "Architecture") => &facts.node_architecture,
+            (Self::Platform, "OS") => &facts.node_os,
+            (Self::Task, "ID") => &facts.task_id,
+            (Self::Task, "Name") => &facts.task_name,
+            (Self::Task, "Slot") => &facts.task_slot,
+            _ => return None,
+        };
+        Some(Value::Text(text.clone()))
+    }
+}
+
+impl Value {
+    pub(super) fn follow(&self, fields: &[String], facts: &TemplateContext) -> Result<Self> {
+        let unknown = || TemplateError::UnknownField(format!(".{}", fields.join(".")));
+        let mut value = self.clone();
+        for (at, name) in fields.iter().enumerate() {
+            value = match value {
+                Self::Part(part) => part.field(name, facts).ok_or_else(unknown)?,
+                // A label's name may have dots.
+                Self::Labels => return label(fields[at..].join("."), facts),
+                _ => return Err(unknown()),
+            };
+        }
+        Ok(value)
+    }
+
+    /// What a copy costs.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Text(text) => text.len(),
+            _ => 0,
+        }
+    }
+
+    /// As Go prints it.
+    pub(super) fn text(&self, facts: &TemplateContext) -> String {
+        match self {
+            Self::Bool(truth) => truth.to_string(),
+            Self::Number(number) => number.to_string(),
+            Self::Text(text) => text.clone(),
+            Self::Labels => {
+                let labels = facts.service_labels.iter();
+                let labels: Vec<_> = labels.map(|(k, v)| format!("{k}:{v}")).collect();
+                format!("map[{}]", labels.join(" "))
+            }
+            Self::Part(part) => {
+                let fields = part.names().iter().filter_map(|n| part.field(n, facts));
+                let fields: Vec<_> = fields.map(|field| field.text(facts)).collect();
+                format!("{{{}}}", fields.join(" "))
+            }
+        }
+    }
+}
+
+fn label(name: String, facts: &TemplateContext) -> Result<Value> {
+    let found = facts.service_labels.get(&name).cloned().map(Value::Text);
+    found.ok_or(TemplateError::Missing {
+        kind: "the service label",
+        name,
+    })
+}

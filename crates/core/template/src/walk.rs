@@ -1,0 +1,256 @@
+//! From a template and a value to text: blocks, variables and pipelines.
+
+use crate::{Block, BlockKind, Literal, Node, Pipeline, Term};
+
+const CALLED: &str = "a value cannot be called with arguments";
+
+/// Items with their keys.
+pub type Pairs<V> = Vec<(V, V)>;
+
+/// The values and functions that a kind of template has.
+pub trait Dialect: Sized {
+    /// What fields, functions and variables give.
+    type Value: Clone;
+    /// Why a template cannot be filled. A text tells of a misuse of the language.
+    type Error: From<String>;
+
+    /// The value of a literal.
+    ///
+    /// # Errors
+    /// If the dialect has no such values.
+    fn literal(&self, literal: &Literal) -> Result<Self::Value, Self::Error>;
+
+    /// Follows a path of fields. `is_tested` says that a block asks for it.
+    ///
+    /// # Errors
+    /// If one does not exist.
+    fn field(
+        &self,
+        from: &Self::Value,
+        fields: &[String],
+        is_tested: bool,
+    ) -> Result<Self::Value, Self::Error>;
+
+    /// Calls a function other than `and` and `or`.
+    ///
+    /// # Errors
+    /// If there is none, or not for these arguments.
+    fn call(&self, name: &str, args: &[Self::Value]) -> Result<Self::Value, Self::Error>;
+
+    /// What a value gives that is called with an argument, if it takes one.
+    fn apply(&self, _value: &Self::Value, _argument: &Self::Value) -> Option<Self::Value> {
+        None
+    }
+
+    /// Whether a value counts as true.
+    fn truth(&self, value: &Self::Value) -> bool;
+
+    /// What `range` goes through.
+    ///
+    /// # Errors
+    /// If the value has no items.
+    fn entries(&self, value: &Self::Value) -> Result<Pairs<Self::Value>, Self::Error>;
+
+    /// What an action writes.
+    ///
+    /// # Errors
+    /// If it has no value.
+    fn show(&self, action: &Action<'_, Self>) -> Result<String, Self::Error>;
+
+    /// Hears of each piece of the template's own text that is written.
+    ///
+    /// # Errors
+    /// If that is too much.
+    fn spend(&self, _bytes: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
+}
+
+/// An action whose value is to be written.
+#[derive(Debug)]
+pub struct Action<'a, D: Dialect> {
+    /// What it says.
+    pub calls: &'a Pipeline,
+    walk: &'a Walk<'a, D>,
+    present: &'a D::Value,
+}
+
+impl<D: Dialect> Action<'_, D> {
+    /// Its value.
+    ///
+    /// # Errors
+    /// Those of the dialect.
+    pub fn value(&self) -> Result<D::Value, D::Error> {
+        self.walk.pipeline(self.calls, self.present, false)
+    }
+
+    /// Its value if all that it can read were changed first.
+    ///
+    /// # Errors
+    /// Those of the dialect.
+    pub fn value_after(
+        &self,
+        change: impl Fn(&D::Value) -> D::Value,
+    ) -> Result<D::Value, D::Error> {
+        let variables = self.walk.variables.iter();
+        let walk = Walk {
+            dialect: self.walk.dialect,
+            variables: variables.map(|(n, v)| (n.clone(), change(v))).collect(),
+        };
+        walk.pipeline(self.calls, &change(self.present), false)
+    }
+}
+
+pub(crate) fn fill<D: Dialect>(
+    nodes: &[Node],
+    dialect: &D,
+    value: &D::Value,
+) -> Result<String, D::Error> {
+    let variables = vec![(String::new(), value.clone())];
+    let mut out = String::new();
+    Walk { dialect, variables }.nodes(nodes, value, &mut out)?;
+    Ok(out)
+}
+
+#[derive(Debug)]
+struct Walk<'a, D: Dialect> {
+    dialect: &'a D,
+    /// The innermost last. The outermost value has the empty name.
+    variables: Vec<(String, D::Value)>,
+}
+
+impl<D: Dialect> Walk<'_, D> {
+    fn nodes(
+        &mut self,
+        nodes: &[Node],
+        present: &D::Value,
+        out: &mut String,
+    ) -> Result<(), D::Error> {
+        let outer = self.variables.len();
+        for node in nodes {
+            match node {
+                Node::Text(text) => {
+                    self.dialect.spend(text.len())?;
+                    out.push_str(text);
+                }
+                Node::Show(calls) => {
+                    let walk = &*self;
+                    out.push_str(&self.dialect.show(&Action {
+                        calls,
+                        walk,
+                        present,
+                    })?);
+                }
+                Node::Declare(name, calls) => {
+                    let value = self.pipeline(calls, present, false)?;
+                    self.variables.push((name.clone(), value));
+                }
+                Node::Assign(name, calls) => {
+                    let at = self.variable(name)?;
+                    self.variables[at].1 = self.pipeline(calls, present, false)?;
+                }
+                Node::Block(block) => self.block(block, present, out)?,
+            }
+        }
+        self.variables.truncate(outer);
+        Ok(())
+    }
+
+    fn block(
+        &mut self,
+        block: &Block,
+        present: &D::Value,
+        out: &mut String,
+    ) -> Result<(), D::Error> {
+        let value = self.pipeline(&block.over, present, true)?;
+        let holds = self.dialect.truth(&value);
+        let rounds = match block.kind {
+            BlockKind::Range if holds => self.dialect.entries(&value)?,
+            _ => vec![(value.clone(), value)],
+        };
+        let outer = self.variables.len();
+        for (key, item) in rounds {
+            let names = block.names.iter().rev().cloned();
+            self.variables.extend(names.zip([item.clone(), key]));
+            match (holds, block.kind) {
+                (false, _) => self.nodes(&block.otherwise, present, out)?,
+                (true, BlockKind::If) => self.nodes(&block.body, present, out)?,
+                (true, _) => self.nodes(&block.body, &item, out)?,
+            }
+            self.variables.truncate(outer);
+        }
+        Ok(())
+    }
+
+    fn variable(&self, name: &str) -> Result<usize, String> {
+        let found = self.variables.iter().rposition(|(known, _)| known == name);
+        found.ok_or_else(|| format!("no variable \"${name}\""))
+    }
+
+    fn pipeline(
+        &self,
+        calls: &Pipeline,
+        present: &D::Value,
+        is_tested: bool,
+    ) -> Result<D::Value, D::Error> {
+        let term = |term: &Term| self.term(term, present, is_tested);
+        let mut last = None;
+        for call in calls {
+            last = Some(match (&call[..], last) {
+                ([Term::Function(name), args @ ..], piped) => {
+                    self.call(name, args.iter().map(term).chain(piped.map(Ok)))?
+                }
+                // A field after parentheses reads from what they gave.
+                ([path @ Term::Path { variable: None, .. }, ..], Some(piped)) => {
+                    self.term(path, &piped, is_tested)?
+                }
+                ([only], None) => term(only)?,
+                ([value, argument], None) => {
+                    let applied = self.dialect.apply(&term(value)?, &term(argument)?);
+                    applied.ok_or_else(|| CALLED.to_owned())?
+                }
+                _ => return Err(CALLED.to_owned().into()),
+            });
+        }
+        last.map_or_else(|| self.dialect.literal(&Literal::Nil), Ok)
+    }
+
+    /// `and` and `or` look at no argument behind the one that decides.
+    fn call(
+        &self,
+        name: &str,
+        args: impl Iterator<Item = Result<D::Value, D::Error>>,
+    ) -> Result<D::Value, D::Error> {
+        let decisive = match name {
+            "and" => false,
+            "or" => true,
+            _ => {
+                return self
+                    .dialect
+                    .call(name, &args.collect::<Result<Vec<_>, _>>()?);
+            }
+        };
+        let mut last = None;
+        for arg in args {
+            if self.dialect.truth(last.insert(arg?)) == decisive {
+                break;
+            }
+        }
+        last.ok_or_else(|| format!("wrong number of arguments for \"{name}\": 0").into())
+    }
+
+    fn term(&self, term: &Term, present: &D::Value, is_tested: bool) -> Result<D::Value, D::Error> {
+        match term {
+            Term::Literal(literal) => self.dialect.literal(literal),
+            Term::Nested(calls) => self.pipeline(calls, present, is_tested),
+            Term::Function(name) => self.call(name, std::iter::empty()),
+            Term::Path { variable, fields } => {
+                let from = match variable {
+                    Some(name) => &self.variables[self.variable(name)?].1,
+                    None => present,
+                };
+                self.dialect.field(from, fields, is_tested)
+            }
+        }
+    }
+}
