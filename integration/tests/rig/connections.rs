@@ -7,9 +7,16 @@ use crate::overlay::{create, within};
 use crate::support::{SOON, cluster};
 
 /// Takes a moment for each answer, so that a task is always in the middle of one.
-const SLOW: &str = "mkdir -p /www/cgi-bin; cd /www/cgi-bin; \
+const SLOW: &str = "mkdir -p /www/cgi-bin; echo served >/www/index.html; cd /www/cgi-bin; \
     printf '#!/bin/sh\\nsleep 0.2; echo; echo served\\n' >slow; chmod +x slow; \
     exec httpd -f -p 80 -h /www";
+
+/// Flags of a server that gets requests only when it listens.
+const CHECKED: [&str; 3] = [
+    "--health-cmd=netstat -ltn | grep -q ':80 '",
+    "--health-interval=1s",
+    "--health-retries=30",
+];
 
 const IDLE: &str = "exec sleep 900";
 
@@ -127,15 +134,8 @@ fn clients_find_tasks_by_name_and_lose_nothing_when_those_are_replaced() -> anyh
         return Ok(());
     };
     cluster.ctl_ok(0, &["network", "create", "front"])?;
-    let web = [
-        "--replicas=2",
-        "--hostname=web",
-        "--publish=8080:80",
-        "--health-cmd=netstat -ltn | grep -q ':80 '",
-        "--health-interval=1s",
-        "--health-retries=30",
-    ];
-    start(&cluster, "web", &web, SLOW)?;
+    let web = ["--replicas=2", "--hostname=web", "--publish=8080:80"];
+    start(&cluster, "web", &[web, CHECKED].concat(), SLOW)?;
     let pinned = "--constraint=node.hostname==n1";
     start(
         &cluster,
@@ -151,4 +151,76 @@ fn clients_find_tasks_by_name_and_lose_nothing_when_those_are_replaced() -> anyh
         no_request_fails(&cluster)?;
         udp.join().expect("no panic")
     })
+}
+
+/// Asks for a page until there is no file `on` in a folder, each time on a new connection, and
+/// notes there a line for each answer and each failure. One request in fifty is slow.
+fn asking(dir: &str, to: &str) -> String {
+    format!(
+        "urls=\"$(yes http://{to}/ | head -n 49) http://{to}/cgi-bin/slow\"; \
+         (while [ -e {dir}/on ]; do busybox timeout 30 busybox wget -q -O- $urls \
+         || echo lost {to} at $(date +%T); done) >>{dir}/answers 2>&1 </dev/null &"
+    )
+}
+
+/// Everything by which tasks go, with two replicas and with more.
+fn change_everything(cluster: &Cluster) -> anyhow::Result<()> {
+    for replicas in [4, 2] {
+        for change in [
+            &format!("service scale --quiet web={replicas}"),
+            "service update --quiet --force --update-order=start-first --update-parallelism=2 web",
+            "service update --quiet --force --update-order=stop-first --update-parallelism=1 web",
+            "node drain n3",
+            "node update --availability=active n3",
+        ] {
+            eprintln!(
+                "{}: {change}",
+                within(cluster, 0, "client", "date +%T")?.trim()
+            );
+            cluster.ctl_ok(0, &change.split(' ').collect::<Vec<_>>())?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes minutes; the test above is its short form"]
+fn none_of_100_000_requests_fails_while_tasks_come_and_go() -> anyhow::Result<()> {
+    let Some(cluster) = cluster(1, 2)? else {
+        return Ok(());
+    };
+    cluster.ctl_ok(0, &["network", "create", "front"])?;
+    let web = ["--replicas=3", "--hostname=web", "--publish=8080:80"];
+    start(&cluster, "web", &[web, CHECKED].concat(), SLOW)?;
+    let clients = ["--mode=global", "--constraint=node.hostname!=n3"];
+    start(&cluster, "client", &clients, IDLE)?;
+    meaning(&cluster, "tasks.web", 3)?;
+
+    let (rig, outside) = (cluster.rig()?, cluster.dir().display().to_string());
+    std::fs::write(cluster.dir().join("on"), "")?;
+    for node in cluster.nodes() {
+        let ask = asking(&outside, &format!("{}:8080", node.address));
+        rig.client(&["sh", "-c", &ask])?;
+    }
+    let ask = format!("touch /tmp/on; {}", asking("/tmp", "web"));
+    (0..2).try_for_each(|node| within(&cluster, node, "client", &ask).map(drop))?;
+    for round in 1.. {
+        change_everything(&cluster)?;
+        let mut answers = vec![std::fs::read_to_string(cluster.dir().join("answers"))?];
+        for node in 0..2 {
+            answers.push(within(&cluster, node, "client", "cat /tmp/answers")?);
+        }
+        let counts: Vec<_> = answers
+            .iter()
+            .map(|a| a.matches("served").count())
+            .collect();
+        let lines = answers.iter().flat_map(|answers| answers.lines());
+        let failed: Vec<_> = lines.filter(|line| *line != "served").collect();
+        eprintln!("round {round}: served outside, on n1, on n2: {counts:?}");
+        ensure!(failed.is_empty(), "{failed:#?}");
+        if counts.iter().sum::<usize>() >= 100_000 {
+            break;
+        }
+    }
+    Ok(())
 }

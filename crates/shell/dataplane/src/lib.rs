@@ -38,7 +38,7 @@ mod trouble;
 
 pub use host::routes;
 pub use namespace::CommandError;
-pub use plane::{Plane, PlaneError, take_down};
+pub use plane::{Plane, PlaneError, Stage, take_down};
 pub use plugin::{
     ADDRESS_OPTION, ATTACHMENT_OPTION, Attaching, DRIVER, Granted, NETWORK_OPTION, NO_OWN_MAC,
     PLUGIN_DIR, Pending, TASK_OPTION,

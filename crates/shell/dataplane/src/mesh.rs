@@ -92,10 +92,8 @@ impl Gateway {
         dig(&self.tunnels, &wanted).await?;
         self.tunnels = wanted;
         self.find(told, running).await;
-        let local = self
-            .local
-            .iter()
-            .map(|(task, (_, address))| (*task, *address));
+        let local = self.local.iter();
+        let local = local.filter_map(|(task, (_, at))| Some((*task, (*at, running.get(task)?.1))));
         let local = local.collect();
         let rules = rules::rules(told.mesh, told.node, told.subnets, &local);
         if rules != self.rules {
@@ -120,7 +118,7 @@ impl Gateway {
         let process = |task: &TaskId| {
             let backend = told.mesh.backends.get(task)?;
             let here = running.get(task).filter(|_| backend.node == told.node);
-            here.copied()
+            here.map(|(pid, _)| *pid)
         };
         self.local
             .retain(|task, (pid, _)| process(task) == Some(*pid));

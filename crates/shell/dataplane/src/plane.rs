@@ -44,8 +44,19 @@ pub enum PlaneError {
     Plugin(#[from] BindError),
 }
 
+/// How far the process of a task is. It never goes back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// Its health check has yet to pass: it may not listen.
+    Starting,
+    /// It takes connections, whether or not the managers know.
+    Listening,
+    /// It gets its stop signal.
+    Stopping,
+}
+
 /// The processes of tasks that run here.
-pub(crate) type Running = BTreeMap<TaskId, i32>;
+pub(crate) type Running = BTreeMap<TaskId, (i32, Stage)>;
 
 /// The networks that the kernel knows as they are.
 pub(crate) type AppliedNetworks = BTreeMap<NetworkId, Arc<Directory>>;
@@ -130,13 +141,15 @@ impl Plane {
     }
 
     /// Notes that a task runs as this process, or none.
-    pub fn runs(&self, task: TaskId, pid: Option<i32>) {
+    pub fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
         self.running.send_if_modified(|running| {
-            let had = match pid {
-                Some(pid) => running.insert(task, pid),
-                None => running.remove(&task),
+            let had = running.remove(&task);
+            let process = match (had, process) {
+                (Some(had), Some(now)) if had.0 == now.0 => Some(had.max(now)),
+                _ => process,
             };
-            had != pid
+            running.extend(process.map(|process| (task, process)));
+            had != process
         });
     }
 
@@ -145,6 +158,9 @@ impl Plane {
         let runs = self.running.borrow().contains_key(&task);
         if runs {
             drain::wait(self.told.subscribe(), task).await;
+            self.running.send_modify(|running| {
+                running.entry(task).and_modify(|p| p.1 = Stage::Stopping);
+            });
         }
     }
 

@@ -16,6 +16,7 @@ use bollard::query_parameters::{
     CreateContainerOptionsBuilder, KillContainerOptionsBuilder, ListContainersOptionsBuilder,
     RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptions,
 };
+use dataplane::Stage;
 use executor::{
     Command, ExecError, Exit, ExitCause, Found, LABEL_NODE_ID, LABEL_TASK_ID, LogOptions,
     LogStream, RunningCommand, Started, TaskRun,
@@ -292,7 +293,8 @@ impl Lifecycle {
                 .ok_or(ExecError::NotFound(run.id()))?;
             match phase {
                 Phase::Running(started) => {
-                    self.networks.runs(run.id(), Some(started.container.pid));
+                    let process = (started.container.pid, Stage::Listening);
+                    self.networks.runs(run.id(), Some(process));
                     return Ok(started);
                 }
                 // It was started just now and is done already: that it ended is for `wait` to say,
@@ -316,7 +318,10 @@ impl Lifecycle {
                     continue;
                 }
                 // The way to it is to be there before other nodes hear that it serves.
-                Phase::Starting(early) => self.networks.runs(run.id(), Some(early.container.pid)),
+                Phase::Starting(early) => {
+                    let process = (early.container.pid, Stage::Starting);
+                    self.networks.runs(run.id(), Some(process));
+                }
                 Phase::Created => {}
             }
             nudged(&mut nudges, RECHECK_INTERVAL).await;
@@ -407,7 +412,7 @@ impl Lifecycle {
                     entry.seen().is_watched = true;
                     last_seen = container_of(phase).or(last_seen);
                     let pid = last_seen.as_ref().map(|container| container.pid);
-                    self.networks.runs(task, pid);
+                    self.networks.runs(task, pid.zip(Some(Stage::Listening)));
                 }
                 Err(error) => {
                     let since = *absent_since.get_or_insert_with(Instant::now);

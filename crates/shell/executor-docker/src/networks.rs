@@ -10,7 +10,7 @@ use bollard::models::{Ipam, NetworkConnectRequest, NetworkCreateRequest};
 use bollard::query_parameters::{
     InspectNetworkOptions, ListContainersOptionsBuilder, ListNetworksOptionsBuilder,
 };
-use dataplane::{DRIVER, Plane, PlaneError};
+use dataplane::{DRIVER, Plane, PlaneError, Stage};
 use executor::{ExecError, TaskRun};
 use overlay::Attached;
 use tokio::sync::{Mutex, Notify, OwnedRwLockReadGuard, RwLock, watch};
@@ -183,9 +183,9 @@ impl Networks {
     }
 
     /// Notes that a task runs as this process, or none: ports that every node opens may lead to it.
-    pub(crate) fn runs(&self, task: TaskId, pid: Option<i32>) {
+    pub(crate) fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
         if let Ok(plane) = &self.plane {
-            plane.runs(task, pid.filter(|pid| *pid != 0));
+            plane.runs(task, process.filter(|(pid, _)| *pid != 0));
         }
     }
 

@@ -10,6 +10,7 @@ use types::{NodeId, TaskId};
 
 use super::tunnel::{BRIDGES, MARK, MARK_MASK, TUNNEL, mark, tunnels};
 use crate::conntrack::Flow;
+use crate::plane::Stage;
 use crate::script::{line, list, mac};
 
 /// A published port.
@@ -17,6 +18,9 @@ pub(crate) type Port = (Protocol, u32);
 
 /// Where a connection is led: an address and a port.
 type Target = (Ipv4Addr, u32);
+
+/// The tasks that run here, with their addresses.
+pub(crate) type Local = BTreeMap<TaskId, (Ipv4Addr, Stage)>;
 
 /// Where connections to each port are led from a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,11 +34,11 @@ pub(crate) struct Ways {
 }
 
 impl Ways {
-    /// `local` has the addresses of the tasks that run here.
-    pub(crate) fn find(mesh: &Mesh, node: NodeId, local: &BTreeMap<TaskId, Ipv4Addr>) -> Self {
+    pub(crate) fn find(mesh: &Mesh, node: NodeId, local: &Local) -> Self {
         let mut ways = Self::default();
-        // Somebody may send here what began to serve a moment ago.
-        let mut early = BTreeMap::new();
+        // Where none serves, others may send here for one that did until a moment ago, or that
+        // they heard of first.
+        let mut spare = BTreeMap::new();
         for (task, backend) in &mesh.backends {
             for port in backend.ports() {
                 let key = (port.protocol, port.published_port);
@@ -42,7 +46,7 @@ impl Ways {
                     ways.on_localhost.insert(key);
                 }
                 let target = if backend.node == node {
-                    local.get(task).map(|address| (*address, port.target_port))
+                    local.get(task).map(|(at, _)| (*at, port.target_port))
                 } else {
                     let gate = mesh.nodes.get(&backend.node);
                     let gate = gate.filter(|gate| gate.host.is_some());
@@ -55,17 +59,16 @@ impl Ways {
                         .or_insert_with(Vec::new)
                         .push(target);
                 }
-                if backend.node == node {
-                    let way = if backend.serves {
-                        &mut ways.peers
-                    } else {
-                        &mut early
+                if let Some((_, stage)) = local.get(task).filter(|_| backend.node == node) {
+                    let way = match backend.serves {
+                        true => ways.peers.entry(key).or_default(),
+                        false => spare.entry((rank(*stage), key)).or_insert_with(Vec::new),
                     };
-                    way.entry(key).or_insert_with(Vec::new).push(target);
+                    way.push(target);
                 }
             }
         }
-        for (port, targets) in early {
+        for ((_, port), targets) in spare {
             ways.peers.entry(port).or_insert(targets);
         }
         ways
@@ -99,14 +102,18 @@ impl Ways {
     }
 }
 
+/// The lower, the more likely a task answers.
+fn rank(stage: Stage) -> u8 {
+    match stage {
+        Stage::Listening => 0,
+        Stage::Starting => 1,
+        Stage::Stopping => 2,
+    }
+}
+
 /// The rules of a node, which is on networks with these subnets. They replace all earlier ones in
 /// one step.
-pub(crate) fn rules(
-    mesh: &Mesh,
-    node: NodeId,
-    subnets: &[String],
-    local: &BTreeMap<TaskId, Ipv4Addr>,
-) -> String {
+pub(crate) fn rules(mesh: &Mesh, node: NodeId, subnets: &[String], local: &Local) -> String {
     let mut text = no_rules();
     let ways = Ways::find(mesh, node, local);
     line(&mut text, format_args!("table ip swarmd_mesh {{"));

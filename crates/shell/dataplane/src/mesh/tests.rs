@@ -11,6 +11,7 @@ use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 use super::rules::{Ways, rules};
 use super::tunnel::{MARK, open};
 use crate::conntrack::Flow;
+use crate::plane::Stage;
 
 fn node(n: u128) -> NodeId {
     NodeId::from_u128(n).unwrap()
@@ -80,7 +81,7 @@ fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
         (task(20), Ipv4Addr::new(172, 17, 0, 3)),
         (task(30), Ipv4Addr::new(172, 17, 0, 4)),
     ];
-    let local = local.into();
+    let local = local.map(|(task, at)| (task, (at, Stage::Starting))).into();
     let port = (Protocol::Tcp, 8080);
     let (here, there) = ((Ipv4Addr::new(172, 17, 0, 2), 80), (gate(2).address, 8080));
     let ways = Ways::find(&mesh(), node(1), &local);
@@ -100,6 +101,21 @@ fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
         [(port, vec![(Ipv4Addr::new(172, 17, 0, 4), 80)])].into()
     );
     assert_eq!(ways.clients, [(port, vec![(gate(1).address, 8080)])].into());
+}
+
+#[test]
+fn peers_that_are_late_are_led_to_the_task_that_still_listens() {
+    let mut mesh = mesh();
+    mesh.backends.get_mut(&task(20)).unwrap().serves = false;
+    let at = |n| Ipv4Addr::new(172, 17, 0, n);
+    for (old, expected) in [(Stage::Listening, 3), (Stage::Stopping, 4)] {
+        let local = [
+            (task(20), (at(3), old)),
+            (task(30), (at(4), Stage::Starting)),
+        ];
+        let ways = Ways::find(&mesh, node(2), &local.into());
+        assert_eq!(ways.peers[&(Protocol::Tcp, 8080)], [(at(expected), 80)]);
+    }
 }
 
 #[test]
