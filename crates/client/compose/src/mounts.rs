@@ -14,7 +14,7 @@ pub(crate) fn mount(
 ) -> Result<String> {
     let pairs = match field.value.is_object() {
         true => long(context, field, ignored)?,
-        false => short(context, field)?,
+        false => short(context, field, ignored)?,
     };
     Ok(keyed(&pairs))
 }
@@ -37,11 +37,14 @@ pub(crate) fn parts(text: &str) -> Option<(&str, &str, &str)> {
 type Pairs = Vec<(&'static str, String)>;
 
 /// `SOURCE:TARGET:OPTIONS`; a source that looks like a path is one of the node.
-fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
+fn short(context: &Context<'_>, field: &Field<'_>, ignored: &mut Vec<String>) -> Result<Pairs> {
     let text = field.text()?;
     let Some((source, target, options)) = parts(&text) else {
         return field.fail(format!("\"{text}\" is not [SOURCE:]TARGET[:OPTIONS]"));
     };
+    if options.starts_with('\\') {
+        return field.fail(format!("\"{text}\" has a path of Windows; nodes run Linux"));
+    }
     let is_path = source.starts_with(['/', '.', '~']);
     let mut pairs = match is_path {
         true => vec![
@@ -56,8 +59,14 @@ fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
             "ro" => ("readonly", "true".to_owned()),
             "rw" | "z" | "Z" | "delegated" | "cached" | "consistent" => continue,
             "nocopy" if !is_path => ("volume-nocopy", "true".to_owned()),
-            propagation if is_path => ("bind-propagation", propagation.to_owned()),
-            _ => return field.fail(format!("unknown option \"{option}\"")),
+            "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" if is_path => {
+                ("bind-propagation", option.to_owned())
+            }
+            // Docker passes over these without a word.
+            _ => {
+                ignored.push(format!("{}:{option}", field.path));
+                continue;
+            }
         });
     }
     Ok(pairs)

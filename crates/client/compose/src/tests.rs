@@ -465,3 +465,13 @@ fn a_no_break_space_from_a_web_page_is_named() {
     let said = refused("services:\n  a:\n    image:\u{a0}a\n    tty: true");
     assert!(said.contains("line 3 has a no-break space"), "{said}");
 }
+
+#[test]
+fn options_of_a_volume_that_mean_nothing_are_noted_and_paths_of_windows_refused() {
+    let file = |mount| format!("services: {{a: {{image: a, volumes: ['{mount}']}}}}");
+    let read = stack(&[&file("/a:/b:ro,rslave,/c")]).unwrap();
+    assert_eq!(read.ignored, ["services.a.volumes[0]:/c"]);
+    let mount = "--mount=type=bind,source=/a,target=/b,readonly=true,bind-propagation=rslave";
+    assert!(read.services[0].flags.contains(&mount.to_owned()));
+    assert!(refused(&file(r"/a:C:\b")).contains("a path of Windows"));
+}

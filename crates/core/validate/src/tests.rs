@@ -395,6 +395,7 @@ fn constraints_are_refused_with_the_nearest_key() {
         })
     };
     assert_eq!(service(&spread("node.labels.rack")), Ok(()));
+    assert_eq!(service(&spread("node.id")), Ok(()));
     refused(&spread("node.labels."), "task.placement.preferences[0]");
     refused(&spread("rack"), "task.placement.preferences[0]");
 }
