@@ -36,6 +36,8 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
     if left.had_log {
         println!("its replicated log was deleted, with the cluster's keys and secrets in it");
     }
-    println!("if `swarmctl node ls` still lists this node, remove it with `swarmctl node rm`");
+    if left.had_others {
+        println!("if `swarmctl node ls` still lists this node, remove it with `swarmctl node rm`");
+    }
     Ok(exit::DONE)
 }

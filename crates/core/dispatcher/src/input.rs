@@ -106,6 +106,11 @@ pub enum Absence {
     TasksRun,
     /// Some have ended, or the daemon has been away for too long: the node is not awaited.
     Over,
+    /// The node has left its cluster: it is down, if this machine had its session.
+    Left {
+        /// As in [`OpenSession`].
+        machine: u64,
+    },
 }
 
 /// A node opens its session stream.

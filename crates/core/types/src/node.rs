@@ -327,6 +327,9 @@ pub const ABSENCE_TASKS_RUN: &str = "absent.tasks-run";
 /// The same once the node is not to be awaited any more.
 pub const ABSENCE_OVER: &str = "absent.over";
 
+/// The same from a node that leaves its cluster, before the number of its machine.
+pub const ABSENCE_LEFT: &str = "absent.left.";
+
 /// By this engine label a node of ours says which images it holds: names with tags or digests,
 /// separated by blanks, the newest first, at most [`IMAGES_MAX`] of them and
 /// [`IMAGES_BYTES_MAX`] in all.

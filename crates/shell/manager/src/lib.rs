@@ -47,5 +47,6 @@ pub mod watch;
 
 mod manager;
 
+pub use load::blocking;
 pub use manager::{Ended, Environment, Manager, ManagerConfig, Origin, StartError};
 pub use replica::{Failure, Handle as Replica, ThreadWork, Threads};

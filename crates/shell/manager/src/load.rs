@@ -22,11 +22,20 @@ const REMOVALS_MANY: usize = HISTORY_CHANGES_MAX / 4;
 /// With so few left in the feed, that is over.
 const REMOVALS_FEW: usize = 256;
 
-/// Does work that may read so many rows. The runtime's threads carry raft's messages too, and one
-/// that computes can hold up all sockets, so it hands its other tasks over first.
+/// Does work that computes for long or waits for the disk. The runtime's threads carry raft's
+/// messages too, and one that is held up can hold up all sockets and timers, so it hands its other
+/// tasks over first.
+pub fn blocking<R>(work: impl FnOnce() -> R) -> R {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+/// Does work that may read so many rows.
 pub(crate) fn aside<R>(rows: usize, work: impl FnOnce() -> R) -> R {
-    match rows > ROWS_MAX && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
-        true => tokio::task::block_in_place(work),
+    match rows > ROWS_MAX {
+        true => blocking(work),
         false => work(),
     }
 }

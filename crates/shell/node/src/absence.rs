@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 use transport::{Credentials, Dialer};
-use types::node::{ABSENCE_OVER, ABSENCE_TASKS_RUN};
+use types::node::{ABSENCE_LEFT, ABSENCE_OVER, ABSENCE_TASKS_RUN};
 use types::{NodeId, Task};
 use wire::api::HeartbeatRequest;
 use wire::api::dispatcher_client::DispatcherClient;
@@ -167,6 +167,22 @@ impl StandIn {
     pub fn has_session(&self) -> bool {
         self.shared.has_session.load(Ordering::Relaxed)
     }
+}
+
+/// Tells the managers that this node leaves, so that it can be removed before they miss it. They
+/// may be gone, which changes nothing.
+pub(crate) async fn say_goodbye(credentials: Arc<Credentials>, managers: &[String], machine: u64) {
+    let mut calls = JoinSet::new();
+    for addr in managers.iter().cloned() {
+        let dialer = Dialer::member(credentials.clone());
+        let session_id = format!("{ABSENCE_LEFT}{machine}");
+        calls.spawn(async move {
+            let mut client = DispatcherClient::new(dialer.connect(&addr).await.ok()?);
+            client.heartbeat(HeartbeatRequest { session_id }).await.ok()
+        });
+    }
+    let heard = async { while let Some(Ok(None)) = calls.join_next().await {} };
+    let _unheard = timeout(CALL_TIME_MAX, heard).await;
 }
 
 async fn keep_calling(dialer: Dialer, addr: String, shared: Arc<Shared>) {

@@ -10,7 +10,6 @@ use pki::files::{
 };
 use pki::{ChainError, Identity, NodeChain, PrivateKeyPem};
 use storage::StateDir;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use types::Timestamp;
 
 use crate::error::NodeError;
@@ -21,15 +20,6 @@ pub(crate) const ROOT_KEY_FILE: &str = "swarm-root-ca.key";
 
 /// A new chain until its key is in place.
 pub(crate) const STAGED_CHAIN_FILE: &str = "swarm-node.crt.next";
-
-/// Does work that waits for the disk. A thread of the runtime that hangs there can hold up all
-/// sockets and timers, so it hands its other tasks over first.
-pub(crate) fn aside<R>(work: impl FnOnce() -> R) -> R {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
-        _ => work(),
-    }
-}
 
 /// A state directory to go on with must be there: a mistyped one is not made.
 ///

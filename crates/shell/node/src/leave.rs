@@ -8,17 +8,21 @@ use std::sync::Arc;
 use executor::Executor;
 use pki::files::{CHAIN_FILE, KEY_FILE, ROOT_FILE};
 use storage::StateDir;
+use transport::Credentials;
 use types::{NodeId, NodeRole, TaskId};
 
+use crate::config::Memory;
 use crate::error::NodeError;
 use crate::files::{self, ROOT_KEY_FILE, STAGED_CHAIN_FILE};
-use crate::{key_files, repair};
+use crate::{absence, connect, key_files, repair};
 
 /// What leaving has done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Left {
     /// The cluster that was left.
     pub cluster: String,
+    /// Whether there are other managers, which may still list it.
+    pub had_others: bool,
     /// Whether a replicated log was deleted.
     pub had_log: bool,
     /// Tasks that were stopped and removed.
@@ -63,15 +67,27 @@ pub async fn leave(
         Ok(executor) => executor.take_down().await.err().map(|e| e.to_string()),
         Err(_) => None,
     };
+    let memory = Memory::load(&dir).unwrap_or_default();
+    let others = repair::node(&dir).map_or_else(Vec::new, |own| memory.others(own));
+    if let (Some(credentials), Some(machine)) = (credentials(&dir), connect::machine(dir.root())) {
+        absence::say_goodbye(credentials, &others, machine).await;
+    }
     files::remove_logs(&dir)?;
     forget(&dir, tasks_left.is_none())?;
     Ok(Left {
         cluster,
+        had_others: !had_log || !others.is_empty(),
         had_log,
         tasks_removed,
         tasks_left,
         remains,
     })
+}
+
+/// Those of the node, unless they are lost, locked or expired.
+fn credentials(dir: &StateDir) -> Option<Arc<Credentials>> {
+    let own = files::load(dir).ok()?.check(manager::clock::now()).ok()?;
+    Credentials::new(own).ok()
 }
 
 /// Stops every task of the node, each with its grace period, and removes it.

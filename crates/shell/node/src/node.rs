@@ -364,6 +364,7 @@ impl Node {
             Ok(agent) => agent,
             Err(error) => {
                 supervisor.stop_manager().await;
+                supervisor.stop_control().await;
                 return Err(NodeError::Agent(error.to_string()));
             }
         };

@@ -9,6 +9,7 @@ use std::time::Duration;
 use executor::BoxFuture;
 use http::{Request, Response};
 use manager::Manager;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -126,16 +127,21 @@ pub(crate) async fn control(
 ///
 /// # Errors
 /// If the socket cannot be made.
-pub(crate) async fn no_control(path: &Path, managers: &[String]) -> Result<Serving, NodeError> {
+pub(crate) async fn no_control(
+    path: &Path,
+    managers: watch::Receiver<Vec<String>>,
+) -> Result<Serving, NodeError> {
     let listener = LocalListener::bind(path).await?;
-    let whereabouts = match managers {
-        [] => "run this command on a manager".to_owned(),
-        known => format!("run this command on a manager: {}", known.join(", ")),
+    let text = move || {
+        let text = "this node is not a manager; run this command on a manager";
+        match &managers.borrow()[..] {
+            [] => text.to_owned(),
+            known => format!("{text}: {}", known.join(", ")),
+        }
     };
-    let text = format!("this node is not a manager; {whereabouts}");
     let layer = RefuseLayer {
         kind: wire::Refusal::NoManager,
-        text: text.into(),
+        text: Arc::new(text),
         except: None,
     };
     Ok(Serving::start(
@@ -154,7 +160,7 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, N
     let listener = LocalListener::bind(path).await?;
     let refuse = RefuseLayer {
         kind: wire::Refusal::Locked,
-        text: LOCKED.into(),
+        text: Arc::new(|| LOCKED.to_owned()),
         except: Some("/swarm.v1.Lock/Unlock"),
     };
     Ok(Serving::start(
@@ -169,7 +175,7 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, N
 #[derive(Clone)]
 struct RefuseLayer {
     kind: wire::Refusal,
-    text: Arc<str>,
+    text: Arc<dyn Fn() -> String + Send + Sync>,
     except: Option<&'static str>,
 }
 
@@ -201,7 +207,7 @@ impl Service<Request<Body>> for Refuse {
         if self.refusal.except == Some(request.uri().path()) {
             return Box::pin(self.routes.clone().oneshot(request));
         }
-        let status = Status::failed_precondition(self.refusal.text.to_string());
+        let status = Status::failed_precondition((self.refusal.text)());
         let status = self.refusal.kind.mark(status);
         Box::pin(std::future::ready(Ok(status.into_http())))
     }
@@ -216,7 +222,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control.sock");
         for round in 0..200 {
-            let serving = no_control(&path, &[]).await;
+            let serving = no_control(&path, watch::channel(Vec::new()).1).await;
             let serving = serving.unwrap_or_else(|e| panic!("round {round}: {e}"));
             serving.stop().await;
         }

@@ -78,6 +78,8 @@ pub(crate) struct Supervisor {
     is_kept: bool,
     manager_out: watch::Sender<Option<Arc<manager::ledger::Ledger>>>,
     bearing_out: watch::Sender<Option<Bearing>>,
+    /// Addresses of the managers, for whoever asks the control socket of a worker.
+    managers_out: watch::Sender<Vec<String>>,
     stored_tls: watch::Sender<Option<TlsInfo>>,
     clock: skew::Watch,
     discovery: Discovery,
@@ -118,6 +120,7 @@ impl Supervisor {
             has_address: !addresses.is_foreign(),
             look_at: Instant::now() + skew::LOOK_PERIOD,
             retry_at: Instant::now() + RETRY,
+            managers_out: watch::Sender::new(memory.peers().map(|peer| peer.addr).collect()),
             dir,
             config,
             credentials,
@@ -291,7 +294,7 @@ impl Supervisor {
     ) -> Result<(), NodeError> {
         if let Some(facts) = facts {
             // A session means that the cluster's tables hold this node, and with it the root's key.
-            files::aside(|| found::finish(&self.dir))?;
+            manager::blocking(|| found::finish(&self.dir))?;
             self.remember(facts);
             if let Some(managing) = &self.managing {
                 managing.manager.hear_of(self.memory.managers.iter());
@@ -334,12 +337,12 @@ impl Supervisor {
     fn keep(&mut self) {
         let current = self.credentials.current();
         let node = current.node();
-        let stored = files::aside(|| files::store(&self.dir, node));
+        let stored = manager::blocking(|| files::store(&self.dir, node));
         if stored.is_ok() {
             self.stored_tls
                 .send_replace(node.chain.tls_info(&node.roots).ok());
         }
-        let stored = stored.and(files::aside(|| self.memory.store(&self.dir)));
+        let stored = stored.and(manager::blocking(|| self.memory.store(&self.dir)));
         let was_kept = std::mem::replace(&mut self.is_kept, stored.is_ok());
         if let Err(error) = stored
             && was_kept
@@ -357,6 +360,8 @@ impl Supervisor {
             .map(|(node, peer)| (node.to_string(), peer.addr.clone()))
             .collect();
         if managers != self.memory.managers && !managers.is_empty() {
+            self.managers_out
+                .send_replace(managers.values().cloned().collect());
             self.memory.managers = managers;
             self.keep();
         }
@@ -550,24 +555,23 @@ impl Supervisor {
         port: Option<TcpListener>,
     ) -> Result<(), NodeError> {
         self.keep();
-        if self.role() == NodeRole::Manager {
-            match self.start_manager(origin, port).await {
-                // Demoted while it was down, or the others are down or busy: the agent finds out.
-                Err(NodeError::Manager(manager::StartError::Join(why))) => {
-                    tracing::warn!(
-                        why,
-                        "the managers did not let this node's in; it asks again"
-                    );
-                    return Ok(());
-                }
-                Err(error) => {
-                    let has_peers = !self.other_managers().is_empty();
-                    return Err(repair::with_remedy(error, &self.dir, has_peers));
-                }
-                Ok(()) => {}
-            }
+        if self.role() == NodeRole::Worker {
+            return self.serve_no_control().await;
         }
-        Ok(())
+        match self.start_manager(origin, port).await {
+            // Demoted while it was down, or the others are down or busy: the agent finds out.
+            Err(NodeError::Manager(manager::StartError::Join(why))) => {
+                tracing::warn!(
+                    why,
+                    "the managers did not let this node's in; it asks again"
+                );
+                Ok(())
+            }
+            started => started.map_err(|error| {
+                let has_peers = !self.other_managers().is_empty();
+                repair::with_remedy(error, &self.dir, has_peers)
+            }),
+        }
     }
 
     pub(crate) async fn stop_manager(&mut self) {
@@ -584,7 +588,7 @@ impl Supervisor {
         }
     }
 
-    async fn stop_control(&mut self) {
+    pub(crate) async fn stop_control(&mut self) {
         if let Some(control) = self.control.take() {
             self.ending.spawn(control.stop());
         }
@@ -598,8 +602,8 @@ impl Supervisor {
 
     async fn serve_no_control(&mut self) -> Result<(), NodeError> {
         self.stop_control().await;
-        let managers: Vec<_> = self.memory.managers.values().cloned().collect();
-        self.control = Some(serve::no_control(&self.config.control_socket, &managers).await?);
+        let managers = self.managers_out.subscribe();
+        self.control = Some(serve::no_control(&self.config.control_socket, managers).await?);
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use types::{Availability, NodeId, Task, TaskState};
 use super::{Context, Dispatcher, grace, heartbeat_period};
 use crate::error::CallError;
 use crate::input::{Absence, Answer};
-use crate::node::Presence;
+use crate::node::{Entry, Presence};
 
 impl Dispatcher {
     pub(super) fn absent(
@@ -18,6 +18,12 @@ impl Dispatcher {
         cx: Context<'_>,
     ) -> Result<Answer, CallError> {
         let node = cx.view.nodes().get(id).ok_or(CallError::NoSuchNode(id))?;
+        let period = heartbeat_period(cx.view);
+        if let Absence::Left { machine } = absence {
+            return self
+                .left(id, machine, cx)
+                .map(|()| Answer::Heartbeat { period });
+        }
         let since = match self.nodes.get(&id).map(|entry| &entry.presence) {
             // The daemon has not stopped yet, or is back.
             Some(Presence::Present(session)) if session.streams().next().is_some() => {
@@ -30,7 +36,6 @@ impl Dispatcher {
                 return Err(CallError::NotRegistered);
             }
         };
-        let period = heartbeat_period(cx.view);
         // A drain would wait for stops that nobody carries out, and a slot for a start.
         let is_starting =
             |t: &Arc<Task>| t.is_runnable() && t.is_active() && t.status.state < TaskState::Running;
@@ -49,5 +54,20 @@ impl Dispatcher {
                 .set(id, since.plus(grace(period)).max(cx.now));
         }
         Ok(Answer::Heartbeat { period })
+    }
+
+    /// A clone that leaves must not take the original down. A node without a session can be removed
+    /// as it is.
+    fn left(&mut self, id: NodeId, machine: u64, cx: Context<'_>) -> Result<(), CallError> {
+        let session = self.nodes.get_mut(&id).and_then(Entry::session);
+        if session.is_none_or(|session| session.machine != Some(machine)) {
+            return Err(CallError::NotRegistered);
+        }
+        self.end_session(id, &CallError::NotRegistered);
+        self.heartbeats.clear(id);
+        let message = "it has left the cluster".into();
+        self.nodes.entry(id).or_default().presence = Presence::Lost { message };
+        self.reconcile(id, cx);
+        Ok(())
     }
 }

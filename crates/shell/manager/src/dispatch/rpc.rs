@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use transport::Caller;
-use types::node::{ABSENCE_OVER, ABSENCE_TASKS_RUN, NodeDescription};
+use types::node::{ABSENCE_LEFT, ABSENCE_OVER, ABSENCE_TASKS_RUN, NodeDescription};
 use types::service::PortConfig;
 use types::{TaskId, TaskStatus};
 use wire::api;
@@ -155,7 +155,10 @@ impl Dispatcher for DispatchApi {
         let absence = match session.as_str() {
             ABSENCE_TASKS_RUN => Some(Absence::TasksRun),
             ABSENCE_OVER => Some(Absence::Over),
-            _ => None,
+            other => other
+                .strip_prefix(ABSENCE_LEFT)
+                .and_then(|machine| machine.parse().ok())
+                .map(|machine| Absence::Left { machine }),
         };
         let command = |reply| match absence {
             Some(absence) => Command::Absent {
