@@ -207,11 +207,8 @@ fn report(rounds: Vec<Round>, kept: Kept) -> Report {
 }
 
 /// Median and longest.
-fn spread(values: impl Iterator<Item = f64>) -> (f64, f64) {
-    let mut values: Vec<_> = values.collect();
-    values.sort_by(f64::total_cmp);
-    let at = |n: usize| values.get(n).copied().unwrap_or_default();
-    (at(values.len() / 2), at(values.len().saturating_sub(1)))
+fn spread(values: impl Iterator<Item = f64> + Clone) -> (f64, f64) {
+    (figures::median(values.clone()), values.fold(0.0, f64::max))
 }
 
 fn print_table(r: &Report) {

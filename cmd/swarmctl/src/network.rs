@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use tonic::Code;
+use types::Subnet;
 use types::network::OVERLAY;
 use wire::{Refusal, api};
 
@@ -170,7 +171,34 @@ pub(crate) async fn make(client: &Client, spec: api::NetworkSpec) -> Result<Stri
     let attempt = format!("create network {name}");
     let request = api::CreateNetworkRequest { spec: Some(spec) };
     let created = call(&attempt, client.control().create_network(request)).await?;
-    Ok(created.network.unwrap_or_default().id)
+    let created = created.network.unwrap_or_default();
+    let given = created.spec.iter().flat_map(|spec| &spec.ipam);
+    for config in given.flat_map(|ipam| &ipam.configs) {
+        warn_of_taken_pool(client, &config.subnet).await;
+    }
+    Ok(created.id)
+}
+
+/// Says so if a subnet leaves nothing of the cluster's pools for later networks.
+async fn warn_of_taken_pool(client: &Client, subnet: &str) {
+    let Ok(subnet) = subnet.parse::<Subnet>() else {
+        return;
+    };
+    let Ok(cluster) = resolve::the_cluster(client).await else {
+        return;
+    };
+    let mut pools = cluster.default_address_pool;
+    if pools.is_empty() {
+        pools.push(allocator::POOL_DEFAULT.to_owned());
+    }
+    let is_taken = |pool: &String| pool.parse().is_ok_and(|pool| subnet.includes(pool));
+    if pools.iter().all(is_taken) {
+        out::note(&format!(
+            "warning: {subnet} takes the cluster's whole address pool ({}): while this network \
+             exists, every other needs a subnet of its own from outside of it",
+            pools.join(", ")
+        ));
+    }
 }
 
 /// The same, but not attachable if the leader is too old for that: many stack files ask for it and

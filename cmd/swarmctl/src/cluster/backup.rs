@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -81,7 +82,10 @@ fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
         return Err(io::Error::other("it is no plain file; name one, or `-`"));
     }
     let dir = path.parent().unwrap_or(&path);
-    let mut file = tempfile::NamedTempFile::new_in(dir)?;
+    // Opened here, since the library's errors name the temporary file.
+    let mut options = File::options();
+    options.write(true).create_new(true).mode(0o600);
+    let mut file = tempfile::Builder::new().make_in(dir, |path| options.open(path))?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
     file.persist(&path)?;
