@@ -1,257 +1,150 @@
-//! Commands that the programs propose exist, and do what is promised of them.
+//! Commands that the programs propose are run, and do what is promised of them.
+//!
+//! A test quotes a sentence from the sources with [`advice`] and runs its commands. Where it can
+//! bring the sentence about, it takes them as they were printed. [`sources`] fails for a command
+//! that no test quotes.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-use std::process::{Command, Stdio};
+mod nodes;
+mod services;
+mod sources;
+
+use std::fs::File;
+use std::ops::Range;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Cluster};
-use nix::sys::signal::Signal;
+use integration::{Cluster, Role};
 
-use crate::commands::{ctl, has};
-use crate::support::{SOON, mark, processes};
+/// What a command in backquotes begins with.
+const QUOTED: [&str; 6] = ["swarmd ", "swarmctl ", "docker ", "kill ", "mv ", "rm "];
 
-/// Values for what people are to fill in.
-const PLACEHOLDERS: [(&str, &str); 8] = [
-    ("N", "2"),
-    ("CORES", "0.001"),
-    ("SIZE", "8M"),
-    ("DURATION", "1m"),
-    ("ADDR", "m1"),
-    ("HOST:PORT", "m1:2377"),
-    ("{label}", "a=b"),
-    ("{flags}", "--force"),
-];
+/// What a command begins with that has the rest of its line to itself.
+const BARE: [&str; 4] = ["swarmd init", "swarmd join", "swarmctl ", "docker -H "];
 
-/// The commands in backquotes, without their program's shell quotes and placeholders.
-fn proposed(text: &str) -> Vec<Vec<String>> {
-    let filled = |word: &str| {
-        let known = PLACEHOLDERS.iter().find(|(name, _)| *name == word);
-        let word = known.map_or(word, |(_, value)| value);
-        word.trim_matches('\'').to_owned()
-    };
-    let starts = text.match_indices("`swarm").map(|(at, _)| &text[at + 1..]);
-    let lines = starts.filter_map(|rest| Some(rest.split_once('`')?.0));
-    let lines = lines.filter(|line| line.starts_with("swarmctl ") || line.starts_with("swarmd "));
-    let words = |line: &str| {
-        // A backslash continues a string of Rust on the next line.
-        let words = line.split_whitespace().filter(|word| *word != "\\");
-        words.map(filled).collect()
-    };
-    lines.map(words).collect()
-}
-
-/// Adds what the product's sources below a folder propose.
-fn collect(dir: &Path, found: &mut BTreeSet<Vec<String>>) -> Result<()> {
-    for entry in std::fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.is_dir() && !path.ends_with("tests") {
-            collect(&path, found)?;
-        } else if path.extension().is_some_and(|kind| kind == "rs") {
-            let text = std::fs::read_to_string(&path)?;
-            let code = text.lines().take_while(|line| *line != "mod tests {");
-            let code: Vec<_> = code.filter(|l| !l.trim().starts_with("//")).collect();
-            found.extend(proposed(&code.join("\n")));
+/// Where the commands of a text are.
+fn commands_in(text: &str) -> Vec<Range<usize>> {
+    let command = |(at, _)| {
+        let (before, rest): (&str, &str) = text.split_at(at);
+        let begins = |words: &[&str]| words.iter().any(|word| rest.starts_with(word));
+        if before.ends_with('`') && begins(&QUOTED) {
+            return Some(at..at + rest.find('`')?);
         }
-    }
-    Ok(())
-}
-
-#[test]
-fn every_command_that_a_sentence_proposes_is_understood() -> Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut found = BTreeSet::new();
-    for folder in ["crates", "cmd/swarmd", "cmd/swarmctl"] {
-        collect(&root.join(folder), &mut found)?;
-    }
-    assert!(found.len() > 40, "{found:?}");
-    let (binaries, nowhere) = (Binaries::built()?, tempfile::tempdir()?);
-    for words in found {
-        // `swarmd run{}` gets its flags at run time; a whole word in braces is a name.
-        let known = |word: &String| match word.split_once('{') {
-            Some(("", _)) => "web".to_owned(),
-            Some((before, _)) => before.to_owned(),
-            None => word.clone(),
-        };
-        let args = words[1..].iter().map(known);
-        // Nothing is carried out: one finds no daemon, the other stops at the help.
-        let mut command;
-        if words[0] == "swarmctl" {
-            command = Command::new(binaries.swarmctl());
-            command.arg("-s").arg(nowhere.path().join("s")).args(args);
-        } else {
-            command = Command::new(binaries.swarmd());
-            command.args(args).arg("--help");
-        }
-        let done = command.stdin(Stdio::null()).output()?;
-        let said = String::from_utf8_lossy(&done.stderr);
-        // A sentence may leave a name or a value to its reader.
-        let is_open = said.contains("required arguments") || said.contains("value is required");
-        assert!(
-            done.status.code() != Some(2) || is_open,
-            "{words:?}: {said}"
-        );
-    }
-    Ok(())
-}
-
-/// Runs the command with `part` in it that `task explain` comes to propose.
-fn follow(cluster: &Cluster, target: &str, part: &str) -> Result<()> {
-    let words = cluster.wait(&format!("advice with {part}"), SOON, |_| {
-        let said = ctl(cluster, &format!("task explain {target}"))?.ok()?;
-        let mut all = proposed(&said).into_iter();
-        let found = all.find(|words| words.iter().any(|word| word == part));
-        found.context(said).map(Some)
-    })?;
-    ctl(cluster, &words[1..].join(" "))?.ok().map(drop)
-}
-
-#[test]
-fn what_is_proposed_for_a_task_that_waits_makes_it_run() -> Result<()> {
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.form(1, 0)?;
-    let cases = [
-        ("--constraint=node.labels.a==b", "--constraint-rm", 1),
-        ("--constraint=node.labels.a==b", "--label-add", 1),
-        ("--affinity=service==none", "--affinity-rm", 1),
-        ("--depends-on=none", "--depends-on-rm", 1),
-        ("--reserve-cpu=9000", "--reserve-cpu", 1),
-        ("--reserve-memory=9000G", "--reserve-memory", 1),
-        ("--replicas-max-per-node=1", "--replicas-max-per-node", 2),
-    ];
-    for (n, (flag, remedy, replicas)) in cases.into_iter().enumerate() {
-        let create = "service create -d --update-monitor=100ms --no-resolve-image";
-        ctl(
-            &cluster,
-            &format!("{create} --name=s{n} --replicas={replicas} {flag} a"),
-        )?
-        .ok()?;
-        follow(&cluster, &format!("s{n}"), remedy)?;
-        cluster.wait_running(0, &format!("s{n}"), replicas, SOON)?;
-    }
-    Ok(())
-}
-
-fn parent_of(pid: i32) -> Result<i32> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"));
-    Ok(parent.context("no parent")?.trim().parse()?)
-}
-
-/// No sentence is read as "lost", so only the type that the agent sent can lead to this advice.
-#[test]
-fn why_a_task_ended_reaches_the_leader_and_outlives_it() -> Result<()> {
-    let mut cluster = Cluster::loopback("process")?;
-    cluster.form(1, 0)?;
-    let create = "service create --update-monitor=100ms --restart-condition=none --name=web";
-    let line = format!("{create} --env=MARK={} a sleep 900", mark(&cluster, "web"));
-    ctl(&cluster, &line)?.ok()?;
-    let task = cluster.wait_running(0, "web", 1, SOON)?.remove(0).id;
-    let pid = processes(&cluster, "web").first().context("no task")?.pid;
-    integration::signal(parent_of(pid)?, Signal::SIGKILL);
-    integration::signal(pid, Signal::SIGKILL);
-    cluster.wait("the task to fail", SOON, |cluster| {
-        let tasks = cluster.list_tasks(0, "web")?;
-        Ok(tasks.iter().any(|t| t.state == "failed").then_some(()))
-    })?;
-    cluster.stop(0)?;
-    cluster.resume(0)?;
-    follow(&cluster, &task, "--force")?;
-    cluster.wait_running(0, "web", 1, SOON).map(drop)
-}
-
-#[test]
-fn a_grace_period_that_is_raised_holds_for_the_tasks_that_the_update_stops() -> Result<()> {
-    let mut cluster = Cluster::loopback("process")?;
-    cluster.form(1, 0)?;
-    let (traps, saved) = (cluster.dir().join("traps"), cluster.dir().join("saved"));
-    let script =
-        format!("trap 'sleep 1; touch {saved:?}; exit' TERM; touch {traps:?}; sleep 900 & wait");
-    let create = "service create --update-monitor=100ms --stop-grace-period=1ms --name=db a sh -c";
-    let words: Vec<_> = create.split(' ').chain([script.as_str()]).collect();
-    cluster.ctl_ok(0, &words)?;
-    cluster.wait("the trap", SOON, |_| Ok(traps.exists().then_some(())))?;
-    ctl(&cluster, "service update --stop-grace-period=5m db")?.ok()?;
-    ensure!(saved.exists(), "the old task was killed");
-    Ok(())
-}
-
-#[test]
-fn a_manager_leaves_by_the_advice_that_it_is_given() -> Result<()> {
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.form(2, 0)?;
-    has(
-        ctl(&cluster, "cluster status")?.ok()?,
-        "can lose no manager",
-    );
-    has(
-        ctl(&cluster, "node ls --format={{.Agent}}")?.ok()?,
-        "swarmd ",
-    );
-    let dirs = [0, 1].map(|node| format!("--state-dir={}", cluster.node(node).state_dir.display()));
-    has(
-        cluster
-            .ctl(1, &["leave", "--force", &dirs[0]])?
-            .refused(1)?,
-        "is not the state directory",
-    );
-    let said = cluster.ctl(1, &["leave", &dirs[1]])?.refused(1)?;
-    ctl(&cluster, &proposed(&said)[0][1..].join(" "))?.ok()?;
-    let left = cluster.wait("it to be a worker and leave", SOON, |cluster| {
-        cluster.ctl(1, &["leave", &dirs[1]])?.ok().map(Some)
-    })?;
-    has(left, "left cluster");
-    assert!(cluster.ended(1, SOON)?.success());
-    let said = cluster.wait("the other one to be alone", SOON, |cluster| {
-        let said = cluster.ctl(0, &["leave", &dirs[0]])?.refused(1)?;
-        Ok(said.contains("only manager").then_some(said))
-    })?;
-    let line = format!("{} {}", proposed(&said)[0][1..].join(" "), dirs[0]);
-    has(ctl(&cluster, &line)?.ok()?, "log was deleted");
-    Ok(())
-}
-
-#[test]
-fn pruning_asks_and_leaves_the_networks_that_are_used() -> Result<()> {
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.form(1, 0)?;
-    for line in [
-        "network create used",
-        "network create idle",
-        "network create --label=a=b marked",
-        "service create -d --replicas=0 --network=used --publish=8080:80 a",
-    ] {
-        ctl(&cluster, line)?.ok()?;
-    }
-    let unanswered = cluster.ctl_command(0, &["network", "prune"]).output()?;
-    assert_eq!(unanswered.status.code(), Some(1));
-    assert_eq!(
-        ctl(&cluster, "network prune -f --filter=label=a")?.ok()?,
-        "marked\n"
-    );
-    assert_eq!(ctl(&cluster, "network prune -f")?.ok()?, "idle\n");
-    Ok(())
-}
-
-#[test]
-fn a_crash_loop_that_is_scaled_to_0_keeps_its_error_and_its_output() -> Result<()> {
-    let mut cluster = Cluster::loopback("process")?;
-    cluster.form(1, 0)?;
-    let create = "service create -d --restart-delay=1h --name=web a sh -c";
-    let words: Vec<_> = create.split(' ').chain(["echo oops; exit 3"]).collect();
-    cluster.ctl_ok(0, &words)?;
-    let wait_for = |count: usize| {
-        cluster.wait("the records", SOON, |cluster| {
-            Ok((cluster.list_tasks(0, "web")?.len() == count).then_some(()))
-        })
+        let is_apart = before.is_empty() || before.ends_with("  ") || before.ends_with(": ");
+        let line = rest.lines().next()?;
+        // Not a usage line, nor the frame of examples or of what `--dry-run` prints.
+        let is_command = !line.contains("[OPTIONS]") && !line.starts_with("swarmctl {");
+        (is_apart && begins(&BARE) && is_command).then(|| at..at + line.len())
     };
-    wait_for(2)?;
-    ctl(&cluster, "service scale web=0")?.ok()?;
-    wait_for(1)?;
-    has(
-        ctl(&cluster, "service ps --no-trunc web")?.ok()?,
-        "exit (3)",
-    );
-    assert_eq!(ctl(&cluster, "logs --raw web")?.ok()?, "oops\n");
-    ctl(&cluster, "service rm web")?.ok().map(drop)
+    text.char_indices().filter_map(command).collect()
+}
+
+/// Whether a word of a command is for its reader, or the product, to fill in.
+fn is_open(word: &str) -> bool {
+    let is_name = word.starts_with('{') && !word.starts_with("{{");
+    is_name
+        || word
+            .chars()
+            .all(|c| c.is_ascii_uppercase() || ":=".contains(c))
+}
+
+/// The words of a line, as a shell reads single quotes.
+fn words(line: &str) -> Vec<String> {
+    let mut is_quoted = false;
+    let words = line.split(|c| {
+        is_quoted ^= c == '\'';
+        c == ' ' && !is_quoted
+    });
+    words.map(|word| word.replace('\'', "")).collect()
+}
+
+/// Commands that a sentence proposes.
+#[must_use = "they are to be run"]
+pub(crate) struct Advice {
+    text: String,
+    own_words: Vec<String>,
+}
+
+/// The commands in a piece of a sentence, which is quoted as the sources have it.
+pub(crate) fn advice(quote: &'static str) -> Advice {
+    Advice {
+        text: quote.to_owned(),
+        own_words: Vec::new(),
+    }
+}
+
+impl Advice {
+    /// The same as the product has said it, with all in braces filled in.
+    pub(crate) fn heard(mut self, said: &str) -> Result<Self> {
+        let missing = || format!("{:?} is not in: {said}", self.text);
+        let mut fixed = self.text.split(['{', '}']).step_by(2);
+        let first = fixed.next().unwrap_or_default();
+        let start = said.find(first).with_context(missing)?;
+        let mut end = start + first.len();
+        for piece in fixed {
+            end += match piece {
+                "" => said[end..].lines().next().unwrap_or_default().len(),
+                _ => said[end..].find(piece).with_context(missing)? + piece.len(),
+            };
+        }
+        self.text = said[start..end].to_owned();
+        Ok(self)
+    }
+
+    /// With the words that its reader knows: first for what is open, the rest behind the last
+    /// command. `<FILE` is its input.
+    pub(crate) fn with(mut self, words: &[&str]) -> Self {
+        self.own_words.extend(words.iter().map(|&w| w.to_owned()));
+        self
+    }
+
+    /// Runs them in order on a node, and returns what the last one prints. A daemon is awaited
+    /// until it is ready.
+    pub(crate) fn run(self, cluster: &mut Cluster, node: usize) -> Result<String> {
+        let commands = commands_in(&self.text).into_iter();
+        let mut lines: Vec<_> = commands.map(|at| words(&self.text[at])).collect();
+        let mut own = self.own_words.into_iter();
+        for open in lines.iter_mut().flatten().filter(|word| is_open(word)) {
+            *open = own.next().with_context(|| format!("a word for {open}"))?;
+        }
+        lines.last_mut().context("no command")?.extend(own);
+        let mut printed = String::new();
+        for line in &lines {
+            let line: Vec<_> = line.iter().map(String::as_str).collect();
+            printed = run(cluster, node, &line).with_context(|| line.join(" "))?;
+        }
+        Ok(printed)
+    }
+}
+
+fn run(cluster: &mut Cluster, node: usize, line: &[&str]) -> Result<String> {
+    let finish = |command: &mut Command| {
+        let done = command.output()?;
+        ensure!(done.status.success(), "{done:?}");
+        Ok(String::from_utf8(done.stdout)?)
+    };
+    match line {
+        ["swarmctl", args @ .., input] if let Some(file) = input.strip_prefix('<') => {
+            finish(cluster.ctl_command(node, args).stdin(File::open(file)?))
+        }
+        ["swarmctl", args @ ..] => cluster.ctl_ok(node, args),
+        ["swarmd", "run" | "init" | "join" | "restore", ..] if !line.contains(&"--detach") => {
+            cluster.start(node, &line[1..])?;
+            cluster.ready(node)
+        }
+        ["swarmd", args @ ..] => cluster.swarmd(node, args)?.ok(),
+        ["docker", ..] => cluster.docker(node).ok(&line.join(" ")),
+        _ => finish(Command::new(line[0]).args(&line[1..])),
+    }
+}
+
+/// What `swarmd join` needs to make a worker of the first node's cluster.
+pub(crate) fn as_worker(cluster: &Cluster) -> Result<[String; 2]> {
+    let token = format!("--token={}", cluster.token(0, Role::Worker)?);
+    Ok([token, cluster.node(0).endpoint()])
+}
+
+/// What "and join again" leaves to its reader.
+pub(crate) fn join_again(cluster: &mut Cluster, node: usize) -> Result<()> {
+    let [token, seed] = as_worker(cluster)?;
+    run(cluster, node, &["swarmd", "join", &token, &seed]).map(drop)
 }

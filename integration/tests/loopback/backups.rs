@@ -7,13 +7,15 @@ use std::process::Command;
 use anyhow::ensure;
 use integration::{Binaries, Cluster, Role};
 
-use crate::managers::{configs, write};
+use crate::advice::advice;
+use crate::managers::{configs, logged, write};
 use crate::support::{SOON, processes, sleepers};
 
-fn backup(cluster: &Cluster, via: usize) -> anyhow::Result<String> {
+fn backup(cluster: &mut Cluster, via: usize) -> anyhow::Result<String> {
     let file = cluster.dir().join("a backup").display().to_string();
     write(cluster, via, "kept")?;
-    cluster.ctl_ok(via, &["cluster", "backup", &file])?;
+    let take = advice("no file of `swarmctl cluster backup`");
+    take.with(&[&file]).run(cluster, via)?;
     ensure!(fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600);
     Ok(file)
 }
@@ -31,14 +33,15 @@ fn a_backup_is_restored_elsewhere_and_workers_go_on_with_their_tasks() -> anyhow
     let mut cluster = Cluster::loopback("process")?;
     cluster.form_with(2, 1, &["--availability", "drain"])?;
     sleepers(&cluster, 0, "web", 2)?;
-    let (before, file) = (processes(&cluster, "web"), backup(&cluster, 1)?);
+    let (before, file) = (processes(&cluster, "web"), backup(&mut cluster, 1)?);
     write(&cluster, 0, "later")?;
     let later = cluster.join(0, Role::Worker, &[])?;
     let later_id = cluster.row(0, later)?.id;
+    let last = cluster.join(0, Role::Worker, &[])?;
     let new = cluster.add(&["--availability", "drain"]);
     refused(&mut cluster, new, &file, "leads this cluster")?;
 
-    (0..4).try_for_each(|node| cluster.kill(node))?;
+    (0..5).try_for_each(|node| cluster.kill(node))?;
     cluster.start(2, &["run", "--manager", &cluster.node(new).endpoint()])?;
     cluster.start(new, &["restore", &file])?;
     cluster.ready(new)?;
@@ -50,6 +53,13 @@ fn a_backup_is_restored_elsewhere_and_workers_go_on_with_their_tasks() -> anyhow
         Ok((admitted.trim() == later_id).then_some(()))
     })?;
     cluster.ready(later)?;
+    cluster.start(last, &["run", "--manager", &cluster.node(new).endpoint()])?;
+    logged(&cluster, last, "node admit")?;
+    let admit = advice("let it in with `swarmctl node admit {node_id}`");
+    admit
+        .heard(&cluster.node(last).logged())?
+        .run(&mut cluster, new)?;
+    cluster.ready(last)?;
     sleepers(&cluster, new, "more", 1)?;
     cluster.stop(new)?;
     cluster.resume(new)?;
@@ -63,7 +73,7 @@ fn a_backup_is_restored_elsewhere_and_workers_go_on_with_their_tasks() -> anyhow
 fn a_drill_is_a_cluster_of_its_own_and_a_bad_file_makes_nothing() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
-    let (file, drill) = (backup(&cluster, 0)?, cluster.add(&[]));
+    let (file, drill) = (backup(&mut cluster, 0)?, cluster.add(&[]));
     let shown = cluster
         .swarmd(drill, &["restore", "--dry-run", &file])?
         .ok()?;

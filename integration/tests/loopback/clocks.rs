@@ -2,6 +2,7 @@
 
 use integration::{Cluster, Faketime, Role, wait_for};
 
+use crate::advice::advice;
 use crate::managers::lead;
 use crate::support::{SOON, processes, sleepers};
 
@@ -207,7 +208,8 @@ fn a_cluster_that_was_off_beyond_its_certificates_comes_back() -> anyhow::Result
     cluster.ctl_ok(0, &["cluster", "update", "--cert-grace=24h"])?;
     let said = cluster.swarmd(late, &["run"])?.refused(1)?;
     anyhow::ensure!(said.contains("allows 1 d 0 h"), "{said}");
-    cluster.ctl_ok(0, &["cluster", "update", "--cert-grace=480h"])?;
+    let longer = advice("`swarmctl cluster update --cert-grace` changes").heard(&said)?;
+    longer.with(&["480h"]).run(&mut cluster, 0)?;
     cluster.ctl_ok(0, &["node", "rotate-certificate", "--detach", "n5"])?;
     cluster.resume(late)?;
     cluster.wait(
@@ -222,17 +224,15 @@ fn a_cluster_that_was_off_beyond_its_certificates_comes_back() -> anyhow::Result
         },
     )?;
 
-    // The same for machines that slept.
+    // The same for machines that slept. One may renew before it says that its clock was turned.
+    let renewals = |cluster: &Cluster, node| {
+        let log = cluster.node(node).logged();
+        log.matches("certificate renewed").count()
+    };
+    let before: Vec<_> = (0..5).map(|node| renewals(&cluster, node)).collect();
     (0..5).try_for_each(|node| cluster.turn_clock(node, "+200d"))?;
     cluster.wait("all to have new certificates", SOON * 9, |cluster| {
-        let renewed = |node| {
-            cluster
-                .node(node)
-                .logged()
-                .split("was turned")
-                .nth(1)
-                .is_some_and(|log| log.contains("certificate renewed"))
-        };
+        let renewed = |node| renewals(cluster, node) > before[node];
         Ok((0..5).all(renewed).then_some(()))
     })?;
     cluster.wait("a write", SOON * 3, |cluster| {

@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 use integration::{Cluster, Output};
 
+use crate::advice::advice;
 use crate::support::SOON;
 
 const CREATE: &str = "service create --update-monitor=100ms --rollback-monitor=100ms";
@@ -18,14 +19,6 @@ pub(crate) fn ctl(cluster: &Cluster, line: &str) -> Result<Output> {
 pub(crate) fn has(said: impl AsRef<str>, part: &str) {
     let said = said.as_ref();
     assert!(said.contains(part), "no {part:?} in: {said}");
-}
-
-/// Runs the last command that a text proposes.
-fn follow(cluster: &Cluster, advice: &str) -> Result<String> {
-    let proposed = advice
-        .rsplit('`')
-        .find_map(|part| part.strip_prefix("swarmctl "));
-    ctl(cluster, proposed.with_context(|| advice.to_owned())?)?.ok()
 }
 
 #[test]
@@ -84,17 +77,20 @@ fn waits_end_and_their_advice_can_be_followed() -> Result<()> {
         "{CREATE} -d --name=db --constraint=node.hostname=={worker} a sleep 900"
     ))?
     .ok()?;
-    let advice = cluster.wait("advice", SOON, |_| {
+    let said = cluster.wait("advice", SOON, |_| {
         Ok(Some(run("task explain db")?.ok()?).filter(|text| text.contains('`')))
     })?;
-    assert!(!advice.contains("--constraint-rm"), "{advice}");
-    follow(&cluster, &advice)?;
+    assert!(!said.contains("--constraint-rm"), "{said}");
+    let activate = advice("`swarmctl node update --availability active {host}` lets");
+    activate.heard(&said)?.run(&mut cluster, 0)?;
     cluster.wait_running(0, "db", 1, SOON)?;
 
-    let paused = run("service update --args=/no/such/program db")?.refused(1)?;
-    has(run("service ls")?.ok()?, "(update paused)");
-    follow(&cluster, &paused)?;
+    let paused = ctl(&cluster, "service update --args=/no/such/program db")?.refused(1)?;
+    has(ctl(&cluster, "service ls")?.ok()?, "(update paused)");
+    let back = advice("; `swarmctl service rollback {name}` goes back");
+    back.heard(&paused)?.run(&mut cluster, 0)?;
 
+    let run = |line: &str| ctl(&cluster, line);
     run("service update --env-add=V=bad db")?.ok()?;
     run("service scale db=2")?.ok()?;
     run("service rollback db")?.ok()?;
@@ -111,7 +107,8 @@ fn a_crash_loop_ends_the_wait_and_its_output_is_in_order_of_time() -> Result<()>
     let line = "service create --name=loop --restart-delay=100ms a date +%s%N";
     let said = ctl(&cluster, line)?.refused(1)?;
     has(&said, "its tasks keep ending");
-    let output = follow(&cluster, &said)?;
+    let logs = advice("`swarmctl service logs --tail 20 {name}` shows");
+    let output = logs.heard(&said)?.run(&mut cluster, 0)?;
     let times: Vec<_> = output.lines().map(|line| line.rsplit(' ').next()).collect();
     assert!(times.len() > 1 && times.is_sorted(), "{output}");
     Ok(())
@@ -170,5 +167,92 @@ fn a_manager_is_reached_through_ssh_and_tells_names() -> Result<()> {
     ))?;
     assert_eq!(remote("names -- service update --force")?, "web\n");
     assert_eq!(remote("names -- service update --image")?, "");
+    Ok(())
+}
+
+#[test]
+fn a_grace_period_that_is_raised_holds_for_the_tasks_that_the_update_stops() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    let (traps, saved) = (cluster.dir().join("traps"), cluster.dir().join("saved"));
+    let script =
+        format!("trap 'sleep 1; touch {saved:?}; exit' TERM; touch {traps:?}; sleep 900 & wait");
+    let create = "service create --update-monitor=100ms --stop-grace-period=1ms --name=db a sh -c";
+    let words: Vec<_> = create.split(' ').chain([script.as_str()]).collect();
+    cluster.ctl_ok(0, &words)?;
+    cluster.wait("the trap", SOON, |_| Ok(traps.exists().then_some(())))?;
+    ctl(&cluster, "service update --stop-grace-period=5m db")?.ok()?;
+    ensure!(saved.exists(), "the old task was killed");
+    Ok(())
+}
+
+#[test]
+fn pruning_asks_and_leaves_the_networks_that_are_used() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    for line in [
+        "network create used",
+        "network create idle",
+        "network create --label=a=b marked",
+        "service create -d --replicas=0 --network=used --publish=8080:80 a",
+    ] {
+        ctl(&cluster, line)?.ok()?;
+    }
+    let unanswered = cluster.ctl_command(0, &["network", "prune"]).output()?;
+    assert_eq!(unanswered.status.code(), Some(1));
+    assert_eq!(
+        ctl(&cluster, "network prune -f --filter=label=a")?.ok()?,
+        "marked\n"
+    );
+    assert_eq!(ctl(&cluster, "network prune -f")?.ok()?, "idle\n");
+    Ok(())
+}
+
+#[test]
+fn a_crash_loop_that_is_scaled_to_0_keeps_its_error_and_its_output() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    let create = "service create -d --restart-delay=1h --name=web a sh -c";
+    let words: Vec<_> = create.split(' ').chain(["echo oops; exit 3"]).collect();
+    cluster.ctl_ok(0, &words)?;
+    let wait_for = |count: usize| {
+        cluster.wait("the records", SOON, |cluster| {
+            Ok((cluster.list_tasks(0, "web")?.len() == count).then_some(()))
+        })
+    };
+    wait_for(2)?;
+    ctl(&cluster, "service scale web=0")?.ok()?;
+    wait_for(1)?;
+    has(
+        ctl(&cluster, "service ps --no-trunc web")?.ok()?,
+        "exit (3)",
+    );
+    assert_eq!(ctl(&cluster, "logs --raw web")?.ok()?, "oops\n");
+    ctl(&cluster, "service rm web")?.ok().map(drop)
+}
+
+#[test]
+fn what_is_taken_or_fails_is_told_in_the_words_of_who_asked() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    let create = |subnet: &str| ctl(&cluster, &format!("network create --subnet={subnet} a"));
+    assert_eq!(create("10.0.0.0/9")?.err, "");
+    ctl(&cluster, "network rm a")?.ok()?;
+    let whole = create("10.0.0.0/8")?;
+    has(&whole.err, "takes the cluster's whole address pool");
+    whole.ok()?;
+
+    let file = cluster.dir().join("none/today").display().to_string();
+    let said = cluster.ctl(0, &["cluster", "backup", &file])?.refused(1)?;
+    let expected = format!("{file}: No such file or directory (os error 2)\n");
+    assert!(said.ends_with(&expected), "{said}");
+
+    let role =
+        r#"--env=ROLE={{if eq .Task.Slot "1"}}first{{else}}{{printf "no%02s" .Task.Slot}}{{end}}"#;
+    let job = "service create --name=job --mode=replicated-job --replicas=3".split(' ');
+    let line: Vec<_> = job.chain([role, "a", "printenv", "ROLE"]).collect();
+    cluster.ctl_ok(0, &line)?;
+    assert_eq!(ctl(&cluster, "logs --raw job.2")?.ok()?, "no02\n");
+    assert_eq!(ctl(&cluster, "logs --raw job.1")?.ok()?, "first\n");
     Ok(())
 }

@@ -7,12 +7,13 @@ use anyhow::Context;
 use integration::{Cluster, signal};
 use nix::sys::signal::Signal;
 
+use crate::advice::advice;
 use crate::support::{SOON, reserve_port};
 
 /// Stops a node in the background, however the test ends.
-struct Detached<'a>(&'a Cluster, usize);
+struct Detached(Cluster, usize);
 
-impl Drop for Detached<'_> {
+impl Drop for Detached {
     fn drop(&mut self) {
         drop(self.0.swarmd(self.1, &["stop"]));
     }
@@ -23,14 +24,16 @@ fn a_pasted_join_leaves_a_daemon_to_ask_hang_up_on_and_stop() -> anyhow::Result<
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let node = cluster.add(&[]);
-    let _detached = Detached(&cluster, node);
-    let said = cluster.node(0).said();
-    let line = said
-        .lines()
-        .find_map(|line| line.strip_prefix("to add a worker:  swarmd "));
-    let words: Vec<_> = line.context("find the command")?.split(' ').collect();
-    assert!(words.contains(&"--detach"));
-    cluster.swarmd(node, &words)?.ok()?;
+    let (founded, mut detached) = (cluster.node(0).said(), Detached(cluster, node));
+    let cluster = &mut detached.0;
+    let asked = cluster.ctl_ok(0, &["join-token", "worker"])?;
+    let join = advice("    swarmd join --token {token} --detach {address}");
+    join.heard(&asked)?.run(cluster, node)?;
+    cluster.swarmd(node, &["stop"])?.ok()?;
+    cluster.swarmd(node, &["leave"])?.ok()?;
+    cluster.ctl_ok(0, &["node", "rm", "--force", "n2"])?;
+    let join = advice("to add a worker:  swarmd join --token {worker} --detach {addr}");
+    join.heard(&founded)?.run(cluster, node)?;
     let page = cluster.swarmd(node, &["status"])?.ok()?;
     assert!(
         page.contains(&cluster.row(0, node)?.id) && page.contains("worker"),
@@ -50,9 +53,9 @@ fn a_pasted_join_leaves_a_daemon_to_ask_hang_up_on_and_stop() -> anyhow::Result<
     })?;
 
     cluster.swarmd(0, &["stop"])?.ok()?;
-    cluster.wait("the worker to miss its manager", SOON, |cluster| {
+    let missed = cluster.wait("the worker to miss its manager", SOON, |cluster| {
         let status = cluster.swarmd(node, &["status"])?;
-        Ok((status.code == 3 && status.out.contains("cannot connect")).then_some(()))
+        Ok((status.code == 3 && status.out.contains("cannot connect")).then_some(status.out))
     })?;
     cluster.swarmd(node, &["stop"])?.ok()?;
     // The number of a daemon that is gone may be any other process's.
@@ -62,7 +65,17 @@ fn a_pasted_join_leaves_a_daemon_to_ask_hang_up_on_and_stop() -> anyhow::Result<
         status.code == 3 && status.out.contains("not running"),
         "{status:?}"
     );
-    cluster.swarmd(node, &["leave"])?.ok().map(drop)
+
+    cluster.ended(0, SOON)?;
+    cluster.resume(0)?;
+    let name = advice("name them with `swarmd run --manager`").heard(&missed)?;
+    name.with(&[&cluster.node(0).endpoint()])
+        .run(cluster, node)?;
+    cluster.stop(node)?;
+    cluster.swarmd(node, &["leave"])?.ok()?;
+    let join = advice("to add a manager: swarmd join --token {manager} --detach {addr}");
+    join.heard(&founded)?.run(cluster, node)?;
+    cluster.wait_voters(0, 2)
 }
 
 #[test]

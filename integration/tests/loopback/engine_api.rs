@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use integration::{Cluster, Docker, Role};
 
+use crate::advice::advice;
 use crate::support::SOON;
 
 /// Without the five seconds for which the docker command watches new tasks.
@@ -182,17 +183,22 @@ fn a_locked_daemon_says_so_and_is_unlocked_or_leaves() -> Result<()> {
     let new = docker.ok("docker swarm unlock-key -q --rotate")?;
     ensure!(said.contains(old.trim()) && old.starts_with("SWMKEY-1-") && old != new);
     let unlock = |key: &str| format!("echo {} | docker swarm unlock", key.trim());
-    let mut restart = || {
+    let restart = |cluster: &mut Cluster| {
         cluster.kill(0)?;
         cluster.start(0, &["run", "--standby"])?;
         docker.eventually(STATE, "locked false")
     };
-    restart()?;
-    docker.refuses("docker node ls", "needs to be unlocked")?;
+    restart(&mut cluster)?;
+    let locked = docker.sh("docker node ls")?.refused(1)?;
     docker.refuses(&unlock(&old), "not the unlock key")?;
-    docker.ok(&format!("{} && docker node ls", unlock(&new)))?;
+    let key = cluster.dir().join("key");
+    std::fs::write(&key, &new)?;
+    let give = advice("the key with `docker swarm unlock`").heard(&locked)?;
+    give.with(&[&format!("<{}", key.display())])
+        .run(&mut cluster, 0)?;
+    docker.ok("docker node ls")?;
     docker.ok("docker swarm init --force-new-cluster")?;
-    restart()?;
+    restart(&mut cluster)?;
     docker.refuses("docker swarm leave", "needs to be unlocked")?;
     docker.ok("docker swarm leave --force && docker swarm init")?;
     ensure!(

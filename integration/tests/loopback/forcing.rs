@@ -3,6 +3,7 @@
 use anyhow::ensure;
 use integration::Cluster;
 
+use crate::advice::{advice, join_again};
 use crate::managers::{configs, copy, lead, logged, resume_all, wait_status, write};
 use crate::support::{SOON, processes, sleepers};
 
@@ -60,7 +61,7 @@ fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
     cluster.resume(1)?;
 
     resume_all(&mut cluster, &[0, 2])?;
-    wait_status(&cluster, 2, "there are two clusters")?;
+    let said = wait_status(&cluster, 2, "there are two clusters")?;
     ensure!(logged(&cluster, 0, "there are two clusters")? == 1);
     ensure!(configs(&cluster, 2)?.contains("kept"));
 
@@ -69,8 +70,9 @@ fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
         cluster.node(1).state_dir.join("raft"),
         cluster.dir().join("given-up"),
     )?;
-    cluster.start(1, &["run", "--manager", &cluster.node(0).endpoint()])?;
-    cluster.ready(1)?;
+    let join = advice("and `swarmd run --manager ADDR`").heard(&said)?;
+    join.with(&[&cluster.node(0).endpoint()])
+        .run(&mut cluster, 1)?;
     ensure!(configs(&cluster, 1)?.contains("kept"));
     Ok(())
 }
@@ -87,7 +89,9 @@ fn two_managers_believed_dead_come_back_and_join_the_forced_one() -> anyhow::Res
     cluster.start(2, &FORCE)?;
     cluster.ready(2)?;
     write(&cluster, 2, "alone")?;
-    resume_all(&mut cluster, &[0, 1])?;
+    cluster.start(0, &["run"])?;
+    advice("`swarmd run` on the other survivors").run(&mut cluster, 1)?;
+    cluster.ready(0)?;
     cluster.wait_voters(2, 3)?;
     ensure!(configs(&cluster, 0)?.contains("alone"));
     let forks = |node| std::fs::read(cluster.node(node).state_dir.join("raft/forks"));
@@ -115,6 +119,11 @@ fn a_copy_of_a_running_manager_ends_and_takes_nothing_from_it() -> anyhow::Resul
         twin,
         &format!("the same manager runs at {original}"),
     )?;
+    let leave = advice("of this machine, `swarmd leave --force`");
+    leave
+        .heard(&cluster.node(twin).logged())?
+        .run(&mut cluster, twin)?;
+    join_again(&mut cluster, twin)?;
     wait_status(&cluster, 0, &original)?;
     // Now nothing is written without the original.
     cluster.stop(2)?;
@@ -141,15 +150,27 @@ fn a_log_that_contradicts_the_leaders_is_told_once_and_everywhere() -> anyhow::R
     write(&cluster, 1, "other")?;
 
     cluster.start(0, &["run"])?;
-    wait_status(&cluster, 2, "n1: this manager has committed another entry")?;
+    let said = wait_status(&cluster, 2, "n1: this manager has committed another entry")?;
     wait_status(&cluster, 0, "Tables:    differ")?;
     ensure!(logged(&cluster, 0, "has committed another entry")? == 1);
     ensure!(
         logged(&cluster, 0, "refused a raft message")? <= 2,
         "once for each peer"
     );
-    cluster.ctl_ok(1, &["node", "demote", "n1"])?;
-    cluster.ctl_ok(1, &["node", "promote", "n1"])?;
+    for look in [
+        advice("`swarmctl cluster status` on it says what to do"),
+        advice("`swarmctl cluster status` on each manager shows which"),
+    ] {
+        ensure!(look.run(&mut cluster, 0)?.contains("demote"));
+    }
+    for step in [
+        advice("then `swarmctl node demote` it"),
+        advice("`swarmctl node promote` it again"),
+    ] {
+        step.heard(&said)?.with(&["n1"]).run(&mut cluster, 1)?;
+    }
     cluster.wait_voters(1, 3)?;
-    wait_status(&cluster, 0, "Tables:    as the leader's").map(drop)
+    wait_status(&cluster, 0, "Tables:    as the leader's")?;
+    let hand_over = advice("hand leadership over (`swarmctl cluster transfer-leadership`)");
+    hand_over.run(&mut cluster, 1).map(drop)
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use integration::{Cluster, Role};
 
+use crate::advice::{advice, join_again};
 use crate::support::{SOON, processes, sleepers};
 
 /// Exit code of a node that was removed from its cluster.
@@ -47,11 +48,9 @@ fn a_node_that_is_removed_stops_its_tasks_and_ends_with_a_code_of_its_own() -> a
     })?;
     // Starting it again changes nothing about it.
     let again = cluster.swarmd(1, &["run"])?.refused(REMOVED)?;
-    assert!(again.contains("swarmd leave"), "{again}");
-    cluster.swarmd(1, &["leave"])?.ok()?;
-    let (token, seed) = (cluster.token(0, Role::Worker)?, cluster.node(0).endpoint());
-    cluster.start(1, &["join", "--token", &token, &seed])?;
-    cluster.ready(1)?;
+    let leave = advice("`swarmd leave` makes it forget it");
+    leave.heard(&again)?.run(&mut cluster, 1)?;
+    join_again(&mut cluster, 1)?;
     let unit = include_str!("../../../packaging/swarmd.service");
     assert!(unit.contains(&format!("RestartPreventExitStatus=2 {REMOVED} ")));
     Ok(())

@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use integration::{Binaries, Cluster, Role};
 
+use crate::advice::advice;
 use crate::managers::{configs, logged, write};
 use crate::secrecy::holds;
 use crate::support::{SOON, processes, sleepers};
@@ -66,7 +67,8 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     let first = cluster.add(&[]);
     cluster.start(first, &["init", "--autolock"])?;
     cluster.ready(first)?;
-    let key = save_key(&cluster, "key", &cluster.node(first).said())?;
+    let founded = cluster.node(first).said();
+    let key = save_key(&cluster, "key", &founded)?;
     let wrong = save_key(&cluster, "wrong", &format!("SWMKEY-1-{}", "A".repeat(43)))?;
     write(&cluster, first, "canary")?;
     sleepers(&cluster, first, "web", 1)?;
@@ -87,8 +89,12 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     ensure!(cluster.swarmd(first, &["status"])?.out.contains(LOCKED));
     ensure!(unlock(&cluster, first, &wrong)?.contains("not the unlock key"));
     ensure!(unlock(&cluster, first, &backup)?.contains("no unlock key"));
-    assert_eq!(unlock(&cluster, first, &key)?, "");
+    let give = advice("give it the unlock key with `swarmctl cluster unlock`");
+    let (give, input) = (give.heard(&cluster.node(first).said())?, format!("<{key}"));
+    give.with(&[&input]).run(&mut cluster, first)?;
     ensure!(configs(&cluster, first)?.contains("canary"));
+    cluster.ready(first)?;
+    advice("does not answer yet; see `swarmd status`").run(&mut cluster, first)?;
     cluster.stop(first)?;
 
     let dir = cluster.node(first).state_dir.clone();
@@ -105,19 +111,25 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     cluster.stop(first)?;
     fs::write(dir.join("keys"), "junk")?;
     let said = cluster.swarmd(first, &["run"])?.refused(5)?;
-    ensure!(said.contains("`swarmd leave --force`"), "{said}");
-    cluster.swarmd(first, &["leave", "--force"])?.ok()?;
+    let leave = advice("back, or `swarmd leave --force`");
+    leave.heard(&said)?.run(&mut cluster, first)?;
+    let from_backup = advice("a backup with `swarmd restore`").heard(&said)?;
     let restore = ["restore", &backup, "--unlock-key-file"];
     let said = cluster.swarmd(first, &restore[..2])?.refused(1)?;
     ensure!(said.contains("it is sealed"), "{said}");
     let said = cluster.swarmd(first, &[&restore[..], &[&wrong]].concat())?;
     ensure!(said.refused(1)?.contains("not the unlock key"));
-    cluster.start(first, &[&restore[..], &[&key]].concat())?;
-    cluster.ready(first)?;
+    from_backup
+        .with(&restore[1..])
+        .with(&[&key])
+        .run(&mut cluster, first)?;
     ensure!(configs(&cluster, first)?.contains("canary"));
     cluster.kill(first)?;
     ensure!(!is_readable(&cluster, first)?);
-    restart_with(&mut cluster, first, &["run"], &key)
+    start_locked(&mut cluster, first, &["run"])?;
+    let give = advice("after a restart, `swarmctl cluster unlock`").heard(&founded)?;
+    give.with(&[&input]).run(&mut cluster, first)?;
+    cluster.ready(first).map(drop)
 }
 
 #[test]
@@ -125,8 +137,10 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(3, 1)?;
     write(&cluster, 0, "canary")?;
-    let update = ["cluster", "update", "--autolock", "--snapshot-interval=2"];
-    let old = save_key(&cluster, "old", &cluster.ctl_ok(0, &update)?)?;
+    let said = cluster.ctl(0, &["cluster", "unlock-key"])?.refused(1)?;
+    let lock = advice("`swarmctl cluster update --autolock` makes one").heard(&said)?;
+    let locked = lock.with(&["--snapshot-interval=2"]).run(&mut cluster, 0)?;
+    let old = save_key(&cluster, "old", &locked)?;
     (0..3).try_for_each(|node| wait_resealed(&cluster, node, 1))?;
     cluster.kill(2)?;
     let rotated = cluster.ctl_ok(1, &["cluster", "unlock-key", "--rotate"])?;
@@ -134,7 +148,8 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
 
     start_locked(&mut cluster, 2, &["run"])?;
     ensure!(unlock(&cluster, 2, &new)?.contains("needs the key from before"));
-    assert_eq!(unlock(&cluster, 2, &old)?, "");
+    let give = advice("locked until `swarmctl cluster unlock`").heard(&locked)?;
+    give.with(&[&format!("<{old}")]).run(&mut cluster, 2)?;
     wait_resealed(&cluster, 2, 2)?;
     cluster.kill(2)?;
     ensure!(!is_readable(&cluster, 2)?);
@@ -180,7 +195,9 @@ fn what_the_release_stored_in_clear_is_gone_after_the_rise() -> Result<()> {
     cluster.install(&new);
     cluster.resume(0)?;
     let said = cluster.ctl(0, &["cluster", "update", "--autolock"])?;
-    ensure!(said.refused(1)?.contains("needs feature level 2"));
+    let look = advice("{SEALED_STORAGE}; `swarmctl cluster status` shows");
+    let status = look.heard(&said.refused(1)?)?.run(&mut cluster, 0)?;
+    ensure!(status.contains("level 1, rises when"), "{status}");
     let dir = cluster.node(0).state_dir.clone();
     ensure!(!dir.join("keys").exists());
     let retired = dir.join("raft.retired-1");

@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use integration::{Cluster, Role};
 
+use crate::advice::{advice, join_again};
 use crate::support::{SOON, processes, sleepers};
 
 /// The last sentence of a node that does not start.
@@ -15,29 +16,6 @@ fn refusal(cluster: &mut Cluster, node: usize, code: i32) -> anyhow::Result<Stri
     let said = cluster.node(node).log_tail(1);
     ensure!(ended.code() == Some(code), "{ended}: {said}");
     Ok(said)
-}
-
-/// Runs the commands in backquotes, from the one that begins with `first` until the node serves.
-fn follow(cluster: &mut Cluster, node: usize, said: &str, first: &str) -> anyhow::Result<()> {
-    let quoted = said.split('`').skip(1).step_by(2);
-    let commands: Vec<_> = quoted.skip_while(|line| !line.starts_with(first)).collect();
-    ensure!(!commands.is_empty(), "{first} is not advised: {said}");
-    for line in commands {
-        let line = line.replace("HOST:PORT", &cluster.node(0).endpoint());
-        let words: Vec<_> = line.split(' ').collect();
-        match words[..] {
-            ["swarmd", "leave", ..] => drop(cluster.swarmd(node, &words[1..])?.ok()?),
-            ["swarmd", ..] => {
-                cluster.start(node, &words[1..])?;
-                return cluster.ready(node).map(drop);
-            }
-            _ => ensure!(Command::new(words[0]).args(&words[1..]).status()?.success()),
-        }
-    }
-    ensure!(said.contains("join again"), "{said}");
-    let (token, seed) = (cluster.token(0, Role::Worker)?, cluster.node(0).endpoint());
-    cluster.start(node, &["join", "--token", &token, &seed])?;
-    cluster.ready(node).map(drop)
 }
 
 fn make_services(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
@@ -75,14 +53,24 @@ fn the_only_manager_goes_on_with_a_shorter_log_only_when_told_to() -> anyhow::Re
         "{said}"
     );
     assert_eq!(refusal(&mut cluster, 0, 5)?, said);
-    follow(&mut cluster, 0, &said, "rm")?;
+    let go_on = advice("what is missing: `rm {}` and `swarmd run{}`");
+    go_on.heard(&said)?.run(&mut cluster, 0)?;
     assert!((1..20).contains(&cluster.list_services(0)?.len()));
 
-    for lost in ["raft/log", "raft"] {
+    for (lost, give_up) in [
+        (
+            "raft/log",
+            advice("give the cluster up: `swarmd leave --force` and `swarmd init`"),
+        ),
+        (
+            "raft",
+            advice("or give the cluster up: `swarmd leave --force` and `swarmd init`"),
+        ),
+    ] {
         cluster.stop(0)?;
         fs::remove_dir_all(cluster.node(0).state_dir.join(lost))?;
         let said = refusal(&mut cluster, 0, 5)?;
-        follow(&mut cluster, 0, &said, "swarmd leave")?;
+        give_up.heard(&said)?.run(&mut cluster, 0)?;
         assert_eq!(cluster.list_services(0)?, []);
     }
     Ok(())
@@ -94,9 +82,10 @@ fn one_of_three_managers_gets_its_log_again() -> anyhow::Result<()> {
     cluster.form(3, 0)?;
     make_services(&cluster, 3)?;
     let id = cluster.row(0, 1)?.id;
+    let again = || advice("`mv {} {}` and `swarmd run` make this one join again");
     cut_log(&mut cluster, 1)?;
     let said = refusal(&mut cluster, 1, 5)?;
-    follow(&mut cluster, 1, &said, "mv")?;
+    again().heard(&said)?.run(&mut cluster, 1)?;
     cluster.wait_voters(0, 3)?;
     assert_eq!(cluster.row(1, 1)?.id, id);
 
@@ -104,7 +93,7 @@ fn one_of_three_managers_gets_its_log_again() -> anyhow::Result<()> {
     fs::remove_file(cluster.node(1).state_dir.join("keys"))?;
     let said = refusal(&mut cluster, 1, 5)?;
     assert!(said.contains("keys is lost"), "{said}");
-    follow(&mut cluster, 1, &said, "mv")?;
+    again().heard(&said)?.run(&mut cluster, 1)?;
     cluster.wait_voters(0, 3)?;
     Ok(())
 }
@@ -133,7 +122,8 @@ fn a_manager_rebuilds_its_small_files_and_nothing_is_founded_over_them() -> anyh
             }
         }
         let said = cluster.swarmd(0, &["init"])?.refused(1)?;
-        follow(&mut cluster, 0, &said, "swarmd run")?;
+        let start = advice("start it with `swarmd run`,");
+        start.heard(&said)?.run(&mut cluster, 0)?;
         assert_eq!(cluster.ready(0)?, ready, "{lost:?}");
         assert_eq!(cluster.list_services(0)?.len(), 7, "{lost:?}");
     }
@@ -165,7 +155,9 @@ fn a_worker_is_told_the_way_back_for_what_it_lost() -> anyhow::Result<()> {
     let no_engine = format!("--docker-host=unix://{}/none", dir.display());
     cluster.node_mut(1).flags = vec!["--executor".into(), "auto".into(), no_engine];
     let said = refusal(&mut cluster, 1, 2)?;
-    follow(&mut cluster, 1, &said, "swarmd run --manager")?;
+    let name = advice("name one with `swarmd run --manager HOST:PORT`").heard(&said)?;
+    name.with(&[&cluster.node(0).endpoint()])
+        .run(&mut cluster, 1)?;
     cluster.stop(1)?;
     cluster.resume(1)?;
     assert_eq!(processes(&cluster, "steady"), before);
@@ -174,7 +166,9 @@ fn a_worker_is_told_the_way_back_for_what_it_lost() -> anyhow::Result<()> {
     cluster.node_mut(1).flags.clear();
     fs::remove_dir_all(dir.join("certificates"))?;
     let said = refusal(&mut cluster, 1, 1)?;
-    follow(&mut cluster, 1, &said, "swarmd leave")?;
+    let leave = advice("restore it, or leave with `swarmd leave`");
+    leave.heard(&said)?.run(&mut cluster, 1)?;
+    join_again(&mut cluster, 1)?;
     assert!(!processes(&cluster, "steady").contains(&before[0]));
     Ok(())
 }
@@ -191,7 +185,9 @@ fn a_cloned_worker_is_refused_and_the_original_keeps_its_session() -> anyhow::Re
     let said = refusal(&mut cluster, clone, 5)?;
     assert!(!cluster.node(1).logged().contains("session replaced"));
     assert!(cluster.node(0).logged().contains("refused a copy"));
-    follow(&mut cluster, clone, &said, "swarmd leave")?;
+    let leave = advice("leave here with `swarmd leave --force`");
+    leave.heard(&said)?.run(&mut cluster, clone)?;
+    join_again(&mut cluster, clone)?;
     let shown = cluster.ctl_ok(0, &["node", "inspect", "n2"])?;
     assert!(shown.contains("a copy of this node at 127."), "{shown}");
     assert_eq!(cluster.list_nodes(0)?.len(), 3);

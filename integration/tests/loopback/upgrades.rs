@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, ensure};
 use integration::{Binaries, Cluster, Role};
 
+use crate::advice::advice;
+use crate::commands::{ctl, has};
 use crate::managers::{PAYLOAD, configs, lead, logged, wait_status, write};
 use crate::support::{SOON, processes, sleepers};
 
@@ -132,7 +134,25 @@ fn the_way_back_is_open_until_the_rise_and_closed_in_words_after_it() -> anyhow:
         ],
     )?;
     replace(&mut cluster, 0, &new)?;
-    wait_status(&cluster, 0, "level 1, held;")?;
+    let said = wait_status(&cluster, 0, "level 1, held;")?;
+    let rise = advice("`swarmctl cluster update --feature-level auto` lets it rise");
+    rise.heard(&said)?.run(&mut cluster, 0)?;
+    let said = wait_status(&cluster, 0, "level 1, rises when")?;
+    let hold = advice("`swarmctl cluster update --feature-level hold` keeps");
+    hold.heard(&said)?.run(&mut cluster, 0)?;
+    for (line, look) in [
+        (
+            "ca --rotate",
+            advice("is at {}; `swarmctl cluster status` shows"),
+        ),
+        (
+            "service create -p 127.0.0.1:80:80 a",
+            advice("see `swarmctl cluster status` for what"),
+        ),
+    ] {
+        let said = ctl(&cluster, line)?.refused(1)?;
+        has(look.heard(&said)?.run(&mut cluster, 0)?, "level 1, held;");
+    }
     (0..4).try_for_each(|n| write(&cluster, 0, &format!("new{n}")))?;
     replace(&mut cluster, 0, &old)?;
     ensure!(configs(&cluster, 0)?.len() == 4);
@@ -152,7 +172,15 @@ fn the_way_back_is_open_until_the_rise_and_closed_in_words_after_it() -> anyhow:
         "at feature level 2 and this swarmd knows level 1",
     )?;
     cluster.install(&new);
-    cluster.resume(1)?;
+    let said = cluster.node(1).logged();
+    let look = advice("the managers run (`swarmctl cluster status`)");
+    has(
+        look.heard(&said)?.run(&mut cluster, 0)?,
+        env!("CARGO_PKG_VERSION"),
+    );
+    advice("), then `swarmd run`")
+        .heard(&said)?
+        .run(&mut cluster, 1)?;
     cluster.wait_voters(0, 2)?;
 
     cluster.stop(0)?;

@@ -144,8 +144,11 @@ fn reason(status: &Status) -> String {
         "" => status.code().description(),
         said => said,
     };
+    // Some managers tell the way out themselves.
+    let lacks_way_out =
+        Refusal::of(status) == Some(Refusal::NoQuorum) && !said.contains("--force-new-cluster");
     match status.code() {
-        Code::Unavailable if Refusal::of(status) == Some(Refusal::NoQuorum) => format!(
+        Code::Unavailable if lacks_way_out => format!(
             "{said} (`swarmctl cluster status` shows the managers; if a majority of them is lost \
              for good, stop a survivor and start it with `swarmd run --force-new-cluster`)"
         ),

@@ -112,8 +112,9 @@ fn on_order(task: &Task, unmet: &allocator::Unmet) -> Option<String> {
         Missing::OtherMode => return None,
         _ => format!("look at what service {other} waits for (`swarmctl service ps {other}`)"),
     };
-    let rm = format!("swarmctl service update --depends-on-rm {other} {own}");
-    Some(format!("{first}, or start without it: `{rm}`"))
+    Some(format!(
+        "{first}, or start without it: `swarmctl service update --depends-on-rm {other} {own}`"
+    ))
 }
 
 fn shortage(short: &Exhausted) -> String {
@@ -196,7 +197,7 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
         Filter::Resources => format!(
             "{}free room on a node, or let it reserve less ({})",
             join(", "),
-            update(reserve_flag(seen))
+            update(&reserve_flag(seen))
         ),
         Filter::HostPorts => format!(
             "{}each node has a port only once: publish another one, or run fewer replicas",
@@ -211,11 +212,12 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
 }
 
 /// The flag that changes what is short.
-fn reserve_flag(seen: &Explanation) -> &'static str {
-    match seen.exhausted.first().map(|e| e.resource.as_str()) {
-        Some("cpu") => "--reserve-cpu CORES",
-        Some("memory") | None => "--reserve-memory SIZE",
-        Some(_) => "--generic-resource-add KIND=COUNT",
+fn reserve_flag(seen: &Explanation) -> String {
+    match seen.exhausted.first().map(|e| (&*e.resource, e.free_max)) {
+        Some(("cpu", _)) => "--reserve-cpu CORES".to_owned(),
+        Some(("memory", _)) | None => "--reserve-memory SIZE".to_owned(),
+        Some((kind, 0)) => format!("--generic-resource-rm {}", quoted(kind)),
+        Some(_) => "--generic-resource-add KIND=COUNT".to_owned(),
     }
 }
 

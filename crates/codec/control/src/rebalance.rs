@@ -92,7 +92,7 @@ pub fn ask(
     {
         return Err(ControlError::Precondition(format!(
             "tasks are being moved already, {} moves are left; wait for them or end that with \
-             `cluster rebalance --stop`",
+             `swarmctl cluster rebalance --stop`",
             known.moves_left
         )));
     }

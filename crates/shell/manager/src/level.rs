@@ -67,7 +67,6 @@ pub(crate) async fn run(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) {
 /// Why the level is not the newest; empty where it is.
 pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
     let next = state.feature_level() + 1;
-    let update = "swarmctl cluster update --feature-level";
     let behind = |member: &Support| {
         let name = survey::name(state, member.node);
         match member.level_max {
@@ -77,7 +76,9 @@ pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
     };
     match outlook(state, &support(quorum)) {
         Outlook::Newest => String::new(),
-        Outlook::Held => format!("held; `{update} auto` lets it rise"),
+        Outlook::Held => {
+            "held; `swarmctl cluster update --feature-level auto` lets it rise".to_owned()
+        }
         Outlook::HeldBackBy(members) => {
             let members: Vec<_> = members.iter().map(behind).collect();
             format!("held back by {}", members.join(", "))
@@ -85,8 +86,8 @@ pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
         Outlook::AfterGrace => {
             let minutes = GRACE.as_secs() / 60;
             format!(
-                "rises when all managers have known level {next} for {minutes} minutes; `{update} \
-                 hold` keeps the way back open"
+                "rises when all managers have known level {next} for {minutes} minutes; `swarmctl \
+                 cluster update --feature-level hold` keeps the way back open"
             )
         }
         Outlook::Now => format!("rises to {next} now"),

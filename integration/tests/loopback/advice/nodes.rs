@@ -1,0 +1,281 @@
+//! Advice about joining, leaving, roles and lost majorities.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use integration::{Binaries, Cluster, Docker, Role};
+
+use super::{advice, as_worker, join_again};
+use crate::commands::{ctl, has};
+use crate::managers::write;
+use crate::support::SOON;
+
+fn formed(managers: usize, workers: usize) -> Result<Cluster> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(managers, workers)?;
+    Ok(cluster)
+}
+
+fn state_dir(cluster: &Cluster, node: usize) -> String {
+    format!("--state-dir={}", cluster.node(node).state_dir.display())
+}
+
+#[test]
+fn a_manager_leaves_by_the_advice_that_it_is_given() -> Result<()> {
+    let cluster = &mut formed(2, 0)?;
+    has(ctl(cluster, "cluster status")?.ok()?, "can lose no manager");
+    has(
+        ctl(cluster, "node ls --format={{.Agent}}")?.ok()?,
+        "swarmd ",
+    );
+    let dirs = [0, 1].map(|node| state_dir(cluster, node));
+    let said = cluster
+        .ctl(1, &["leave", "--force", &dirs[0]])?
+        .refused(1)?;
+    has(said, "is not the state directory");
+    let said = cluster.ctl(1, &["leave", &dirs[1]])?.refused(1)?;
+    let demote = advice("demote it first with `swarmctl node demote {}`");
+    demote.heard(&said)?.run(cluster, 0)?;
+    has(
+        advice("when `swarmd status` says worker").run(cluster, 1)?,
+        "Role:",
+    );
+    let left = cluster.wait("it to be a worker and leave", SOON, |cluster| {
+        cluster.ctl(1, &["leave", &dirs[1]])?.ok().map(Some)
+    })?;
+    assert!(cluster.ended(1, SOON)?.success());
+    let list = advice("if `swarmctl node ls` still lists");
+    has(list.heard(&left)?.run(cluster, 0)?, "n2");
+
+    let said = cluster.wait("the other one to be alone", SOON, |cluster| {
+        let said = cluster.ctl(0, &["leave", &dirs[0]])?.refused(1)?;
+        Ok(said.contains("only manager").then_some(said))
+    })?;
+    let end = advice("`swarmctl leave --force` ends the cluster").heard(&said)?;
+    has(end.with(&[&dirs[0]]).run(cluster, 0)?, "log was deleted");
+    Ok(())
+}
+
+#[test]
+fn a_machine_founds_joins_and_leaves_as_it_is_told() -> Result<()> {
+    let cluster = &mut Cluster::loopback("sim")?;
+    let (manager, worker) = (cluster.add(&[]), cluster.add(&[]));
+    let habit = |cluster: &Cluster, line| ctl(cluster, line)?.refused(2);
+    let init = advice("swarmd init").heard(&habit(cluster, "swarm init")?)?;
+    init.run(cluster, manager)?;
+    // Nobody is missed within the time of this test: a node that leaves has to say so.
+    ctl(cluster, "cluster update --dispatcher-heartbeat=1m")?.ok()?;
+    let ([token, seed], dir) = (as_worker(cluster)?, state_dir(cluster, worker));
+    let join = advice("swarmd join").heard(&habit(cluster, "swarm join")?)?;
+    join.with(&[&token, &seed]).run(cluster, worker)?;
+    has(cluster.ctl(worker, &["node", "ls"])?.refused(1)?, &seed);
+
+    let leave = advice("swarmctl leave").heard(&habit(cluster, "swarm leave")?)?;
+    let left = leave.with(&[&dir]).run(cluster, worker)?;
+    cluster.ended(worker, SOON)?;
+    cluster.wait("it to be down", SOON, |cluster| {
+        Ok((cluster.row(0, worker)?.status == "Down").then_some(()))
+    })?;
+    let remove = advice("this node, remove it with `swarmctl node rm`").heard(&left)?;
+    remove.with(&["n2"]).run(cluster, manager)?;
+
+    let said = cluster.swarmd(worker, &["run"])?.refused(1)?;
+    let join = advice(" or `swarmd join`").heard(&said)?;
+    join.with(&[&token, &seed]).run(cluster, worker)?;
+    let mut remote = Command::new(Binaries::built()?.swarmctl());
+    let said = remote.args(["--host=ssh://n2", "leave"]).output()?.stderr;
+    let leave = advice("run `swarmctl leave` there").heard(&String::from_utf8(said)?)?;
+    leave.with(&[&dir]).run(cluster, worker)?;
+
+    let stopped = cluster.swarmd(manager, &["stop"])?.ok()?;
+    cluster.ended(manager, SOON)?;
+    let start = advice("and `swarmd run` starts it again");
+    start.heard(&stopped)?.run(cluster, manager)?;
+    cluster.stop(manager)?;
+    let left = cluster.swarmd(manager, &["leave", "--force"])?.ok()?;
+    ensure!(!left.contains("node ls"), "nobody is left to ask: {left}");
+    let said = cluster.swarmd(manager, &["run"])?.refused(1)?;
+    let init = advice("no cluster; use `swarmd init`");
+    init.heard(&said)?.run(cluster, manager).map(drop)
+}
+
+#[test]
+fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
+    let cluster = &mut formed(1, 0)?;
+    let (node, seed) = (cluster.add(&[]), cluster.node(0).endpoint());
+    let old = cluster.token(0, Role::Worker)?;
+    let foreign = format!("SWMTKN-1-{}{}", "0".repeat(50), &old[59..]);
+    ctl(cluster, "join-token --rotate worker")?.ok()?;
+    for (token, print, own) in [
+        (
+            "secret",
+            advice("print one with `swarmctl join-token worker`"),
+            &["-q"][..],
+        ),
+        (
+            &foreign,
+            advice("cluster's token with `swarmctl join-token`"),
+            &["-q", "worker"],
+        ),
+        (
+            &old,
+            advice("current one with `swarmctl join-token`"),
+            &["-q", "worker"],
+        ),
+    ] {
+        let said = cluster.swarmd(node, &["join", "--token", token, &seed])?;
+        let printed = print.heard(&said.refused(1)?)?.with(own).run(cluster, 0)?;
+        assert_eq!(printed.trim(), cluster.token(0, Role::Worker)?);
+    }
+
+    let dir = state_dir(cluster, node);
+    let key = cluster
+        .node(node)
+        .state_dir
+        .join("certificates/swarm-node.key");
+    for (line, leave) in [
+        ("init", advice("leave with `swarmd leave`, or choose")),
+        ("leave", advice("a stopped node leaves with `swarmd leave`")),
+        (
+            "run",
+            advice("restore the file, or leave with `swarmd leave`"),
+        ),
+    ] {
+        join_again(cluster, node)?;
+        cluster.stop(node)?;
+        if line == "run" {
+            fs::write(&key, "junk")?;
+        }
+        let said = match line {
+            "leave" => cluster.ctl(node, &[line, &dir])?,
+            _ => cluster.swarmd(node, &[line])?,
+        };
+        let left = leave.heard(&said.refused(1)?)?.run(cluster, node)?;
+        has(left, "left cluster");
+    }
+
+    // After an expiry that the cluster does not forgive, and after a removal that left something.
+    join_again(cluster, node)?;
+    cluster.stop(node)?;
+    let [token, seed] = as_worker(cluster)?;
+    let again = advice("to start over, `swarmd leave` and `swarmd join` again");
+    again.with(&[&token, &seed]).run(cluster, node)?;
+    let pid = cluster.pid(node)?.to_string();
+    advice("`kill -9 {pid}` ends it")
+        .with(&[&pid])
+        .run(cluster, node)?;
+    cluster.ended(node, SOON)?;
+    advice("is left; `swarmd leave` removes it")
+        .run(cluster, node)
+        .map(drop)
+}
+
+#[test]
+fn who_waits_for_a_node_that_is_away_is_told_where_to_look() -> Result<()> {
+    let cluster = &mut formed(1, 1)?;
+    let help = ctl(cluster, "node drain --help")?.ok()?;
+    ctl(cluster, "node drain n2")?.ok()?;
+    let back = advice("`swarmctl node update --availability active NODE`").heard(&help)?;
+    back.with(&["n2"]).run(cluster, 0)?;
+    assert_eq!(cluster.row(0, 1)?.availability, "Active");
+
+    cluster.ctl(1, &["leave", &state_dir(cluster, 1)])?.ok()?;
+    let said = ctl(cluster, "node rotate-certificate --timeout=1s n2")?.refused(3)?;
+    let look = advice("(`swarmctl node ls` shows whether it is)");
+    has(look.heard(&said)?.run(cluster, 0)?, "n2");
+    let said = ctl(cluster, "node promote --timeout=1s n2")?.refused(3)?;
+    let look = advice("(`swarmctl node inspect {name}` shows it)");
+    has(look.heard(&said)?.run(cluster, 0)?, "manager");
+    let look = advice("see with `swarmctl node ls` which nodes are not ready");
+    has(look.run(cluster, 0)?, "n2");
+
+    let rotate = advice("replace it with `swarmctl ca --rotate`");
+    rotate.with(&["--detach"]).run(cluster, 0)?;
+    let said = cluster.wait("the rotation to name it", SOON, |cluster| {
+        let said = ctl(cluster, "ca --rotate --timeout=1s")?.refused(3)?;
+        Ok(said.contains("is down").then_some(said))
+    })?;
+    let remove = advice("start it, or remove it with `swarmctl node rm`").heard(&said)?;
+    remove.with(&["n2"]).run(cluster, 0).map(drop)
+}
+
+#[test]
+fn a_majority_that_is_lost_is_given_up_as_advised() -> Result<()> {
+    let cluster = &mut formed(2, 0)?;
+    cluster.stop(1)?;
+    let said = cluster.wait("a refusal", SOON * 3, |cluster| {
+        let said = ctl(cluster, "node ls")?.refused(1)?;
+        Ok(said.contains("--force-new-cluster").then_some(said))
+    })?;
+    assert_eq!(said.matches("--force-new-cluster").count(), 1, "{said}");
+    let look = advice("(`swarmctl cluster status` shows the managers)");
+    has(look.heard(&said)?.run(cluster, 0)?, "n2");
+    let look = advice("(`swarmctl cluster status` shows the managers;");
+    has(look.run(cluster, 0)?, "n2");
+    cluster.stop(0)?;
+    let force = advice("start a survivor with `swarmd run --force-new-cluster`");
+    force.heard(&said)?.run(cluster, 0)?;
+    write(cluster, 0, "alone")?;
+
+    // The other one is told to be demoted first, which the cluster takes while it is away.
+    let said = cluster.swarmd(1, &["leave"])?.refused(1)?;
+    let demote = advice("demote it first with `swarmctl node demote`").heard(&said)?;
+    demote.with(&["--detach", "n2"]).run(cluster, 0)?;
+    let demote = advice("start it, or `swarmctl node demote` it");
+    demote.with(&["--detach", "n2"]).run(cluster, 0)?;
+
+    cluster.stop(0)?;
+    advice("stop a survivor and start it with `swarmd run --force-new-cluster`").run(cluster, 0)?;
+    cluster.stop(0)?;
+    let mut recover = Command::new(Binaries::built()?.swarmd());
+    let said = recover.args(["recover", &state_dir(cluster, 0)]).output()?;
+    let force = advice("There, `swarmd run --force-new-cluster`");
+    force
+        .heard(&String::from_utf8(said.stdout)?)?
+        .run(cluster, 0)?;
+    write(cluster, 0, "again")
+}
+
+#[test]
+fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
+    if !Docker::is_installed()? {
+        return Ok(());
+    }
+    let cluster = &mut formed(1, 0)?;
+    let docker = cluster.docker(0);
+    let host = format!("unix://{}", docker.0.display());
+    let create = "service create -d --no-resolve-image --name=web a";
+    ctl(cluster, create)?.ok()?;
+    let list = advice("  docker -H unix://{} service ls");
+    let list = list.heard(&format!("  docker -H {host} service ls"))?;
+    has(list.run(cluster, 0)?, "web");
+    let force = advice("use `docker service update --force`");
+    force.with(&["--detach", "web"]).run(cluster, 0)?;
+    advice("see `docker network ls --filter driver=swarmd`").run(cluster, 0)?;
+    let token = advice("the token that `swarmctl join-token worker` prints");
+    has(token.run(cluster, 0)?, "SWMTKN");
+
+    let said = docker.sh("docker swarm leave --force")?.refused(1)?;
+    cluster.stop(0)?;
+    let force = advice(" or `swarmd run --force-new-cluster`");
+    force.heard(&said)?.run(cluster, 0)?;
+    cluster.stop(0)?;
+    let leave = advice("stop it and use `swarmd leave`").heard(&said)?;
+    leave.with(&["--force"]).run(cluster, 0)?;
+    cluster.start(0, &["init"])?;
+    cluster.ready(0)?;
+    cluster.stop(0)?;
+    advice("start it with `swarmd run --standby`")
+        .heard(&said)?
+        .run(cluster, 0)?;
+
+    let said = docker.sh("docker swarm init")?.refused(1)?;
+    let leave = advice("Leave it first with `docker swarm leave`").heard(&said)?;
+    leave.with(&["--force"]).run(cluster, 0)?;
+    advice("It is in no cluster; use `docker swarm init`").run(cluster, 0)?;
+    docker.ok("docker swarm leave --force")?;
+    advice("this node is in no cluster; `docker swarm init`").run(cluster, 0)?;
+    let rotate = advice("afterwards with `docker swarm ca --rotate`");
+    rotate.with(&["--detach"]).run(cluster, 0).map(drop)
+}
