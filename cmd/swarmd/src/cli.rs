@@ -21,9 +21,31 @@ pub(crate) const TOKEN_ENV: &str = "SWARMD_JOIN_TOKEN";
 /// Environment variable that names a file with one.
 pub(crate) const TOKEN_FILE_ENV: &str = "SWARMD_JOIN_TOKEN_FILE";
 
+const EXAMPLES: [&str; 5] = [
+    "init --detach --advertise-addr eth0",
+    "join --detach --token-file token.txt 10.0.1.1:2377",
+    "run --detach",
+    "restore --dry-run today.backup",
+    "dev --managers 1 --workers 2",
+];
+
+const REFERENCE: &str = "\
+Exit codes:
+  0 done, 1 failed, 2 wrong flags, 3 not ready, 4 removed from its cluster,
+  5 its state cannot be trusted
+
+Files:
+  /var/lib/swarmd           all that the node keeps (--state-dir)
+  /run/swarmd/control.sock  whoever opens it rules the cluster (--control-socket)";
+
+fn after_help() -> String {
+    let examples = EXAMPLES.map(|line| format!("  swarmd {line}\n")).concat();
+    format!("Examples:\n{examples}\n{REFERENCE}")
+}
+
 /// A container orchestrator: one daemon per machine.
 #[derive(Parser)]
-#[command(name = "swarmd", version, about, propagate_version = true)]
+#[command(name = "swarmd", version, about, propagate_version = true, after_help = after_help())]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -417,6 +439,16 @@ pub(crate) fn host_port(text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
     use clap::CommandFactory;
+
+    #[test]
+    fn every_example_is_read_and_shown() {
+        let help = Cli::command().render_help();
+        for example in EXAMPLES {
+            let words = std::iter::once("swarmd").chain(example.split(' '));
+            assert!(Cli::try_parse_from(words).is_ok(), "{example}");
+            assert!(help.to_string().contains(example));
+        }
+    }
 
     #[test]
     fn the_command_line_is_consistent() {

@@ -187,6 +187,12 @@ fn the_commands_that_stand_for_dockers_habits_work() -> Result<()> {
         ),
         ("ps", advice("swarmctl task ls"), "", "NODE"),
         ("rm", advice("swarmctl service rm"), "web", "web"),
+        (
+            "stack config",
+            advice("`swarmctl stack deploy --dry-run` shows"),
+            &stack,
+            "service create",
+        ),
         ("up", advice("swarmctl stack deploy"), &stack, "shop_db"),
     ] {
         let said = ctl(cluster, habit)?.refused(2)?;
