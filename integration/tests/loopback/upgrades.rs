@@ -147,7 +147,7 @@ fn the_way_back_is_open_until_the_rise_and_closed_in_words_after_it() -> anyhow:
         ),
         (
             "service create -p 127.0.0.1:80:80 a",
-            advice("see `swarmctl cluster status` for what"),
+            advice("level 2; upgrade all managers, and see `swarmctl cluster status`"),
         ),
     ] {
         let said = ctl(&cluster, line)?.refused(1)?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Cluster, Docker, Role};
+use integration::{Binaries, Cluster, Docker, Role, wait_for};
 
 use super::{advice, as_worker, join_again};
 use crate::commands::{ctl, has};
@@ -37,11 +37,11 @@ fn a_manager_leaves_by_the_advice_that_it_is_given() -> Result<()> {
     let said = cluster.ctl(1, &["leave", &dirs[1]])?.refused(1)?;
     let demote = advice("demote it first with `swarmctl node demote {}`");
     demote.heard(&said)?.run(cluster, 0)?;
-    has(
-        advice("when `swarmd status` says worker").run(cluster, 1)?,
-        "Role:",
-    );
-    let left = cluster.wait("it to be a worker and leave", SOON, |cluster| {
+    wait_for("it to be a worker", SOON, || {
+        let page = advice("when `swarmd status` says worker").run(cluster, 1)?;
+        Ok(page.contains("worker").then_some(()))
+    })?;
+    let left = cluster.wait("it to leave", SOON, |cluster| {
         cluster.ctl(1, &["leave", &dirs[1]])?.ok().map(Some)
     })?;
     assert!(cluster.ended(1, SOON)?.success());
@@ -252,7 +252,9 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     has(list.run(cluster, 0)?, "web");
     let said = ctl(cluster, "events")?.refused(2)?;
     let events = advice("use `docker events`").heard(&said)?;
-    let events = events.with(&["--since=1h", "--until=0s"]).run(cluster, 0)?;
+    let events = events
+        .with(&["--since=1h", "--until=-2s"])
+        .run(cluster, 0)?;
     has(events, "service create");
     let force = advice("use `docker service update --force`");
     force.with(&["--detach", "web"]).run(cluster, 0)?;

@@ -253,6 +253,13 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
             "Leader",
         ),
         (advice("use one of `swarmctl network ls`"), "", "NETWORK ID"),
+        (
+            advice(
+                "{STANDALONE_CONTAINERS}; upgrade all managers, and see `swarmctl cluster status`",
+            ),
+            "",
+            "Features",
+        ),
         (advice("`swarmctl node ls` tells which"), "", "n1"),
         (
             advice("swarmctl node ls --format '{{.Hostname}} {{.NetworkTrouble}}'"),
