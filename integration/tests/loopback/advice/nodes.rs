@@ -258,6 +258,9 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     has(events, "service create");
     let force = advice("use `docker service update --force`");
     force.with(&["--detach", "web"]).run(cluster, 0)?;
+    ctl(cluster, "network create front")?.ok()?;
+    let add = advice("use `docker service update --network-add`");
+    add.with(&["front", "--detach", "web"]).run(cluster, 0)?;
     advice("see `docker network ls --filter driver=swarmd`").run(cluster, 0)?;
     let token = advice("the token that `swarmctl join-token worker` prints");
     has(token.run(cluster, 0)?, "SWMTKN");

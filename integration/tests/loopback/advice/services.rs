@@ -260,6 +260,11 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
             "",
             "Features",
         ),
+        (
+            advice("{ATTACHMENTS}; upgrade all managers, and see `swarmctl cluster status`"),
+            "",
+            "Features",
+        ),
         (advice("`swarmctl node ls` tells which"), "", "n1"),
         (
             advice("swarmctl node ls --format '{{.Hostname}} {{.NetworkTrouble}}'"),
