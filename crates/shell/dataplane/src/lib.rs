@@ -41,7 +41,7 @@ pub use namespace::CommandError;
 pub use plane::{Plane, PlaneError, Stage, take_down};
 pub use plugin::{
     ADDRESS_OPTION, ATTACHMENT_OPTION, Attaching, DRIVER, Granted, NETWORK_OPTION, NO_OWN_MAC,
-    PLUGIN_DIR, Pending, TASK_OPTION,
+    PLUGIN_DIR, Pending, TASK_OPTION, TRY_AGAIN,
 };
 pub use resolver::{Names, name_servers};
 pub use script::MAC_PREFIX;

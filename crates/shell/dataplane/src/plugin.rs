@@ -49,6 +49,9 @@ pub const TASK_OPTION: &str = "swarmd.task";
 /// Endpoint option of a container that is no task, with what [`Attaching`] needs to know of it.
 pub const ATTACHMENT_OPTION: &str = "swarmd.attachment";
 
+/// Ends the refusal of a start that may succeed later. Engines keep it as the container's error.
+pub const TRY_AGAIN: &str = "start it again when the cluster answers";
+
 /// Why `--mac-address` is refused.
 pub const NO_OWN_MAC: &str = "on networks of the cluster hardware addresses cannot be chosen";
 
@@ -306,11 +309,12 @@ impl Driver {
 
     async fn join(&self, endpoint: &str) -> Result<Value, String> {
         let place = self.places().get(endpoint).copied();
-        let place = place.ok_or("swarmd was started again meanwhile")?;
+        let place =
+            place.ok_or_else(|| format!("swarmd was started again meanwhile; {TRY_AGAIN}"))?;
         if let Some(task) = place.task.filter(|_| place.is_attachment) {
             let known = self.known.clone();
             if !leads_to(known, task, place.network, place.address, NEWS_TIME_MAX).await {
-                return Err("the managers did not say in time who is on the network".into());
+                return Err(format!("no news of the network came in time; {TRY_AGAIN}"));
             }
         }
         let directory = self.known.borrow().get(&place.network).cloned();

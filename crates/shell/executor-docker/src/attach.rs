@@ -10,11 +10,13 @@
 //! | `rewrite` | what is changed in requests and answers: pure |
 //! | `follow` | makes the records agree with the engine |
 //! | `resolv` | name servers of containers that changed networks |
+//! | `stranded` | restarts that failed for want of the cluster, and leaving it |
 
 mod follow;
 mod proxy;
 mod resolv;
 mod rewrite;
+mod stranded;
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -23,7 +25,7 @@ use std::time::Duration;
 
 use bollard::models::ContainerSummary;
 use bollard::query_parameters::ListContainersOptionsBuilder;
-use dataplane::{Attaching, Granted, Pending};
+use dataplane::{Attaching, Granted, Pending, TRY_AGAIN};
 use executor::{Attacher, ExecError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
@@ -32,6 +34,7 @@ use types::{Attachment, Network, TaskId};
 
 pub(crate) use self::follow::follow;
 pub(crate) use self::proxy::Proxy;
+pub(crate) use self::stranded::disconnect_all;
 use crate::engine::Engine;
 
 /// How long managers are waited for. Engines give a call of the driver up after 30 s.
@@ -97,6 +100,8 @@ pub(crate) struct Attachments {
     recent: Mutex<HashMap<String, (Word, Instant)>>,
     /// Records and engine may differ.
     doubt: Notify,
+    /// A restart may have failed that would succeed now.
+    stranded: Notify,
 }
 
 impl Attachments {
@@ -106,11 +111,13 @@ impl Attachments {
             managers: watch::Sender::new(None),
             recent: Mutex::default(),
             doubt: Notify::new(),
+            stranded: Notify::new(),
         }
     }
 
     pub(crate) fn ask_through(&self, managers: Arc<dyn Attacher>) {
         self.managers.send_replace(Some(managers));
+        self.stranded.notify_one();
     }
 
     /// Asks until there is an answer, each time through the newest session.
@@ -182,7 +189,13 @@ impl Attachments {
         let row = self.listed(&wish.container).await;
         let wanted = wish.attachment(endpoint, row.as_ref().and_then(name_of));
         let wanted = wanted.ok_or_else(unreadable)?;
-        let (task, address) = self.attach(&wanted).await.map_err(|e| e.to_string())?;
+        let (task, address) = self.attach(&wanted).await.map_err(|error| {
+            if !error.is_temporary() {
+                return error.to_string();
+            }
+            self.stranded.notify_one();
+            format!("{error}; {TRY_AGAIN}")
+        })?;
         Ok(Granted {
             network: wanted.network,
             task,

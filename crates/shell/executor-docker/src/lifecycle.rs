@@ -29,6 +29,7 @@ use types::naming::task_name;
 use types::task::ContainerStatus;
 use types::{NodeId, TaskId, defaults};
 
+use crate::attach::{self, Proxy};
 use crate::engine::{Engine, is_conflict, is_not_found, words};
 use crate::files::FileStore;
 use crate::image::{self, Images, PullPolicy};
@@ -639,6 +640,7 @@ impl Lifecycle {
 
     pub(crate) async fn take_down(&self) -> Result<(), ExecError> {
         self.files.take_down();
+        attach::disconnect_all(&Proxy::new(&self.engine, &self.networks)).await;
         self.networks.take_down(&self.engine).await
     }
 
@@ -687,7 +689,7 @@ impl Lifecycle {
         task: Option<TaskId>,
         request: executor::EngineRequest,
     ) -> Result<RunningCommand, ExecError> {
-        let proxy = crate::attach::Proxy::new(&self.engine, &self.networks);
+        let proxy = Proxy::new(&self.engine, &self.networks);
         let Some(task) = task else {
             return crate::request::run(proxy, None, request).await;
         };

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::rewrite::{self, LABEL_SERVERS, text};
-use super::{Attachments, Proxy, Word, name_of, resolv};
+use super::{Attachments, Proxy, Word, name_of, resolv, stranded};
 use crate::engine::Engine;
 use crate::networks::Networks;
 
@@ -40,7 +40,9 @@ pub(crate) async fn follow(networks: Arc<Networks>, engine: Engine) {
             sleep(RETRY_PAUSE).await;
         }
     };
-    tokio::join!(events, compare(&proxy, &networks.attachments, told));
+    let attachments = &networks.attachments;
+    let restarts = stranded::restart(&proxy, attachments);
+    tokio::join!(events, restarts, compare(&proxy, attachments, told));
 }
 
 /// Follows one stream of the engine's events to its end.

@@ -1,0 +1,79 @@
+//! Containers that the cluster's absence concerns. An engine tries a restart once: if that fails
+//! because this process or the managers are not there, as after a boot, it is made up for here.
+
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
+use bollard::query_parameters::ListContainersOptionsBuilder;
+use dataplane::{DRIVER, TRY_AGAIN};
+use http::Method;
+use overlay::read_attached_network_name;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::rewrite::text;
+use super::{Attachments, Proxy, resolv};
+
+/// Lets the engine record a failure, and paces the tries.
+const PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// All containers that name a network of the cluster, with the engine's names of those.
+async fn attached(proxy: &Proxy) -> Option<Vec<(ContainerSummary, Vec<String>)>> {
+    let all = ListContainersOptionsBuilder::default().all(true).build();
+    let rows = proxy
+        .engine
+        .docker()
+        .list_containers(Some(all))
+        .await
+        .ok()?;
+    let with_networks = |row: ContainerSummary| {
+        let names = row.network_settings.as_ref()?.networks.as_ref()?.keys();
+        let ours = names.filter(|name| read_attached_network_name(name).is_some());
+        let ours: Vec<_> = ours.cloned().collect();
+        (!ours.is_empty()).then_some((row, ours))
+    };
+    Some(rows.into_iter().filter_map(with_networks).collect())
+}
+
+/// Whether an inspected container would run if the driver had been able to answer.
+fn is_stranded(container: &Value) -> bool {
+    let policy = text(&container["HostConfig"]["RestartPolicy"]["Name"]);
+    let error = text(&container["State"]["Error"]);
+    let of_driver = [format!("plugin \"{DRIVER}\""), format!("{DRIVER}.sock")];
+    let is_ours = error.contains(TRY_AGAIN) || of_driver.iter().any(|words| error.contains(words));
+    is_ours && !["", "no"].contains(&policy)
+}
+
+/// Starts them with each new session, and after each start that failed so.
+pub(super) async fn restart(proxy: &Proxy, attachments: &Attachments) {
+    loop {
+        attachments.stranded.notified().await;
+        sleep(PAUSE).await;
+        let Some(rows) = attached(proxy).await else {
+            attachments.stranded.notify_one();
+            continue;
+        };
+        let has_ended =
+            |row: &ContainerSummary| row.state == Some(ContainerSummaryStateEnum::EXITED);
+        let ended = rows.into_iter().filter(|(row, _)| has_ended(row));
+        for id in ended.filter_map(|(row, _)| row.id) {
+            if proxy.inspect(&id).await.is_ok_and(|c| is_stranded(&c)) {
+                let path = format!("/containers/{id}/start");
+                let _its_state_says_why = proxy.call(Method::POST, &path, &Value::Null).await;
+            }
+        }
+    }
+}
+
+/// Takes all containers off the networks of the cluster: the node leaves. They run on.
+pub(crate) async fn disconnect_all(proxy: &Proxy) {
+    for (row, networks) in attached(proxy).await.unwrap_or_default() {
+        let id = row.id.unwrap_or_default();
+        for network in networks {
+            let (path, body) = (
+                format!("/networks/{network}/disconnect"),
+                json!({"Container": id}),
+            );
+            let _or_the_network_stays = proxy.call(Method::POST, &path, &body).await;
+        }
+        resolv::amend(proxy, &id).await;
+    }
+}
