@@ -201,6 +201,7 @@ pub(super) fn show(container: &mut Value) {
     {
         *mode = name.to_owned().into();
     }
+    let is_new = container["State"]["Status"] == "created";
     let ours: Vec<_> = endpoints(container).map(|(name, _)| name.clone()).collect();
     let Some(Value::Object(networks)) = container.pointer_mut(NETWORKS) else {
         return;
@@ -214,18 +215,20 @@ pub(super) fn show(container: &mut Value) {
             && let Some(mut endpoint) = networks.shift_remove(of_engine).filter(Value::is_object)
         {
             endpoint["NetworkID"] = id.to_string().into();
-            show_wish(&mut endpoint);
+            show_wish(&mut endpoint, is_new);
             networks.insert(name.to_owned(), endpoint);
         }
     }
 }
 
-fn show_wish(endpoint: &mut Value) {
+/// Our own `connect` gave a new container its short id as an alias. Compose would take that for a
+/// sign that it has connected it already, and leave `compose run` the service's alias.
+fn show_wish(endpoint: &mut Value, is_new: bool) {
     let Some(wish) = wish(endpoint) else { return };
     remove(endpoint.get_mut("DriverOpts"), ATTACHMENT_OPTION);
     let mut aliases = wish.aliases;
     let mut of_engine = texts(&endpoint["Aliases"]);
-    of_engine.retain(|alias| !aliases.contains(alias));
+    of_engine.retain(|alias| !is_new && !aliases.contains(alias));
     aliases.extend(of_engine);
     endpoint["Aliases"] = aliases.into();
     if let Some(address) = wish.address {
@@ -301,8 +304,10 @@ pub(super) mod tests {
         assert_eq!(body["HostConfig"]["Dns"], json!(["10.9.0.1", "192.0.2.53"]));
         let config = json!({"Labels": body["Labels"]});
         let mut made = json!({"Id": "c1", "Config": config, "HostConfig": body["HostConfig"]});
-        let settings = connection(&made, &front, &asked).unwrap()["EndpointConfig"].take();
+        let mut settings = connection(&made, &front, &asked).unwrap()["EndpointConfig"].take();
         assert!(settings["Aliases"].is_null() && wish(&settings).unwrap().has_nameservers);
+        settings["Aliases"] = json!(["c1"]);
+        made["State"]["Status"] = "created".into();
         made["NetworkSettings"]["Networks"][attached_network_name(&front)] = settings;
         assert!(may_differ(made.to_string().as_bytes()));
         show(&mut made);

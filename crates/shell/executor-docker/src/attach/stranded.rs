@@ -77,3 +77,25 @@ pub(crate) async fn disconnect_all(proxy: &Proxy) {
         resolv::amend(proxy, &id).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_has_a_restart_policy_and_failed_for_want_of_us_is_started() {
+        let stranded = |policy: &str, error: &str| {
+            let host = json!({"RestartPolicy": {"Name": policy}});
+            is_stranded(&json!({"HostConfig": host, "State": {"Error": error}}))
+        };
+        let after_boot = "failed to add endpoint: plugin \"swarmd\" not found";
+        assert!(stranded("unless-stopped", after_boot));
+        assert!(stranded(
+            "always",
+            &format!("no manager answers; {TRY_AGAIN}")
+        ));
+        assert!(!stranded("no", after_boot));
+        assert!(!stranded("always", ""));
+        assert!(!stranded("always", "address 10.9.0.7 is already in use"));
+    }
+}
