@@ -29,6 +29,9 @@ const CALL_PAUSE: Duration = types::defaults::HEARTBEAT_PERIOD_MIN;
 /// A dial or a call that takes longer is given up: the leader may be another one by now.
 const CALL_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// How long a node that leaves tries to reach a leader. It has this one try.
+const GOODBYE_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// The main process of a task that runs.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct TaskProcess {
@@ -182,7 +185,7 @@ pub(crate) async fn say_goodbye(credentials: Arc<Credentials>, managers: &[Strin
         });
     }
     let heard = async { while let Some(Ok(None)) = calls.join_next().await {} };
-    let _unheard = timeout(CALL_TIME_MAX, heard).await;
+    let _unheard = timeout(GOODBYE_TIME_MAX, heard).await;
 }
 
 async fn keep_calling(dialer: Dialer, addr: String, shared: Arc<Shared>) {

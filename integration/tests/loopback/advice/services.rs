@@ -59,7 +59,7 @@ fn what_is_proposed_for_a_task_that_waits_makes_it_run() -> Result<()> {
     )?;
     let after = waiting(cluster, "web", "--depends-on=db", "--depends-on-rm")?;
     let look = advice("waits for (`swarmctl service ps {other}`)");
-    has(look.heard(&after)?.run(cluster, 0)?, "no suitable node");
+    has(look.heard(&after)?.run(cluster, 0)?, "db.1");
     let without = advice("`swarmctl service update --depends-on-rm {other} {own}`");
     without.heard(&after)?.run(cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON)?;
@@ -87,11 +87,12 @@ fn commands_that_do_not_get_their_way_say_how_to_go_on() -> Result<()> {
     let cluster = &mut alone("process")?;
     let create = "service create --name=idle --timeout=1s --constraint=node.role==worker a true";
     let said = ctl(cluster, create)?.refused(3)?;
+    explained(cluster, "idle", "--constraint-rm")?;
     let look = advice("; the operation goes on in the background (`swarmctl service ps {}`");
     has(look.heard(&said)?.run(cluster, 0)?, "idle.1");
     let said = ctl(cluster, "exec idle true")?.refused(1)?;
     let look = advice("(`swarmctl service ps {name}` shows why)");
-    has(look.heard(&said)?.run(cluster, 0)?, "no suitable node");
+    has(look.heard(&said)?.run(cluster, 0)?, "idle.1");
     let said = ctl(
         cluster,
         "service update --check-version=1 --replicas=2 idle",
