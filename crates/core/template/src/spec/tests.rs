@@ -1,3 +1,5 @@
+//! What the templates of a spec give, and what they refuse.
+
 use proptest::prelude::*;
 
 use super::TemplateError::{Empty, Missing, Unclosed, Undefined, UnknownField, Unsupported};
