@@ -16,12 +16,12 @@ use store::{Record, State};
 use types::naming::task_name;
 use types::node::OWN_AGENT_LABEL;
 use types::task::RestartCondition;
-use types::{Node, NodeState, Task, TaskState};
+use types::{Node, NodeId, NodeState, Task, TaskState};
 
 pub use self::list::Listing;
 pub(crate) use self::list::is_image;
-pub use self::show::{add_to_info, add_to_inspection, inspection};
-pub(crate) use self::show::{exit_code, image, labels};
+pub(crate) use self::show::{LABEL_NODE_NAME, exit_code, image, labels};
+pub use self::show::{add_to_event, add_to_info, add_to_inspection, inspection};
 use crate::{ApiError, Result, find};
 
 /// Length of the ids of an engine's containers and execs.
@@ -33,15 +33,17 @@ const PREFIX_LEN_MIN: usize = 4;
 /// The only release whose agents take no requests for their engines.
 const RELEASE_WITHOUT_REQUESTS: &str = "0.1.0";
 
-/// The id of a task's container; empty until its node has told.
+/// The id of a task's container; empty until its node has told, and when a standalone one is gone.
 pub fn id(task: &Task) -> &str {
-    let container = task.status.container.as_ref();
+    let has_one = !task.is_unmanaged() || (task.is_standalone() && task.is_active());
+    let container = task.status.container.as_ref().filter(|_| has_one);
     container.map_or("", |container| &container.container_id)
 }
 
 /// The tasks that a reference may mean: by name, as `SERVICE.SLOT`, or by the container's id.
 pub fn candidates<'a>(state: &'a State, wanted: &str) -> Vec<&'a Arc<Task>> {
-    let named = find::task(state, wanted).ok();
+    let standalone = control::standalone::named(state, wanted);
+    let named = standalone.or_else(|| find::task(state, wanted).ok());
     let named = named.filter(|task| task_name(task) == wanted && !id(task).is_empty());
     if let Some(task) = named.or_else(|| of_slot(state, wanted)) {
         return vec![task];
@@ -113,6 +115,7 @@ pub fn operation<'a>(task: &Task, method: &Method, asked: &'a str) -> Result<&'a
     let policy = task.spec().restart.as_ref();
     let is_replaced = policy.is_none_or(|policy| policy.condition == RestartCondition::Any);
     let why = match (method.as_str(), asked) {
+        _ if task.is_standalone() => return Ok(asked),
         ("DELETE", "") if task.is_runnable() => "; scale or remove that",
         ("POST", "start" | "restart") if !task.is_runnable() => " that has ended for good",
         ("POST", "restart") if is_replaced => return Ok("stop"),
@@ -126,13 +129,13 @@ pub fn operation<'a>(task: &Task, method: &Method, asked: &'a str) -> Result<&'a
     ))
 }
 
-/// The name of a task's node, if its engine can be asked.
+/// The name of a node, if its engine can be asked.
 ///
 /// # Errors
 /// If it cannot.
-pub fn reachable<'a>(state: &'a State, task: &Task) -> Result<&'a str> {
+pub fn reachable(state: &State, node: Option<NodeId>) -> Result<&str> {
     let gone = || ApiError::unavailable("the node of this container was removed");
-    let node = node(state, task).ok_or_else(gone)?;
+    let node = node.and_then(|id| state.nodes().get(id)).ok_or_else(gone)?;
     let name = node.name();
     let description = node.description.as_ref();
     let runs = match description.and_then(|d| d.engine.labels.get(OWN_AGENT_LABEL)) {

@@ -1,5 +1,7 @@
 //! Committed changes as Docker's events.
 
+use std::collections::BTreeSet;
+
 use control::filter::{any, has_labels};
 use serde_json::{Value, json};
 use store::{Change, Commit, Diff, Record, State};
@@ -7,7 +9,7 @@ use types::naming::task_name;
 use types::{Labels, Node, NodeId, Service, ServiceMode, Task, Timestamp};
 use wire::api::update_status::UpdateState;
 
-use crate::{ApiError, Filters, Query, Result, containers};
+use crate::{ApiError, Filters, Query, Result, containers, standalone};
 
 /// Types of events that no engine sends.
 const CLUSTER_TYPES: [&str; 4] = ["node", "service", "secret", "config"];
@@ -93,6 +95,44 @@ impl Selection {
         self.tasks.is_some() || (self.filters.allows("scope", "swarm") && has_type)
     }
 
+    /// The other nodes whose engines have wanted events of standalone containers.
+    pub fn others(&self, state: &State) -> BTreeSet<NodeId> {
+        let Some(tasks) = self.tasks else {
+            return BTreeSet::new();
+        };
+        let mut nodes = match self.wants_past() {
+            // Also of containers that are gone.
+            true => standalone::engines(state).map(|node| node.id).collect(),
+            false => standalone::nodes_with(state, &self.filters.labels("label")),
+        };
+        nodes.retain(|node| Some(*node) != tasks.except_on);
+        nodes
+    }
+
+    /// From when on their events are wanted, by a request that came at `asked`.
+    pub fn start(&self, asked: Timestamp) -> Timestamp {
+        let usual = if self.until.is_some() {
+            Timestamp(1)
+        } else {
+            asked
+        };
+        self.since.unwrap_or(usual)
+    }
+
+    /// What to ask such an engine.
+    pub fn engine_path(&self, since: Timestamp) -> String {
+        let moment = |at: Timestamp| format!("{}.{:09}", at.secs(), at.subsec_nanos());
+        let query = form_urlencoded::Serializer::new(String::new())
+            .append_pair("since", &moment(since))
+            .append_pair("until", &self.until.map(moment).unwrap_or_default())
+            .append_pair(
+                "filters",
+                &self.filters.of_standalone().text_without("node"),
+            )
+            .finish();
+        format!("/events?{query}")
+    }
+
     /// The wanted events of a commit, a line each. `state` has the names of nodes.
     pub fn lines(&self, commit: &Commit, state: &State) -> String {
         let at = commit.at;
@@ -120,7 +160,10 @@ impl Selection {
     fn of_container(&self, diff: &Diff<Task>, at: Timestamp, state: &State) -> Vec<Value> {
         let task = diff.latest();
         let (id, filters) = (containers::id(task), &self.filters);
-        if id.is_empty() || self.tasks.is_none_or(|of| of.except_on == task.node_id) {
+        if id.is_empty()
+            || task.is_unmanaged()
+            || self.tasks.is_none_or(|of| of.except_on == task.node_id)
+        {
             return Vec::new();
         }
         let done = |task: &Task| match containers::id(task) {

@@ -53,6 +53,14 @@ impl Filters {
         }
     }
 
+    /// The same, for standalone containers only.
+    pub(crate) fn of_standalone(&self) -> Self {
+        let mut narrowed = self.clone();
+        let labels = narrowed.0.entry("label".to_owned()).or_default();
+        labels.push(types::standalone::LABEL.to_owned());
+        narrowed
+    }
+
     /// As a parameter for an engine, without one key.
     pub(crate) fn text_without(&self, key: &str) -> String {
         let kept = self.0.iter().filter(|(other, _)| *other != key);

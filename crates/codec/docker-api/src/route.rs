@@ -5,7 +5,7 @@ use std::fmt;
 use http::Method;
 use percent_encoding::percent_decode_str;
 
-use crate::{ApiError, Result};
+use crate::{ApiError, Query, Result};
 
 /// A version of the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +92,65 @@ pub enum Change {
     UpdateCluster,
 }
 
+/// What the cluster view of a manager answers from several engines, and every other view from one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`ViewRoute::parse` has the path of each")]
+pub enum ViewRoute {
+    CreateContainer,
+    CreateNetwork,
+    /// With the network, and `connect` or `disconnect`.
+    Attachment(String, String),
+    PullImage,
+    ListImages,
+    /// With the whole path.
+    InspectImage(String),
+    RemoveImage(String),
+    CreateVolume,
+    ListVolumes,
+    InspectVolume(String),
+    RemoveVolume(String),
+}
+
+impl ViewRoute {
+    /// The route of a request, if it is one of these.
+    pub fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
+        let path = percent_decode_str(path).decode_utf8_lossy();
+        let (_, parts) = split(&path);
+        Some(match (method.as_str(), &parts[..]) {
+            ("POST", ["containers", "create"]) => Self::CreateContainer,
+            ("POST", ["networks", "create"]) => Self::CreateNetwork,
+            ("POST", &["networks", name, verb @ ("connect" | "disconnect")]) => {
+                Self::Attachment(name.into(), verb.into())
+            }
+            ("POST", ["images", "create"]) if !query.text("fromImage").is_empty() => {
+                Self::PullImage
+            }
+            ("GET", ["images", "json"]) => Self::ListImages,
+            ("GET", ["images", _, .., "json" | "history"]) => Self::InspectImage(parts.join("/")),
+            ("DELETE", ["images", name @ ..]) if !name.is_empty() => {
+                Self::RemoveImage(name.join("/"))
+            }
+            ("POST", ["volumes", "create"]) => Self::CreateVolume,
+            ("GET", ["volumes"]) => Self::ListVolumes,
+            ("GET", ["volumes", name @ ..]) => Self::InspectVolume(name.join("/")),
+            ("DELETE", ["volumes", name @ ..]) if !name.is_empty() => {
+                Self::RemoveVolume(name.join("/"))
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// The version that a decoded path begins with, if any, and its other parts.
+pub fn split(path: &str) -> (Option<&str>, Vec<&str>) {
+    let mut parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
+    let is_number = |text: &&str| text.bytes().all(|b| b == b'.' || b.is_ascii_digit());
+    let first = parts.first().copied();
+    let version = first.and_then(|v| v.strip_prefix('v')).filter(is_number);
+    parts.drain(..usize::from(version.is_some()));
+    (version, parts)
+}
+
 impl Route {
     /// The route of a request, and the version that its client speaks.
     ///
@@ -100,13 +159,7 @@ impl Route {
     pub fn parse(method: &Method, path: &str) -> Result<(Self, Version)> {
         // Decoded as the engine would, so that no spelling reaches the engine's own swarm mode.
         let path = percent_decode_str(path).decode_utf8_lossy();
-        let mut parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
-        let is_number = |text: &&str| text.bytes().all(|b| b == b'.' || b.is_ascii_digit());
-        let given = parts
-            .first()
-            .and_then(|first| first.strip_prefix('v'))
-            .filter(is_number);
-        parts.drain(..usize::from(given.is_some()));
+        let (given, parts) = split(&path);
         let route = Self::of(method.as_str(), &parts).ok_or_else(|| ApiError::not_found("page"))?;
         let (min, max) = (Version::MIN, Version::MAX);
         let version = given

@@ -91,9 +91,14 @@ impl Affinity {
             && named.is_some_and(|name| name.eq_ignore_ascii_case(service))
     }
 
+    /// Whether its value matches a text.
+    pub fn names(&self, text: &str) -> bool {
+        self.value.matches(text)
+    }
+
     /// Whether it names an image, with or without its tag.
     pub fn names_image(&self, image: &str) -> bool {
-        self.value.matches(image) || self.value.matches(images::without_tag(image))
+        self.names(image) || self.names(images::without_tag(image))
     }
 
     /// Whether it asks for what it names, and does not shun it.

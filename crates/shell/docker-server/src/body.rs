@@ -8,7 +8,7 @@ use docker_api::objects::Items;
 use docker_api::{ApiError, Result};
 use docker_json::object::Printed;
 use futures_util::{Stream, StreamExt, stream};
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::{HeaderValue, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
@@ -16,12 +16,17 @@ use hyper::body::{Frame, Incoming};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::codec::{FramedRead, LinesCodec};
+use tokio_util::io::StreamReader;
 
 /// The docker command shows the message of an error only under exactly this type.
 pub(crate) const JSON: &str = "application/json";
 
 /// Largest body that is read here, as on the control API. What is passed on has no limit.
 const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// Largest answer of another node that is read here: a list of some ten thousand containers.
+const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 /// How long such a body may take.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -53,14 +58,43 @@ pub(crate) async fn read_json(request: &mut Request) -> Result<Value> {
     value.map_err(|error| ApiError::invalid(format!("the body is no JSON: {error}")))
 }
 
-/// The JSON of another node's answer, which is not trusted to be short or to end.
+/// The JSON object of another node's answer.
 pub(crate) async fn answered_json(answer: Response) -> Result<Value> {
-    let read = Limited::new(answer.into_body(), BODY_BYTES_MAX).collect();
+    let value = Some(answered(answer).await?).filter(Value::is_object);
+    value.ok_or_else(unreadable)
+}
+
+/// The JSON of another node's answer, which is not trusted to be short or to end; `null` for none.
+pub(crate) async fn answered(answer: Response) -> Result<Value> {
+    let read = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
     let read = tokio::time::timeout(BODY_TIME_MAX, read).await;
     let bytes = read.ok().and_then(|read| Some(read.ok()?.to_bytes()));
-    let value = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    let broken = || ApiError::unavailable("the engine's answer cannot be read");
-    value.filter(Value::is_object).ok_or_else(broken)
+    match bytes.ok_or_else(unreadable)? {
+        bytes if bytes.is_empty() => Ok(Value::Null),
+        bytes => serde_json::from_slice(&bytes).map_err(|_| unreadable()),
+    }
+}
+
+/// The same for an answer that is JSON line by line.
+pub(crate) fn answered_lines(answer: Response) -> impl Stream<Item = Result<Value>> + Send {
+    let bytes = StreamReader::new(answer.into_body().into_data_stream());
+    let lines = FramedRead::new(bytes, LinesCodec::new_with_max_length(BODY_BYTES_MAX));
+    lines.map(|line| {
+        serde_json::from_str(&line.map_err(ApiError::unavailable)?).map_err(|_| unreadable())
+    })
+}
+
+fn unreadable() -> ApiError {
+    ApiError::unavailable("the engine's answer cannot be read")
+}
+
+/// Gives a request another body.
+pub(crate) fn replace(request: &mut Request, value: &Value) {
+    let headers = request.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    headers.remove(CONTENT_LENGTH);
+    headers.remove(TRANSFER_ENCODING);
+    *request.body_mut() = full(value.to_string());
 }
 
 /// Reads to the end even what is too long: most clients see no answer before they have sent all.
@@ -141,6 +175,10 @@ pub(crate) fn streamed(pieces: impl Stream<Item = Vec<u8>> + Send + 'static) -> 
 pub(crate) struct Sink(mpsc::Sender<Vec<u8>>);
 
 impl Sink {
+    pub(crate) async fn line(&self, value: &Value) {
+        self.send(format!("{value}\n")).await;
+    }
+
     pub(crate) async fn send(&self, piece: impl Into<Vec<u8>>) {
         let piece = piece.into();
         if !piece.is_empty() {

@@ -21,7 +21,7 @@ pub(crate) async fn make(cx: &Context, change: &Change, mut request: Request) ->
     let state = cx.view().await?.state;
     let auth = request
         .headers()
-        .get("x-registry-auth")
+        .get(crate::remote::REGISTRY_AUTH)
         .map_or(Ok(""), |auth| auth.to_str());
     let input = Input {
         state: &state,

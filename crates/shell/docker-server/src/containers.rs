@@ -14,18 +14,19 @@ use tokio::time::timeout;
 use types::Task;
 
 use crate::body::{self, JSON, Request, Response};
+use crate::engines::Engines;
 use crate::handler::Context;
 use crate::networks::{tables, uri};
-use crate::{logs, remote};
+use crate::{logs, remote, standalone};
 
 /// How long an inspection waits for an engine before the tables answer.
 const INSPECT_MAX: Duration = Duration::from_secs(10);
 
-/// Asks no other node. A worker refuses, so that its own containers do not pass for the cluster's.
+/// Asks only nodes with standalone containers. A worker refuses, so that its own containers do not
+/// pass for the cluster's.
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
-    let manager = cx.manager()?;
-    let state = tables(cx).await.unwrap_or_else(|| manager.ledger.state());
-    let listing = Listing::new(state, &cx.query)?;
+    let engines = Engines::of(cx).await?;
+    let listing = Listing::new(engines.state.clone(), &cx.query)?;
     let mut local = None;
     if let Some((engine, here)) = cx.engine().zip(cx.here())
         && let Some(path) = listing.engine_path(here)
@@ -36,7 +37,10 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
             _ => tracing::warn!("the engine lists no containers; the tables stand in for it"),
         }
     }
-    let rows = listing.rows(local, manager::clock::now());
+    let (path, nodes) = listing.of_others(local.as_ref().map(|(here, _)| *here));
+    let others = engines.get_each(nodes, &path).await.found.into_iter();
+    let others = others.filter_map(|(node, rows)| Some((node, serde_json::from_value(rows).ok()?)));
+    let rows = listing.rows(local, others.collect(), manager::clock::now());
     Ok(body::typed(JSON, body::streamed(body::array(rows))))
 }
 
@@ -54,7 +58,17 @@ pub(crate) async fn one(
     let answer = send(cx, &state, &task, operation, request);
     match (method, operation) {
         (Method::GET, "json") => Ok(inspect(&state, &task, answer).await),
-        (Method::GET, "logs") => match answer.await {
+        (Method::POST, "rename") if task.is_standalone() => {
+            standalone::rename(cx, &task, answer).await
+        }
+        (Method::DELETE, "") if task.is_standalone() => {
+            let answer = answer.await?;
+            if answer.status().is_success() {
+                standalone::release(cx, task.id).await;
+            }
+            Ok(answer)
+        }
+        (Method::GET, "logs") if !task.is_standalone() => match answer.await {
             // Stock engines and processes have logs too.
             Err(_) => logs::stream(cx, Kind::Task, &task.id.to_string()).await,
             answer => answer,
@@ -88,7 +102,7 @@ pub(crate) async fn exec(
 }
 
 /// The task whose container a reference means, if it means one.
-async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State>, Arc<Task>)>> {
+pub(crate) async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State>, Arc<Task>)>> {
     let Some(state) = tables(cx).await else {
         return Ok(None);
     };
@@ -121,8 +135,7 @@ async fn send(
         return remote::pass(cx, state, task, operation, request).await;
     }
     // By id: the engine knows no slots.
-    let (path, query) = (request.uri().path(), request.uri().query());
-    let version = path.split_once("/containers/").map_or("", |(v, _)| v);
+    let (version, query) = (&cx.version_prefix, request.uri().query());
     let path = format!("{version}/containers/{}/{operation}", containers::id(task));
     let (path, query) = (path.trim_end_matches('/'), query.unwrap_or_default());
     *request.uri_mut() = uri(format!("{path}?{query}"))?;

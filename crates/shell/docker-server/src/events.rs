@@ -1,21 +1,38 @@
 //! The events of the cluster and of the engine, as one stream.
 //!
-//! It ends when either source does, so that a client knows when it may have missed something.
+//! It ends when either source does, so that a client knows when it may have missed something. The
+//! engines of other nodes are asked again instead: one node must not end the events of all.
 
+use std::collections::BTreeSet;
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use docker_api::Result;
 use docker_api::events::Selection;
+use docker_api::{Result, containers};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::Method;
 use http_body_util::BodyExt;
 use manager::clock;
 use manager::ledger::{Cursor, FeedItem, Ledger};
-use store::{Commit, Resume};
+use serde_json::Value;
+use store::{Change, Commit, Resume};
+use types::{NodeId, Timestamp};
 
 use crate::body::{self, Body, JSON, Request, Response, Sink};
+use crate::engines::{self, Engines};
 use crate::handler::Context;
 
+/// Pause before another node is asked again whose events broke off.
+const ASK_AGAIN_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long other nodes may take for the events before `until`.
+const LAST_EVENTS_MAX: Duration = Duration::from_secs(10);
+
 pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
+    let asked = clock::now();
     let mut selection = Selection::new(&cx.query, cx.read_only)?;
     if cx.is_cluster_view {
         selection.add_containers(cx.here());
@@ -37,19 +54,21 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
         None => None,
     };
     let stopped = cx.node()?.manager_stopped();
+    let (cx, start) = (cx.clone(), selection.start(asked));
     let events = body::produced(|out| async move {
         for commit in past.unwrap_or_default() {
             out.send(selection.lines(&commit, &state)).await;
         }
         drop(state);
-        let both = async {
+        let all = async {
             tokio::try_join!(
                 of_cluster(cursor, &selection, &out),
-                of_engine(local, &selection, &out)
+                of_engine(local, &selection, &out),
+                of_others(&cx, start, &selection, &out)
             )
         };
         tokio::select! {
-            _ = both => {}
+            _ = all => {}
             () = stopped => {}
         }
     });
@@ -72,22 +91,88 @@ fn history(ledger: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
     kept
 }
 
+async fn over(selection: &Selection) {
+    match selection.until {
+        Some(until) => tokio::time::sleep(until.since(clock::now())).await,
+        None => pending().await,
+    }
+}
+
+/// The events of standalone containers on other nodes. A node is asked as soon as one is placed
+/// there, and repeats what happened since `start`.
+async fn of_others(
+    cx: &Context,
+    start: Timestamp,
+    selection: &Selection,
+    out: &Sink,
+) -> std::result::Result<(), Broken> {
+    if !cx.is_cluster_view {
+        return Ok(());
+    }
+    let (mut state, mut cursor) = cx.manager().map_err(|_| Broken)?.ledger.subscribe();
+    let (mut asked, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
+    let is_news =
+        |change: &Change| matches!(change, Change::Task(diff) if diff.latest().is_standalone());
+    loop {
+        let new = selection
+            .others(&state)
+            .into_iter()
+            .filter(|node| asked.insert(*node));
+        streams.extend(new.map(|node| of_node(cx, node, start, selection, out)));
+        tokio::select! {
+            news = cursor.next_where(is_news) => state = news.ok_or(Broken)?,
+            Some(()) = streams.next() => {}
+            () = over(selection) => break,
+        }
+    }
+    let _late = tokio::time::timeout(LAST_EVENTS_MAX, streams.count()).await;
+    Ok(())
+}
+
+/// Follows the engine of one node, over changes of leader and while the node is down.
+async fn of_node(
+    cx: &Context,
+    node: NodeId,
+    mut since: Timestamp,
+    selection: &Selection,
+    out: &Sink,
+) {
+    while let Ok(manager) = cx.manager() {
+        let (cx, state) = (cx.clone(), manager.ledger.state());
+        let engines = Engines { cx, state };
+        let followed = async {
+            let request =
+                engines::request(Method::GET, &selection.engine_path(since), &Value::Null)?;
+            let answer = engines::success(engines.send(node, request).await?).await?;
+            let mut events = pin!(body::answered_lines(answer));
+            while let Some(mut event) = events.next().await.transpose()? {
+                since = event["timeNano"]
+                    .as_u64()
+                    .map_or(since, |at| Timestamp(at.saturating_add(1)));
+                containers::add_to_event(&engines.name(node), &mut event);
+                out.line(&event).await;
+            }
+            Result::Ok(())
+        };
+        let _broke = Box::pin(followed).await;
+        let is_over = selection.until.is_some_and(|until| until <= clock::now());
+        if is_over || !engines.state.nodes().contains(node) {
+            return;
+        }
+        tokio::time::sleep(ASK_AGAIN_PAUSE).await;
+    }
+}
+
 async fn of_cluster(
     mut cursor: Cursor,
     selection: &Selection,
     out: &Sink,
 ) -> std::result::Result<(), Broken> {
     loop {
-        let over = async {
-            match selection.until {
-                Some(until) => tokio::time::sleep(until.since(clock::now())).await,
-                None => pending().await,
-            }
-        };
         let news = tokio::select! {
             biased;
             news = cursor.next() => news,
-            () = over => return Ok(()),
+            () = over(selection) => return Ok(()),
         };
         let Some(FeedItem::Commits(commits, state)) = news else {
             return Err(Broken);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use docker_api::objects::View;
-use docker_api::route::{Route, Version};
+use docker_api::route::{self, Route, Version, ViewRoute};
 use docker_api::{ApiError, Query, Result};
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
@@ -14,9 +14,13 @@ use wire::api::control_client::ControlClient;
 
 use crate::body::{self, Request, Response};
 use crate::engine::{self, Engine};
+use crate::engines::Engines;
 use crate::server::{Phase, Shared};
 use crate::socket::Access;
-use crate::{changes, containers, events, lock, logs, membership, networks, objects, system};
+use crate::{
+    changes, containers, events, images, lock, logs, membership, networks, objects, standalone,
+    system, volumes,
+};
 
 const READ_ONLY: &str =
     "this socket is read-only: it shows nodes, services, tasks and networks, and nothing else";
@@ -25,6 +29,7 @@ const READ_ONLY: &str =
 const NO_MANAGER: &str = "This node is not a swarm manager.";
 
 /// What a request may use.
+#[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) shared: Arc<Shared>,
     pub(crate) phase: Phase,
@@ -32,6 +37,8 @@ pub(crate) struct Context {
     pub(crate) is_cluster_view: bool,
     peer: PeerInfo,
     pub(crate) version: Version,
+    /// The version as the client's path begins with it; empty if it does not.
+    pub(crate) version_prefix: String,
     pub(crate) query: Query,
 }
 
@@ -51,6 +58,7 @@ pub(crate) async fn answer(
         }
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let phase = shared.phase.borrow().clone();
+        let (given, _) = route::split(request.uri().path());
         let mut cx = Context {
             shared,
             phase,
@@ -58,9 +66,16 @@ pub(crate) async fn answer(
             is_cluster_view: access == Access::Cluster,
             peer,
             version,
+            version_prefix: given.map(|_| format!("/v{version}")).unwrap_or_default(),
             query,
         };
-        dispatch(&mut cx, route, request).await
+        let is_of_all = cx.is_cluster_view && cx.manager().is_ok();
+        let of_all =
+            is_of_all.then(|| ViewRoute::parse(request.method(), request.uri().path(), &cx.query));
+        match of_all.flatten() {
+            Some(route) => Box::pin(dispatch_to_all(&cx, route, request)).await,
+            None => dispatch(&mut cx, route, request).await,
+        }
     };
     answered.await.unwrap_or_else(body::refusal)
 }
@@ -100,6 +115,26 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
         Route::ListContainers | Route::Container(..) | Route::Exec(..) | Route::Engine => {
             cx.pass(request).await
         }
+    }
+}
+
+async fn dispatch_to_all(cx: &Context, route: ViewRoute, request: Request) -> Result<Response> {
+    let query = request.uri().query().unwrap_or_default().to_owned();
+    let engines = || Engines::of(cx);
+    match route {
+        ViewRoute::CreateContainer => standalone::create(cx, request).await,
+        ViewRoute::CreateNetwork => standalone::create_network(cx, request).await,
+        ViewRoute::Attachment(network, verb) => {
+            standalone::attach(&engines().await?, &network, &verb, request).await
+        }
+        ViewRoute::PullImage => Ok(images::pull(engines().await?, &request)),
+        ViewRoute::ListImages => images::list(&engines().await?, &query).await,
+        ViewRoute::InspectImage(path) => images::inspect(&engines().await?, &path).await,
+        ViewRoute::RemoveImage(name) => images::remove(&engines().await?, &name, &query).await,
+        ViewRoute::CreateVolume => volumes::create(&engines().await?, request).await,
+        ViewRoute::ListVolumes => volumes::list(&engines().await?, &query).await,
+        ViewRoute::InspectVolume(name) => volumes::inspect(&engines().await?, &name).await,
+        ViewRoute::RemoveVolume(name) => volumes::remove(&engines().await?, &name).await,
     }
 }
 

@@ -3,15 +3,18 @@
 //! The cluster's objects are read from this manager's tables behind a read barrier, and changed
 //! through its gate, as by a client of the control socket. A worker has neither, so its socket
 //! gives no rights over the cluster. Everything else is passed to the node's engine as it is.
-//! In the cluster view, what concerns a task's container goes to the engine that has it.
+//! In the cluster view, what concerns a task's container goes to the engine that has it, and new
+//! containers are placed by the scheduler.
 
 mod barrier;
 mod body;
 mod changes;
 mod containers;
 mod engine;
+mod engines;
 mod events;
 mod handler;
+mod images;
 mod lock;
 mod logs;
 mod membership;
@@ -20,7 +23,9 @@ mod objects;
 mod remote;
 mod server;
 mod socket;
+mod standalone;
 mod system;
+mod volumes;
 
 pub use membership::Order;
 pub use server::{Phase, Server};

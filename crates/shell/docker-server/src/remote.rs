@@ -12,8 +12,8 @@ use bytes::Bytes;
 use docker_api::{ApiError, Result, containers};
 use executor::{INPUT_PIECES_MAX, PIECE_BYTES_MAX};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use http::StatusCode;
 use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE};
+use http::{HeaderName, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Frame};
 use hyper::upgrade::{self, OnUpgrade};
@@ -26,7 +26,7 @@ use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Streaming};
-use types::Task;
+use types::{NodeId, Task};
 use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
@@ -35,6 +35,9 @@ use wire::swarm::v1::{self as pb, ExecInput, ExecOutput};
 use crate::body::{Body, Request, Response};
 use crate::engine;
 use crate::handler::Context;
+
+/// The header with a client's credentials for a registry.
+pub(crate) const REGISTRY_AUTH: HeaderName = HeaderName::from_static("x-registry-auth");
 
 /// Execs that are remembered as cut off. Their clients ask at once.
 const CUT_EXECS_MAX: usize = 1_024;
@@ -62,26 +65,75 @@ impl CutExecs {
     }
 }
 
-/// Passes a request on and its answer back; after a 101 the bytes of both directions.
+/// Passes a request about a task's container on, and its answer back.
 pub(crate) async fn pass(
     cx: &Context,
     state: &State,
     task: &Task,
     operation: &str,
-    mut request: Request,
+    request: Request,
 ) -> Result<Response> {
     let exec = executor::offered(request.method().as_str(), operation);
-    let exec = exec.map_err(ApiError::unsupported)?.map(str::to_owned);
-    let node = containers::reachable(state, task)?;
+    let mut head = head(cx, operation, &request);
+    if let Some(node) = task.node_id.filter(|_| task.is_standalone()) {
+        head.node_id = node.to_string();
+        if !matches!(exec, Ok(Some(_))) {
+            let path = format!("containers/{}/{operation}", containers::id(task));
+            head.operation = path.trim_end_matches('/').to_owned();
+        }
+        executor::offered_by_node(&head.method, &head.operation).map_err(ApiError::unsupported)?;
+    } else {
+        exec.as_ref().map_err(ApiError::unsupported)?;
+        head.task_id = task.id.to_string();
+    }
+    let node = containers::reachable(state, task.node_id)?;
+    let exec = exec.ok().flatten().map(str::to_owned);
+    exchange(cx, node, head, exec, request).await
+}
+
+/// The same for a request that names no task. Its path has no version.
+pub(crate) async fn pass_to_node(
+    cx: &Context,
+    state: &State,
+    node: NodeId,
+    request: Request,
+) -> Result<Response> {
     let head = pb::EngineRequest {
-        task_id: task.id.to_string(),
+        node_id: node.to_string(),
+        ..head(cx, request.uri().path().trim_start_matches('/'), &request)
+    };
+    // What is not offered here has a name that nothing can have.
+    let unknown = |_| ApiError::not_found(&head.operation);
+    executor::offered_by_node(&head.method, &head.operation).map_err(unknown)?;
+    exchange(
+        cx,
+        containers::reachable(state, Some(node))?,
+        head,
+        None,
+        request,
+    )
+    .await
+}
+
+fn head(cx: &Context, operation: &str, request: &Request) -> pb::EngineRequest {
+    pb::EngineRequest {
         method: request.method().to_string(),
         operation: operation.to_owned(),
         query: request.uri().query().unwrap_or_default().to_owned(),
-        headers: headers(&request),
+        headers: headers(request),
         api_minor: cx.version.1,
-        node_id: String::new(),
-    };
+        ..Default::default()
+    }
+}
+
+/// Carries a request and its answer; after a 101 the bytes of both directions.
+async fn exchange(
+    cx: &Context,
+    node: &str,
+    head: pb::EngineRequest,
+    exec: Option<String>,
+    mut request: Request,
+) -> Result<Response> {
     let client = upgrade::on(&mut request);
     let mut call = Call::begin(cx, node, head, request.into_body()).await?;
     let mut response = call.head().await?;
@@ -98,14 +150,20 @@ pub(crate) async fn pass(
     Ok(response)
 }
 
-/// Those that say what the body is and whether the connection is upgraded.
+/// Those that say what the body is and whether the connection is upgraded, and a pull's login.
 fn headers(request: &Request) -> Vec<pb::Header> {
     let mut headers = request.headers().clone();
     // An engine refuses some requests whose body has no known length.
     if let Some(length) = request.body().size_hint().exact() {
         headers.insert(CONTENT_LENGTH, length.into());
     }
-    let passed = [CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE];
+    let passed = [
+        CONNECTION,
+        CONTENT_LENGTH,
+        CONTENT_TYPE,
+        UPGRADE,
+        REGISTRY_AUTH,
+    ];
     executor_docker::header_pairs(&headers)
         .filter(|(name, _)| passed.iter().any(|passed| passed == name.as_str()))
         .map(|(name, value)| pb::Header { name, value })

@@ -10,7 +10,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use node::{Handle, Unlocker};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use transport::{Closer, Connection, Incoming};
 
@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     pub(crate) barrier: Barrier,
     pub(crate) nodes: NodeList,
     pub(crate) cut: CutExecs,
+    /// Held while a container is placed that may be the first of a volume.
+    pub(crate) new_volumes: Mutex<()>,
     pub(crate) orders: OnceLock<mpsc::Sender<Order>>,
     /// Held while an order is carried out.
     pub(crate) turn: Semaphore,
@@ -72,6 +74,7 @@ impl Server {
             barrier: Barrier::start(),
             nodes: NodeList::default(),
             cut: CutExecs::default(),
+            new_volumes: Mutex::default(),
             orders: OnceLock::new(),
             turn: Semaphore::new(1),
         };

@@ -1,6 +1,8 @@
 //! `docker ps`: the rows of this node's engine and one for each task of the others, newest first.
+//! The rows of standalone containers are their engines'.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use control::filter::{any, has_labels};
@@ -12,7 +14,7 @@ use types::{Labels, NodeId, Task, Timestamp};
 
 use super::{id, show};
 use crate::objects::Items;
-use crate::{ApiError, Filters, Query, Result, find};
+use crate::{ApiError, Filters, Query, Result, find, standalone};
 
 const FILTERS: &str = "ancestor before expose exited health id is-task isolation label name \
                        network node publish since status volume";
@@ -42,7 +44,7 @@ pub struct Listing {
 }
 
 enum Row {
-    Engine(Value),
+    Engine(NodeId, Value),
     Task(Arc<Task>),
 }
 
@@ -75,35 +77,65 @@ impl Listing {
         })
     }
 
-    /// What to ask the engine of a node; `None` if none of its rows would pass.
+    /// What to ask this node's engine; `None` if none of its rows would pass.
     pub fn engine_path(&self, here: NodeId) -> Option<String> {
+        any(&self.nodes, |node| *node == here).then(|| self.path(&self.filters))
+    }
+
+    /// What to ask the engines of other nodes, and which of them: those with standalone containers
+    /// that may pass.
+    pub fn of_others(&self, here: Option<NodeId>) -> (String, BTreeSet<NodeId>) {
+        let mut nodes = standalone::nodes_with(&self.state, &self.labels);
+        nodes.retain(|id| Some(*id) != here && any(&self.nodes, |node| node == id));
+        (self.path(&self.filters.of_standalone()), nodes)
+    }
+
+    fn path(&self, filters: &Filters) -> String {
         let query = form_urlencoded::Serializer::new(String::new())
             .append_pair("all", &self.all.to_string())
             .append_pair("size", &self.size.to_string())
             .append_pair("limit", &self.limit.unwrap_or(0).to_string())
-            .append_pair("filters", &self.filters.text_without("node"))
+            .append_pair("filters", &filters.text_without("node"))
             .finish();
-        any(&self.nodes, |node| *node == here).then(|| format!("/containers/json?{query}"))
+        format!("/containers/json?{query}")
     }
 
-    /// All rows, with those that the engine of a node gave.
-    pub fn rows(self, local: Option<(NodeId, Vec<Value>)>, now: Timestamp) -> Items {
-        let (here, local) = local.unzip();
-        let created = |row: &Value| row["Created"].as_u64().unwrap_or(0);
-        let local = local.into_iter().flatten();
-        let local = local.map(|row| (created(&row), Row::Engine(row)));
+    /// All rows, with those that this node's engine gave, and those of the others that answered.
+    pub fn rows(
+        self,
+        local: Option<(NodeId, Vec<Value>)>,
+        mut answers: BTreeMap<NodeId, Vec<Value>>,
+        now: Timestamp,
+    ) -> Items {
+        let here = local.as_ref().map(|(here, _)| *here);
+        let known: BTreeSet<_> = standalone::tasks(&self.state)
+            .map(|task| id(task))
+            .collect();
+        // No command would find the others.
+        let is_known = |row: &Value| row["Id"].as_str().is_some_and(|id| known.contains(id));
+        answers.values_mut().for_each(|rows| rows.retain(is_known));
+        let is_told = |task: &Task| {
+            let has_answered = task.node_id.is_some_and(|node| answers.contains_key(&node));
+            task.node_id == here || (has_answered && task.is_standalone())
+        };
         let has_tasks = OF_ENGINE.iter().all(|key| self.filters.get(key).is_empty());
         let tasks = self.state.tasks().iter();
-        let tasks = tasks.filter(|task| has_tasks && task.node_id != here && self.passes(task));
+        let tasks = tasks.filter(|task| has_tasks && !is_told(task) && self.passes(task));
         let tasks = tasks.map(|task| (task.meta.created_at.secs(), Row::Task(task.clone())));
-        let mut rows: Vec<_> = local.chain(tasks).collect();
+        let tasks: Vec<_> = tasks.collect();
+        let told = local.into_iter().chain(answers).flat_map(|(node, rows)| {
+            let created = |row: &Value| row["Created"].as_u64().unwrap_or(0);
+            rows.into_iter()
+                .map(move |row| (created(&row), Row::Engine(node, row)))
+        });
+        let mut rows: Vec<_> = told.chain(tasks).collect();
         rows.sort_by_key(|(created, _)| Reverse(*created));
         rows.truncate(self.limit.unwrap_or(usize::MAX));
         let state = self.state;
         Box::new(rows.into_iter().map(move |(_, row)| match row {
             Row::Task(task) => show::row(&state, &task, now),
-            Row::Engine(mut row) => {
-                if let Some(node) = here.and_then(|id| state.nodes().get(id)) {
+            Row::Engine(node, mut row) => {
+                if let Some(node) = state.nodes().get(node) {
                     show::add_to_row(&state, node, &mut row);
                 }
                 row
@@ -123,10 +155,11 @@ impl Listing {
         };
         let has_ended_with =
             |code: &String| word == "exited" && *code == show::exit_code(task).to_string();
+        let may_run = word == "running" || (task.is_standalone() && show::is_up(&self.state, task));
         !id(task).is_empty()
-            && (self.all || word == "running")
+            && (self.all || may_run)
             && filters.allows("status", word)
-            && any(&self.is_task, |wanted| *wanted)
+            && any(&self.is_task, |wanted| *wanted != task.is_standalone())
             && any(&self.nodes, |node| task.node_id == Some(*node))
             && any(filters.get("id"), |prefix| id(task).starts_with(prefix))
             && any(filters.get("exited"), has_ended_with)

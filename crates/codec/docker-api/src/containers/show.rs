@@ -6,23 +6,27 @@ use serde_json::{Value, json};
 use store::{Record, State};
 use types::naming::{container_labels, task_name};
 use types::network::plain_address;
-use types::{Labels, Node, NodeId, NodeState, Task, TaskState, Timestamp};
+use types::{Labels, Node, NodeId, NodeState, Task, TaskState, Timestamp, standalone};
 
 use super::{id, node};
 
 /// The host name of the container's node. Only the cluster view shows this label.
-const LABEL_NODE_NAME: &str = "com.docker.swarm.node.name";
+pub(crate) const LABEL_NODE_NAME: &str = "com.docker.swarm.node.name";
 
-/// The state in an engine's words. What became of a container is not known while its node is down.
+/// The state in an engine's words. What became of a container is not known while its node is down,
+/// and of a standalone one only its engine knows.
 pub(super) fn state_word(state: &State, task: &Task) -> &'static str {
-    let is_up = node(state, task).is_some_and(|node| node.status.state != NodeState::Down);
     match task.status.state {
         TaskState::Orphaned => "dead",
         ended if ended.is_terminal() => "exited",
-        _ if !is_up => "dead",
+        _ if !is_up(state, task) || task.is_standalone() => "dead",
         TaskState::Running => "running",
         _ => "created",
     }
+}
+
+pub(super) fn is_up(state: &State, task: &Task) -> bool {
+    node(state, task).is_some_and(|node| node.status.state != NodeState::Down)
 }
 
 pub(crate) fn exit_code(task: &Task) -> i32 {
@@ -30,12 +34,17 @@ pub(crate) fn exit_code(task: &Task) -> i32 {
 }
 
 pub(crate) fn image(task: &Task) -> &str {
-    task.spec().container().map_or("", |spec| &spec.image)
+    let own = task.spec().container().map(|spec| spec.image.as_str());
+    own.or_else(|| standalone::image(&task.spec().runtime))
+        .unwrap_or_default()
 }
 
 /// Those of the container, and the name of its node.
 pub(crate) fn labels(state: &State, task: &Task) -> Labels {
-    let mut labels = container_labels(task, task.node_id);
+    let mut labels = match task.is_standalone() {
+        true => task.labels().cloned().unwrap_or_default(),
+        false => container_labels(task, task.node_id),
+    };
     labels.extend(node(state, task).map(|n| (LABEL_NODE_NAME.into(), n.name().into())));
     labels
 }
@@ -71,6 +80,7 @@ pub(super) fn row(state: &State, task: &Task, now: Timestamp) -> Value {
     let status = match word {
         "running" => format!("Up {since}"),
         "exited" => format!("Exited ({}) {since} ago", exit_code(task)),
+        "dead" if is_up(state, task) => "Node does not answer".to_owned(),
         "dead" => "Node down".to_owned(),
         _ => "Created".to_owned(),
     };
@@ -122,7 +132,7 @@ pub fn inspection(state: &State, task: &Task, why: &str) -> Value {
         "HostConfig": {},
         "Mounts": [],
         "Config": {
-            "Image": spec.image, "Env": spec.env, "User": spec.user, "WorkingDir": spec.dir,
+            "Image": image(task), "Env": spec.env, "User": spec.user, "WorkingDir": spec.dir,
             "Tty": spec.tty, "OpenStdin": spec.open_stdin, "Labels": labels(state, task),
         },
         "NetworkSettings": {"Networks": networks(task)},
@@ -135,6 +145,13 @@ pub fn inspection(state: &State, task: &Task, why: &str) -> Value {
 /// Adds the node, as classic Swarm did, and gives networks the names that the cluster has for them.
 pub fn add_to_inspection(state: &State, task: &Task, shown: &mut Value) {
     rename_networks(task, shown);
+    if let Some(node) = node(state, task).filter(|_| task.is_standalone())
+        && let Some(Value::Object(ports)) = shown.pointer_mut("/NetworkSettings/Ports")
+    {
+        ports
+            .values_mut()
+            .for_each(|bound| locate(node, bound, "HostIp"));
+    }
     if let (Some(node), Some(shown)) = (node(state, task), shown.as_object_mut()) {
         let resources = node.description.as_ref().map(|d| &d.resources);
         let node = json!({
@@ -150,8 +167,29 @@ pub fn add_to_inspection(state: &State, task: &Task, shown: &mut Value) {
     }
 }
 
-/// Makes a row of this node's engine like those of other nodes.
+/// Names the node's address where ports are open on all of its addresses: clients connect to it.
+fn locate(node: &Node, ports: &mut Value, key: &str) {
+    let ports = ports.as_array_mut().into_iter().flatten();
+    for (port, ip) in ports
+        .filter(|port| port[key] == "0.0.0.0")
+        .zip(node.status.ip().iter().cycle())
+    {
+        port[key] = ip.to_string().into();
+    }
+}
+
+/// Names the node in an event of its engine.
+pub fn add_to_event(node: &str, event: &mut Value) {
+    if let Some(Value::Object(attributes)) = event.pointer_mut("/Actor/Attributes") {
+        attributes.insert(LABEL_NODE_NAME.into(), node.into());
+    }
+}
+
+/// Makes a row of a node's engine like those that are made from tasks.
 pub(super) fn add_to_row(state: &State, here: &Node, row: &mut Value) {
+    if row["Labels"][standalone::LABEL].is_string() {
+        locate(here, &mut row["Ports"], "IP");
+    }
     let task = row["Labels"][types::naming::LABEL_TASK_ID].as_str();
     if let Some(task) = task.and_then(|id| state.tasks().get(id.parse().ok()?)) {
         rename_networks(task, row);
@@ -184,7 +222,12 @@ pub fn add_to_info(state: &State, here: Option<NodeId>, info: &mut Value) {
     };
     let others = state.tasks().iter().filter(|task| task.node_id != here);
     let others = others.filter(|task| !id(task).is_empty());
-    let (running, all) = others.fold((0, 0), |(running, all), task| {
+    let (standalone, others): (Vec<_>, Vec<_>) = others.partition(|task| task.is_standalone());
+    add(
+        "Containers",
+        standalone.len().try_into().unwrap_or(i64::MAX),
+    );
+    let (running, all) = others.into_iter().fold((0, 0), |(running, all), task| {
         (
             running + i64::from(state_word(state, task) == "running"),
             all + 1,

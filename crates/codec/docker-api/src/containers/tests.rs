@@ -73,7 +73,7 @@ fn a_reference_reaches_another_node_only_if_it_can_mean_nothing_else() {
 #[test]
 fn a_node_that_cannot_be_asked_is_named_with_the_reason() {
     let state = draft().finish().2;
-    let asked = |id| reachable(&state, candidates(&state, id)[0]).map_err(|e| e.message);
+    let asked = |id| reachable(&state, candidates(&state, id)[0].node_id).map_err(|e| e.message);
     assert_eq!(asked("cafe01"), Ok("new"));
     assert!(asked("cafe02").unwrap_err().contains("runs swarmd 0.1.0"));
     assert!(asked("db0003").unwrap_err().contains("is a stock"));
@@ -87,7 +87,11 @@ fn rows_are_filtered_as_by_an_engine_and_none_stands_twice() {
     let listed = |query: &str| {
         let listing = Listing::new(state.clone(), &Query::parse(query))?;
         let local = listing.engine_path(here).map(|_| json!({"Id": "local"}));
-        let rows = listing.rows(Some((here, Vec::from_iter(local))), Timestamp::ZERO);
+        let rows = listing.rows(
+            Some((here, Vec::from_iter(local))),
+            <_>::default(),
+            Timestamp::ZERO,
+        );
         let mut ids: Vec<_> = rows.map(|r| r["Id"].as_str().unwrap().to_owned()).collect();
         ids.sort();
         Ok::<_, ApiError>(ids.join(" "))

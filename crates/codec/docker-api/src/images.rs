@@ -1,0 +1,159 @@
+//! The images of all nodes, as those of one engine.
+
+use std::collections::BTreeMap;
+
+use scheduler::affinity::Affinity;
+use serde_json::{Value, json};
+use types::Node;
+use types::node::normal_arch;
+
+/// The lists of an image that grow with each node that has it.
+const NAMES: [&str; 2] = ["RepoTags", "RepoDigests"];
+
+fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    let items = list.as_array().into_iter().flatten();
+    items.filter_map(Value::as_str)
+}
+
+/// One row for each image, with the names that it has on any node; the newest first.
+pub fn merged(lists: impl IntoIterator<Item = Value>) -> Value {
+    let mut by_id = BTreeMap::<String, Value>::new();
+    for list in lists {
+        let rows = list.as_array().into_iter().flatten();
+        for row in rows.filter(|row| row.is_object()) {
+            let known = by_id
+                .entry(row["Id"].to_string())
+                .or_insert_with(|| row.clone());
+            for key in NAMES {
+                let mut names: Vec<_> = texts(&known[key]).chain(texts(&row[key])).collect();
+                names.sort_unstable();
+                names.dedup();
+                known[key] = json!(names);
+            }
+        }
+    }
+    let mut rows: Vec<_> = by_id.into_values().collect();
+    rows.sort_by_key(|row| std::cmp::Reverse(row["Created"].as_u64()));
+    rows.into()
+}
+
+/// Whether an affinity holds for the node whose engine gave this list of images.
+pub fn satisfy(list: &Value, affinity: &Affinity) -> bool {
+    let is_named = |row: &Value| {
+        let id = row["Id"].as_str().unwrap_or_default();
+        let hex = id.trim_start_matches("sha256:");
+        let ids = [id, hex, hex.get(..12).unwrap_or(hex)];
+        let mut names = NAMES.iter().flat_map(|key| texts(&row[key]));
+        names.any(|name| affinity.names_image(name)) || ids.iter().any(|id| affinity.names(id))
+    };
+    list.as_array().into_iter().flatten().any(is_named) == affinity.wants()
+}
+
+/// Whether a node should get the image that another has under a name, instead of `own`, which is
+/// what it has itself. Both are inspections.
+pub fn supersedes(image: &Value, own: Option<&Value>, node: &Node) -> bool {
+    let arch = normal_arch(image["Architecture"].as_str().unwrap_or_default());
+    let described = node.description.as_ref();
+    let runs = described.is_some_and(|d| normal_arch(&d.platform.architecture) == arch);
+    // Times of one form and zone. Engines leave out zeros at the end, so the zone is not compared.
+    let made = |image: &Value| Some(image["Created"].as_str()?.trim_end_matches('Z').to_owned());
+    runs && own.is_none_or(|own| own["Id"] != image["Id"] && made(own) < made(image))
+}
+
+/// The name under which an engine gives out this image alone: without a tag it would give all.
+pub fn tagged(name: &str, image: &Value) -> String {
+    let latest = format!("{name}:latest");
+    let is_latest = texts(&image["RepoTags"]).any(|tag| tag == latest);
+    if is_latest { latest } else { name.to_owned() }
+}
+
+/// A line of a node's pull as the client gets it; `None` for bars of progress, of which all nodes
+/// together would draw too many.
+///
+/// # Errors
+/// The engine's words, if the line says that the pull failed.
+pub fn progress(node: &str, mut line: Value) -> Result<Option<Value>, String> {
+    if let Some(why) = failure(&line) {
+        return Err(why.to_owned());
+    }
+    if !line.is_object() || line["progressDetail"]["current"].is_number() {
+        return Ok(None);
+    }
+    line["id"] = match line["id"].as_str() {
+        Some(layer) => format!("{node} {layer}").into(),
+        None => node.into(),
+    };
+    Ok(Some(line))
+}
+
+/// Why a pull or a load failed, if a line of its answer says so.
+pub fn failure(line: &Value) -> Option<&str> {
+    let detailed = line["errorDetail"]["message"].as_str();
+    detailed.or(line["error"].as_str())
+}
+
+/// Failures in one sentence, each once, with the nodes that had it.
+pub fn summary(failures: &[(String, String)]) -> String {
+    let mut nodes = BTreeMap::<&str, Vec<&str>>::new();
+    for (node, why) in failures {
+        nodes.entry(why).or_default().push(node);
+    }
+    let told = nodes
+        .into_iter()
+        .take(3)
+        .map(|(why, nodes)| match nodes[..] {
+            [node] => format!("{why} (on {node})"),
+            _ => format!("{why} (on {} nodes)", nodes.len()),
+        });
+    told.collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use types::node::NodeDescription;
+
+    use super::*;
+
+    #[test]
+    fn an_image_is_listed_once_with_all_its_names() {
+        let row = |id: &str, tag: &str| json!({"Id": id, "RepoTags": [tag], "Created": id.len()});
+        let all = merged([
+            json!([row("a", "x:1"), row("bb", "y:1")]),
+            json!([row("a", "x:2"), 7]),
+        ]);
+        assert_eq!(all[0]["RepoTags"], json!(["y:1"]));
+        assert_eq!(all[1]["RepoTags"], json!(["x:1", "x:2"]));
+        assert!(all[2].is_null());
+    }
+
+    #[test]
+    fn an_affinity_knows_an_image_by_name_tag_and_id() {
+        let list = json!([{"Id": "sha256:0123456789abcdef", "RepoTags": ["nginx:1.27"]}]);
+        for (text, holds) in [
+            ("image==nginx", true),
+            ("image==nginx:1.*", true),
+            ("image==0123456789ab", true),
+            ("image==sha256", false),
+            ("image!=nginx", false),
+            ("image!=~/^redis/", true),
+        ] {
+            let affinity = scheduler::affinity::parse(text).unwrap();
+            assert_eq!(satisfy(&list, &affinity), holds, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_newer_image_that_the_node_can_run_takes_the_place_of_its_own() {
+        let mut described = NodeDescription::default();
+        described.platform.architecture = "x86_64".into();
+        let node = Node {
+            description: Some(described.into()),
+            ..Node::new(types::NodeId::MIN, <_>::default())
+        };
+        let image = |arch: &str, made: &str| json!({"Id": made, "Architecture": arch, "Created": format!("2026-01-01T00:00:{made}Z")});
+        let (old, new) = (image("amd64", "01"), image("amd64", "01.5"));
+        assert!(supersedes(&old, None, &node) && supersedes(&new, Some(&old), &node));
+        assert!(!supersedes(&old, Some(&new), &node) && !supersedes(&new, Some(&new), &node));
+        assert!(!supersedes(&image("arm64", "02"), None, &node));
+    }
+}

@@ -1,0 +1,131 @@
+//! Classic Swarm's constraints and affinities, in the scheduler's words.
+
+use scheduler::affinity;
+use scheduler::constraint;
+use scheduler::expression::{ParseError, Problem};
+use store::State;
+
+use super::Demand;
+use crate::{ApiError, Result, containers};
+
+/// Each kind: how a variable begins, and the label that holds a list of them.
+const CONSTRAINTS: (&str, &str) = ("constraint:", "com.docker.swarm.constraints");
+const AFFINITIES: (&str, &str) = ("affinity:", "com.docker.swarm.affinities");
+
+/// What classic Swarm had besides, and what to do instead. It must not be ignored in silence.
+const NOT_OFFERED: [(&str, &str); 2] = [
+    ("reschedule:on-node-failure", "make a service of it"),
+    ("whitelist:", "write constraint:node==/^(a|b)$/"),
+];
+
+/// Takes the expressions out of the variables and the labels; returns the other variables.
+pub(super) fn read(demand: &mut Demand, state: &State, env: Vec<String>) -> Result<Vec<String>> {
+    for (word, instead) in NOT_OFFERED {
+        if let Some(given) = env.iter().find(|variable| variable.starts_with(word)) {
+            return Err(ApiError::unsupported(format!(
+                "{given} is not offered; {instead}"
+            )));
+        }
+    }
+    for text in given(demand, &env, CONSTRAINTS)? {
+        add_constraint(demand, state, &text)?;
+    }
+    for text in given(demand, &env, AFFINITIES)? {
+        add_affinity(demand, state, &text)?;
+    }
+    let is_ours = |v: &String| v.starts_with(CONSTRAINTS.0) || v.starts_with(AFFINITIES.0);
+    Ok(env.into_iter().filter(|v| !is_ours(v)).collect())
+}
+
+fn given(demand: &Demand, env: &[String], (prefix, label): (&str, &str)) -> Result<Vec<String>> {
+    let wrong = |_| ApiError::invalid(format!(r#"label {label}: expected JSON like ["a==b"]"#));
+    let listed = demand
+        .labels
+        .get(label)
+        .map(|list| serde_json::from_str(list));
+    let mut all: Vec<String> = listed.transpose().map_err(wrong)?.unwrap_or_default();
+    all.extend(
+        env.iter()
+            .filter_map(|v| v.strip_prefix(prefix))
+            .map(str::to_owned),
+    );
+    all.sort();
+    all.dedup();
+    Ok(all)
+}
+
+/// Key, operator with its `~`, and value. One `=` means two.
+fn split(text: &str) -> (&str, String, &str) {
+    let Some((key, rest)) = text.split_once('=') else {
+        return (text, String::new(), "");
+    };
+    let (key, operator, value) = match key.strip_suffix('!') {
+        Some(key) => (key, "!=", rest),
+        None => (key, "==", rest.strip_prefix('=').unwrap_or(rest)),
+    };
+    match value.strip_prefix('~') {
+        Some(value) => (key.trim(), format!("{operator}~"), value.trim()),
+        None => (key.trim(), operator.to_owned(), value.trim()),
+    }
+}
+
+/// Reads an expression. A key that the scheduler does not know is the name of a label.
+fn parse<T>(
+    text: &str,
+    (own, label_prefix): (&[&str], &str),
+    parse: fn(&str) -> std::result::Result<T, ParseError>,
+) -> Result<T> {
+    let (key, operator, value) = split(text);
+    let is_meant_as_ours = own.iter().any(|prefix| key.starts_with(prefix));
+    let parsed = match parse(&format!("{key}{operator}{value}")) {
+        Err(error) if matches!(error.problem, Problem::UnknownKey { .. }) && !is_meant_as_ours => {
+            parse(&format!("{label_prefix}{key}{operator}{value}"))
+        }
+        parsed => parsed,
+    };
+    let text = text.to_owned();
+    parsed.map_err(|error| ApiError::invalid(ParseError { text, ..error }))
+}
+
+fn add_constraint(demand: &mut Demand, state: &State, text: &str) -> Result<()> {
+    let (key, ..) = split(text);
+    let mut nodes = state.nodes().iter();
+    let labels = match nodes.any(|node| node.spec.annotations.labels.contains_key(key)) {
+        true => "node.labels.",
+        false => "engine.labels.",
+    };
+    let constraint = parse(text, (&["node.", "engine."], labels), constraint::parse)?;
+    if !constraint.is_soft() {
+        demand.asked.push(format!("constraint:{text}"));
+    }
+    demand.constraints().push(constraint.to_string());
+    Ok(())
+}
+
+fn add_affinity(demand: &mut Demand, state: &State, text: &str) -> Result<()> {
+    let keys = (&["service.", "container."][..], "container.labels.");
+    let affinity = parse(text, keys, affinity::parse)?;
+    let (_, operator, value) = split(text);
+    let is_one = *affinity.key() == affinity::Key::Task && !value.contains(['*', '/']);
+    // The scheduler knows tasks by their names, and not by the ids of their containers.
+    let expression = match containers::candidates(state, value)[..] {
+        _ if *affinity.key() == affinity::Key::Image => {
+            demand.image_affinities.push(affinity);
+            return Ok(());
+        }
+        _ if is_one && operator == "==" => {
+            demand.beside.push(value.to_owned());
+            return Ok(());
+        }
+        [task] if is_one => format!("task{operator}{}", task.id),
+        _ => affinity.to_string(),
+    };
+    if !affinity.is_soft() {
+        demand.asked.push(format!("affinity:{text}"));
+    }
+    let affinities = &mut demand.spec.options.affinities;
+    if !affinities.contains(&expression) {
+        affinities.push(expression);
+    }
+    Ok(())
+}

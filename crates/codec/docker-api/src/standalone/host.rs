@@ -1,0 +1,144 @@
+//! What `HostConfig` asks of a machine: ports, room, volumes, paths and other containers.
+
+use std::collections::BTreeSet;
+
+use docker_json::read::{FromJson, Json, ReadError};
+use types::Resources;
+use types::service::{EndpointSpec, PortConfig, Protocol, PublishMode};
+
+use super::Demand;
+
+type Result<T> = std::result::Result<T, ReadError>;
+
+/// How a mode begins that shares a namespace with the container whose name follows.
+pub(super) const OF_CONTAINER: &str = "container:";
+
+/// The period of an engine's CPU quota, in microseconds, unless another is given.
+const CPU_PERIOD_DEFAULT: i64 = 100_000;
+
+const NANOS: i64 = 1_000_000_000;
+
+/// Where a port of a container is published.
+struct Binding(String);
+
+impl FromJson for Binding {
+    fn from_json(json: &Json<'_>) -> Result<Self> {
+        json.get("HostPort").map(Self)
+    }
+}
+
+/// Type and source of a mount.
+struct Mount(String, String);
+
+impl FromJson for Mount {
+    fn from_json(json: &Json<'_>) -> Result<Self> {
+        Ok(Self(json.get("Type")?, json.get("Source")?))
+    }
+}
+
+pub(super) fn read(demand: &mut Demand, container: &Json<'_>) -> Result<()> {
+    let host = container.field("HostConfig")?;
+    read_ports(demand, container, &host)?;
+    read_reservations(demand, &host)?;
+    read_mounts(demand, &host)?;
+    read_neighbours(demand, &host)
+}
+
+fn read_ports(demand: &mut Demand, container: &Json<'_>, host: &Json<'_>) -> Result<()> {
+    let mut fixed = BTreeSet::new();
+    if host.get::<String>("NetworkMode")? == "host" {
+        let exposed = container.field("ExposedPorts")?;
+        fixed.extend(
+            exposed
+                .keys()
+                .filter_map(|key| port(key.split('/').next()?, key)),
+        );
+    }
+    let bindings = host.field("PortBindings")?;
+    for key in bindings.keys() {
+        let given: Vec<Binding> = bindings.get(key)?;
+        fixed.extend(given.iter().filter_map(|Binding(number)| port(number, key)));
+    }
+    let named = |(number, protocol): &(u16, Protocol)| format!("port {number}/{}", protocol.name());
+    demand.asked.extend(fixed.iter().take(3).map(named));
+    let config = |(number, protocol): (u16, _)| PortConfig {
+        name: String::new(),
+        protocol,
+        target_port: number.into(),
+        published_port: number.into(),
+        publish_mode: PublishMode::Host,
+    };
+    demand.spec.endpoint = (!fixed.is_empty()).then(|| EndpointSpec {
+        ports: fixed.into_iter().map(config).collect(),
+        ..EndpointSpec::default()
+    });
+    Ok(())
+}
+
+/// A port of the node, for one like `80/udp` of the container. `None` where the engine chooses.
+fn port(number: &str, of_container: &str) -> Option<(u16, Protocol)> {
+    let mut protocols = [Protocol::Udp, Protocol::Sctp].into_iter();
+    let protocol = protocols.find(|protocol| of_container.ends_with(protocol.name()));
+    let number = number.parse().ok().filter(|number| *number != 0)?;
+    Some((number, protocol.unwrap_or_default()))
+}
+
+/// `docker run` has no reservation of CPUs, so the limit stands for it, as in classic Swarm.
+fn read_reservations(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
+    let given = |key| Ok::<_, ReadError>(Some(host.get::<i64>(key)?).filter(|value| *value > 0));
+    let period = given("CpuPeriod")?.unwrap_or(CPU_PERIOD_DEFAULT);
+    let quota = given("CpuQuota")?.map(|quota| quota.saturating_mul(NANOS) / period);
+    let cpus = given("NanoCpus")?.or(quota);
+    let memory = given("MemoryReservation")?.or(given("Memory")?);
+    let asked = &mut demand.asked;
+    asked.extend(cpus.map(|nanos| format!("{} CPUs", nanos as f64 / NANOS as f64)));
+    asked.extend(memory.map(|bytes| format!("{} MiB", bytes >> 20)));
+    demand.spec.task.resources.reservations = cpus.or(memory).map(|_| Resources {
+        nano_cpus: cpus.unwrap_or(0),
+        memory_bytes: memory.unwrap_or(0),
+        generic: Vec::new(),
+    });
+    Ok(())
+}
+
+fn read_mounts(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
+    let bind = |text: &String| {
+        let (source, _) = text.split_once(':')?;
+        let kind = if source.starts_with('/') {
+            "bind"
+        } else {
+            "volume"
+        };
+        Some(Mount(kind.to_owned(), source.to_owned()))
+    };
+    let binds: Vec<String> = host.get("Binds")?;
+    let mounts: Vec<Mount> = host.get("Mounts")?;
+    for Mount(kind, source) in binds.iter().filter_map(bind).chain(mounts) {
+        let list = match kind.as_str() {
+            "bind" => &mut demand.paths,
+            "volume" => &mut demand.volumes,
+            _ => continue,
+        };
+        list.extend(Some(source).filter(|source| !source.is_empty()));
+    }
+    demand.volumes.sort();
+    demand.volumes.dedup();
+    Ok(())
+}
+
+fn read_neighbours(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
+    let mut named: Vec<String> = host.get("VolumesFrom")?;
+    // On any other network a link is only a name.
+    if ["", "default", "bridge"].contains(&host.get::<String>("NetworkMode")?.as_str()) {
+        named.extend(host.get::<Vec<String>>("Links")?);
+    }
+    for key in ["NetworkMode", "PidMode", "IpcMode"] {
+        let mode: String = host.get(key)?;
+        named.extend(mode.strip_prefix(OF_CONTAINER).map(str::to_owned));
+    }
+    let names = named.iter().filter_map(|text| text.split(':').next());
+    demand
+        .beside
+        .extend(names.map(|name| name.trim_start_matches('/').to_owned()));
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! The volumes of all nodes, as those of one engine.
+//!
+//! A local volume is on one node, and its containers run there. Which node is not known when it is
+//! created, so it is *pending* until its first container is placed: an empty volume under another
+//! name keeps its options and labels.
+
+use std::collections::BTreeMap;
+
+use docker_json::read::Json;
+use serde_json::{Value, json};
+
+use crate::Result;
+use crate::containers::LABEL_NODE_NAME;
+use crate::standalone::set;
+
+/// End of the name under which an engine keeps a pending volume.
+const PENDING: &str = ".swarm-pending";
+
+/// The name under which an engine keeps a volume while it is pending.
+pub fn pending_name(name: &str) -> String {
+    format!("{name}{PENDING}")
+}
+
+/// Makes the body of `POST /volumes/create` that of a pending volume, and returns the name that it
+/// had. `None` for one without a name, and for those of plugins, which may be on all nodes.
+///
+/// # Errors
+/// If the body cannot be read.
+pub fn make_pending(body: &mut Value) -> Result<Option<String>> {
+    let json = Json::new(body);
+    let (name, driver): (String, String) = (json.get("Name")?, json.get("Driver")?);
+    if name.is_empty() || !["", "local"].contains(&driver.as_str()) {
+        return Ok(None);
+    }
+    set(body, "Name", pending_name(&name).into());
+    Ok(Some(name))
+}
+
+/// The body that creates a volume as its pending form was.
+pub fn to_create(name: &str, pending: &Value) -> Value {
+    json!({"Name": name, "DriverOpts": pending["Options"], "Labels": pending["Labels"]})
+}
+
+/// A volume as clients see it: with the name of its node, or with its own if it is pending.
+pub fn shown(node: &str, mut volume: Value) -> Value {
+    let Some(name) = volume["Name"].as_str() else {
+        return volume;
+    };
+    match name.strip_suffix(PENDING).map(str::to_owned) {
+        Some(name) => (volume["Name"], volume["Mountpoint"]) = (name.into(), "".into()),
+        None if volume["Labels"].is_object() => volume["Labels"][LABEL_NODE_NAME] = node.into(),
+        None => volume["Labels"] = json!({LABEL_NODE_NAME: node}),
+    }
+    volume
+}
+
+/// The volumes of nodes in one list. A name that several have is shown as `NODE/NAME`.
+pub fn merged(lists: Vec<(String, Value)>, warnings: &[String]) -> Value {
+    let mut by_name = BTreeMap::<String, Vec<Value>>::new();
+    for (node, list) in lists {
+        for volume in list["Volumes"].as_array().into_iter().flatten() {
+            let volume = shown(&node, volume.clone());
+            if let Some(name) = volume["Name"].as_str() {
+                by_name.entry(name.to_owned()).or_default().push(volume);
+            }
+        }
+    }
+    let mut all = Vec::new();
+    for (name, mut same) in by_name {
+        let node = |volume: &Value| Some(volume["Labels"][LABEL_NODE_NAME].as_str()?.to_owned());
+        // The pending form counts only while there is no other.
+        same.sort_by_key(|volume| node(volume).is_none());
+        same.truncate(same.iter().filter_map(node).count().max(1));
+        let is_shared = same.len() > 1;
+        for volume in &mut same {
+            if let Some(node) = node(volume).filter(|_| is_shared) {
+                volume["Name"] = format!("{node}/{name}").into();
+            }
+        }
+        all.extend(same);
+    }
+    json!({"Volumes": all, "Warnings": warnings})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_has_its_own_name_unless_several_nodes_have_that() {
+        let list = |names: &[&str]| {
+            let volumes: Vec<_> = names.iter().map(|name| json!({"Name": name})).collect();
+            json!({"Volumes": volumes})
+        };
+        let lists = vec![
+            (
+                "n1".into(),
+                list(&["a.swarm-pending", "b.swarm-pending", "c"]),
+            ),
+            ("n2".into(), list(&["b", "c"])),
+        ];
+        let all = merged(lists, &[]);
+        let names: Vec<_> = all["Volumes"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|v| &v["Name"])
+            .collect();
+        assert_eq!(names, ["a", "b", "n1/c", "n2/c"]);
+        assert_eq!(all["Volumes"][1]["Labels"][LABEL_NODE_NAME], "n2");
+    }
+}

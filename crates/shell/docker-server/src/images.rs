@@ -1,0 +1,180 @@
+//! The cluster view: the images of all nodes.
+
+use std::pin::pin;
+
+use docker_api::{ApiError, Result, images, standalone};
+use futures_util::StreamExt;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method, StatusCode};
+use serde_json::{Value, json};
+use types::NodeId;
+
+use crate::body::{self, JSON, Request, Response, Sink};
+use crate::engines::{self, Answers, Engines, escaped, gather, success};
+use crate::remote::REGISTRY_AUTH;
+
+fn missing(name: &str) -> ApiError {
+    ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"))
+}
+
+pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
+    let answers = engines.get_all(&format!("/images/json?{query}")).await;
+    Ok(body::ok(&images::merged(
+        answers.checked()?.found.into_values(),
+    )))
+}
+
+/// As this node has it, or else the node that has the newest.
+pub(crate) async fn inspect(engines: &Engines, path: &str) -> Result<Response> {
+    let found = find(engines, &format!("/{}", escaped(path))).await?;
+    let name = path.trim_start_matches("images/").rsplit_once('/');
+    let (_, image) = found.ok_or_else(|| missing(name.unwrap_or_default().0))?;
+    Ok(body::ok(&image))
+}
+
+async fn find(engines: &Engines, path: &str) -> Result<Option<(NodeId, Value)>> {
+    if let Some(here) = engines.cx.here()
+        && let Some(image) = engines.get(here, path).await?
+    {
+        return Ok(Some((here, image)));
+    }
+    let found = engines.get_all(path).await.found.into_iter();
+    Ok(found.max_by_key(|(_, image)| image["Created"].as_str().map(str::to_owned)))
+}
+
+pub(crate) async fn remove(engines: &Engines, name: &str, query: &str) -> Result<Response> {
+    let path = format!("/images/{}?{query}", escaped(name));
+    let mut nodes = engines.all();
+    nodes.retain(|node| {
+        Some(*node) == engines.cx.here() || standalone::is_ready(&engines.state, *node)
+    });
+    let answers = gather(nodes, |node| engines.delete(node, &path)).await;
+    if let Some(refusal) = failure(engines, &answers) {
+        return Err(refusal);
+    }
+    let mut removed = Vec::new();
+    for line in answers.found.values().filter_map(Value::as_array).flatten() {
+        if !removed.contains(line) {
+            removed.push(line.clone());
+        }
+    }
+    match answers.found.is_empty() {
+        true => Err(missing(name)),
+        false => Ok(body::ok(&removed.into())),
+    }
+}
+
+fn failure(engines: &Engines, answers: &Answers) -> Option<ApiError> {
+    let status = answers.failed.values().next()?.status;
+    let failed = answers.failed.iter();
+    let failed: Vec<_> = failed
+        .map(|(node, e)| (engines.name(*node), e.message.clone()))
+        .collect();
+    Some(ApiError::new(status, images::summary(&failed)))
+}
+
+/// Pulls on all nodes that are up, and fails if one of them does.
+pub(crate) fn pull(engines: Engines, request: &Request) -> Response {
+    let path = format!(
+        "/images/create?{}",
+        request.uri().query().unwrap_or_default()
+    );
+    let login = request.headers().get(REGISTRY_AUTH).cloned();
+    let lines = body::produced(|out| async move {
+        let pull = |node| pull_on(&engines, node, &path, login.as_ref(), &out);
+        let answers = gather(engines.all(), pull).await;
+        let nowhere = || {
+            answers
+                .found
+                .is_empty()
+                .then(|| ApiError::unavailable("no engine is up"))
+        };
+        if let Some(ApiError { message, .. }) = failure(&engines, &answers).or_else(nowhere) {
+            let line = json!({"errorDetail": {"message": message}, "error": message});
+            out.line(&line).await;
+        }
+    });
+    body::typed(JSON, lines)
+}
+
+async fn pull_on(
+    engines: &Engines,
+    node: NodeId,
+    path: &str,
+    login: Option<&HeaderValue>,
+    out: &Sink,
+) -> Result<Option<Value>> {
+    let name = engines.name(node);
+    if Some(node) != engines.cx.here() && !standalone::is_ready(&engines.state, node) {
+        out.line(&json!({"id": name, "status": "Left out: the node is down"}))
+            .await;
+        return Ok(None);
+    }
+    let mut request = engines::request(Method::POST, path, &Value::Null)?;
+    if let Some(login) = login {
+        request.headers_mut().insert(REGISTRY_AUTH, login.clone());
+    }
+    let answer = success(Box::pin(engines.send(node, request)).await?).await?;
+    let mut lines = pin!(body::answered_lines(answer));
+    while let Some(line) = lines.next().await {
+        if let Some(line) = images::progress(&name, line?).map_err(ApiError::unavailable)? {
+            out.line(&line).await;
+        }
+    }
+    Ok(Some(Value::Null))
+}
+
+/// Gives a node the image that the cluster view shows under a name, such as one that was just
+/// built. If none has it, the node's engine will say so, and the client pulls.
+pub(crate) async fn provide(engines: &Engines, node: NodeId, name: &str) -> Result<()> {
+    // An image that is loaded has lost its digest.
+    let Some(described) = engines
+        .state
+        .nodes()
+        .get(node)
+        .filter(|_| !name.contains('@'))
+    else {
+        return Ok(());
+    };
+    let path = format!("/images/{}/json", escaped(name));
+    let own = engines.get(node, &path).await?;
+    let best = match (engines.cx.here(), &own) {
+        (_, None) => find(engines, &path).await.ok().flatten(),
+        (Some(here), Some(_)) => engines
+            .get(here, &path)
+            .await
+            .ok()
+            .flatten()
+            .map(|i| (here, i)),
+        (None, Some(_)) => None,
+    };
+    let best = best.filter(|(_, image)| images::supersedes(image, own.as_ref(), described));
+    let Some((source, image)) = best else {
+        return Ok(());
+    };
+    let copied = copy(engines, &images::tagged(name, &image), source, node).await;
+    copied.map_err(|why| {
+        let (from, to) = (engines.name(source), engines.name(node));
+        ApiError::unavailable(format!(
+            "cannot copy image {name} from {from} to {to}: {why}"
+        ))
+    })
+}
+
+async fn copy(engines: &Engines, name: &str, from: NodeId, to: NodeId) -> Result<()> {
+    let path = format!("/images/{}/get", escaped(name));
+    let save = engines::request(Method::GET, &path, &Value::Null)?;
+    let archive = success(Box::pin(engines.send(from, save)).await?).await?;
+    let mut load = engines::request(Method::POST, "/images/load?quiet=1", &Value::Null)?;
+    let tar = HeaderValue::from_static("application/x-tar");
+    load.headers_mut().insert(CONTENT_TYPE, tar);
+    *load.body_mut() = archive.into_body();
+    let answer = success(Box::pin(engines.send(to, load)).await?).await?;
+    let mut lines = pin!(body::answered_lines(answer));
+    while let Some(line) = lines.next().await {
+        if let Some(why) = images::failure(&line?) {
+            return Err(ApiError::unavailable(why));
+        }
+    }
+    Ok(())
+}

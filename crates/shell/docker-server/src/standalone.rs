@@ -1,0 +1,294 @@
+//! The cluster view: containers of `docker run`, which the scheduler places.
+//!
+//! The task comes first and the container second, with the task's id as a label. So wherever this
+//! is cut off, there is no container that the cluster does not know, and the task ends by itself.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use docker_api::standalone::{self, Demand};
+use docker_api::{ApiError, Result, containers, images};
+use docker_json::read::Json;
+use http::{Method, StatusCode};
+use serde_json::Value;
+use store::Record;
+use tokio::time::timeout;
+use types::{NodeId, Task, TaskId};
+use wire::api::RemoveTaskRequest;
+use wire::swarm::v1::RenameContainerRequest;
+use wire::swarm::v1::cluster_client::ClusterClient;
+
+use crate::body::{self, Request, Response};
+use crate::engines::{self, Engines, escaped};
+use crate::handler::Context;
+use crate::volumes::Volume;
+
+/// How long the scheduler, and then the node, may take to say anything.
+const NEWS_MAX: Duration = Duration::from_secs(30);
+
+/// How long a container waits that fits nowhere: one that was just removed may still hold room.
+const ROOM_MAX: Duration = Duration::from_secs(2);
+
+pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Response> {
+    let body = body::read_json(&mut request).await?;
+    let (state, cx) = (cx.view().await?.state, cx.clone());
+    let demand = Demand::read(&state, &cx.query, body, manager::clock::now())?;
+    // As on one engine, it goes on without its client.
+    let made = tokio::spawn(place_and_make(Engines { cx, state }, demand)).await;
+    let made = made.map_err(|_| ApiError::unavailable("this node is stopping"))?;
+    Ok(body::json(StatusCode::CREATED, &made?))
+}
+
+async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
+    free_name(&engines, &demand.name).await?;
+    // Compose makes containers side by side, and two that share a new volume must find one node.
+    let mut turn = None;
+    if !demand.volumes.is_empty() {
+        turn = Some(engines.cx.shared.new_volumes.lock().await);
+    }
+    let volumes = follow_volumes(&engines, &mut demand).await;
+    let _turn = turn.filter(|_| volumes.iter().any(|volume| volume.placed.found.is_empty()));
+    follow_others(&engines, &mut demand).await?;
+    let mut cluster = ClusterClient::new(engines.cx.channel()?);
+    let placed = cluster
+        .place_container(demand.request(&engines.state))
+        .await?;
+    let task = placed
+        .into_inner()
+        .task_id
+        .parse()
+        .map_err(ApiError::unavailable)?;
+    let made = Box::pin(make(&engines.cx, &demand, task, &volumes)).await;
+    if made.is_err() {
+        release(&engines.cx, task).await;
+    }
+    made
+}
+
+/// Refuses the name of one of this engine's own containers, and frees that of a container which has
+/// removed itself a moment ago. The leader refuses what is taken otherwise.
+async fn free_name(engines: &Engines, name: &str) -> Result<()> {
+    let path = |name: &str| format!("/containers/{}/json", escaped(name));
+    if let Some(task) = control::standalone::named(&engines.state, name) {
+        let id = containers::id(task);
+        if let Some(node) = task.node_id.filter(|_| !id.is_empty())
+            && let Ok(None) = engines.get(node, &path(id)).await
+        {
+            release(&engines.cx, task.id).await;
+        }
+    } else if let Some(here) = engines.cx.here()
+        && let Ok(Some(local)) = engines.get(here, &path(name)).await
+        && local["Name"] == format!("/{name}")
+    {
+        let why = format!(
+            "Conflict. The container name \"/{name}\" is already in use by container {}; remove \
+             or rename that",
+            local["Id"]
+        );
+        return Err(ApiError::new(StatusCode::CONFLICT, why));
+    }
+    Ok(())
+}
+
+/// Keeps a container to the nodes that have its volumes.
+async fn follow_volumes(engines: &Engines, demand: &mut Demand) -> Vec<Volume> {
+    let mut volumes = Vec::new();
+    for name in demand.volumes.clone() {
+        let volume = Volume::find(engines, &name).await;
+        if !volume.placed.found.is_empty() {
+            demand.keep_to(
+                &engines.state,
+                &volume.placed.nodes(),
+                &format!("volume {name}"),
+            );
+        }
+        volumes.push(volume);
+    }
+    volumes
+}
+
+/// The same for the containers, networks, images and paths that it names. No refusal is a 404: the
+/// docker command takes that for a missing image.
+async fn follow_others(engines: &Engines, demand: &mut Demand) -> Result<()> {
+    let (cx, state) = (&engines.cx, &engines.state);
+    for name in demand.beside.clone() {
+        let path = format!("/containers/{}/json", escaped(&name));
+        let nodes = match crate::containers::find(cx, &name).await? {
+            Some((_, task)) => BTreeSet::from_iter(task.node_id),
+            None => engines
+                .get_each(cx.here().into_iter().collect(), &path)
+                .await
+                .nodes(),
+        };
+        if nodes.is_empty() {
+            return Err(ApiError::invalid(format!("No such container: {name}")));
+        }
+        demand.keep_to(state, &nodes, &format!("container {name}"));
+    }
+    for name in demand.engine_networks.clone() {
+        let nodes = engines
+            .get_all(&format!("/networks/{}", escaped(&name)))
+            .await
+            .nodes();
+        if nodes.is_empty() {
+            return Err(ApiError::invalid(format!("network {name} not found")));
+        }
+        demand.keep_to(state, &nodes, &format!("network {name}"));
+    }
+    follow_images(engines, demand).await;
+    if let Some(here) = cx.here().filter(|_| !demand.paths.is_empty()) {
+        demand.prefer(state, &[here].into());
+    }
+    Ok(())
+}
+
+async fn follow_images(engines: &Engines, demand: &mut Demand) {
+    if demand.image_affinities.is_empty() {
+        return;
+    }
+    let lists = engines.get_all("/images/json").await.found;
+    for affinity in demand.image_affinities.clone() {
+        let fitting = lists
+            .iter()
+            .filter(|(_, list)| images::satisfy(list, &affinity));
+        let nodes = fitting.map(|(node, _)| *node).collect();
+        match affinity.is_soft() {
+            true => demand.prefer(&engines.state, &nodes),
+            false => demand.keep_to(&engines.state, &nodes, &format!("affinity:{affinity}")),
+        }
+    }
+}
+
+/// Has the node that the scheduler chooses make the container; the answer of its engine.
+async fn make(cx: &Context, demand: &Demand, task: TaskId, volumes: &[Volume]) -> Result<Value> {
+    let node = node_of(cx, demand, task).await?;
+    let engines = Engines::of(cx).await?;
+    Box::pin(crate::images::provide(&engines, node, &demand.image)).await?;
+    for volume in volumes {
+        volume.settle(&engines, node).await?;
+    }
+    let (name, platform) = (escaped(&demand.name), escaped(cx.query.text("platform")));
+    let path = format!("/containers/create?name={name}&platform={platform}");
+    let mut made = engines
+        .call(node, Method::POST, &path, &demand.body(task))
+        .await?;
+    let id = made["Id"]
+        .as_str()
+        .ok_or_else(|| ApiError::unavailable("the engine made nothing"))?;
+    // From here on every manager finds it by its id.
+    let is_known = |task: &Task| containers::id(task) == id;
+    if !until(cx, task, NEWS_MAX, is_known)
+        .await?
+        .is_some_and(|task| is_known(&task))
+    {
+        let _left = engines.delete(node, &format!("/containers/{id}?v=1")).await;
+        let why = format!(
+            "node {} did not report the container in time",
+            engines.name(node)
+        );
+        return Err(ApiError::unavailable(why));
+    }
+    let mut warnings = made["Warnings"].as_array().cloned().unwrap_or_default();
+    warnings.extend(volumes.iter().filter_map(Volume::doubt).map(Value::from));
+    if let Some(path) = demand.paths.first().filter(|_| Some(node) != cx.here()) {
+        let node = engines.name(node);
+        warnings.push(format!("the container is on node {node}, and mounts {path} of that").into());
+    }
+    made["Warnings"] = warnings.into();
+    Ok(made)
+}
+
+async fn node_of(cx: &Context, demand: &Demand, task: TaskId) -> Result<NodeId> {
+    cx.view().await?;
+    until(cx, task, NEWS_MAX, |task| {
+        task.node_id.is_some() || !task.status.err.is_empty()
+    })
+    .await?;
+    let task = until(cx, task, ROOM_MAX, |task| task.node_id.is_some()).await?;
+    let reason = task
+        .as_ref()
+        .map(|task| &*task.status.err)
+        .filter(|why| !why.is_empty());
+    let refusal = || demand.refusal(reason.unwrap_or("the scheduler chose no node in time"));
+    task.as_ref()
+        .and_then(|task| task.node_id)
+        .ok_or_else(refusal)
+}
+
+/// A task once it is as wanted, or as it is when the time is over; `None` if it is gone.
+async fn until(
+    cx: &Context,
+    id: TaskId,
+    limit: Duration,
+    is_wanted: impl Fn(&Task) -> bool,
+) -> Result<Option<Arc<Task>>> {
+    let ledger = cx.manager()?.ledger;
+    let (_, mut cursor) = ledger.subscribe();
+    let task = || ledger.state().tasks().get(id).cloned();
+    let wanted = async {
+        while task().is_some_and(|task| !is_wanted(&task)) && cursor.next().await.is_some() {}
+    };
+    let _late = timeout(limit, wanted).await;
+    Ok(task())
+}
+
+/// Frees name and room at once. If that fails, the task ends by itself a little later.
+pub(crate) async fn release(cx: &Context, task: TaskId) {
+    if let Ok(mut control) = cx.control() {
+        let task_id = task.to_string();
+        let _ends_anyway = control.remove_task(RemoveTaskRequest { task_id }).await;
+    }
+}
+
+/// Takes the new name in the cluster, then has the engine rename the container.
+pub(crate) async fn rename(
+    cx: &Context,
+    task: &Task,
+    of_engine: impl Future<Output = Result<Response>>,
+) -> Result<Response> {
+    let to = |name: &str| RenameContainerRequest {
+        task_id: task.id.to_string(),
+        name: name.strip_prefix('/').unwrap_or(name).to_owned(),
+    };
+    let mut cluster = ClusterClient::new(cx.channel()?);
+    cluster.rename_container(to(cx.query.text("name"))).await?;
+    let answer = of_engine.await;
+    if !answer
+        .as_ref()
+        .is_ok_and(|answer| answer.status().is_success())
+    {
+        cluster.rename_container(to(task.name())).await?;
+    }
+    answer
+}
+
+/// Connects a container to a network, or disconnects it, on the node that has the container.
+pub(crate) async fn attach(
+    engines: &Engines,
+    network: &str,
+    verb: &str,
+    mut request: Request,
+) -> Result<Response> {
+    let mut body = body::read_json(&mut request).await?;
+    let name: String = Json::new(&body).get("Container")?;
+    let found = crate::containers::find(&engines.cx, &name).await?;
+    let Some((_, task)) = found.filter(|(_, task)| task.is_standalone()) else {
+        return engines.cx.pass(request).await;
+    };
+    let node = task
+        .node_id
+        .ok_or_else(|| ApiError::not_found(format!("container {name}")))?;
+    standalone::set(&mut body, "Container", containers::id(&task).into());
+    let path = format!("/networks/{}/{verb}", escaped(network));
+    engines
+        .send(node, engines::request(Method::POST, &path, &body)?)
+        .await
+}
+
+pub(crate) async fn create_network(cx: &Context, mut request: Request) -> Result<Response> {
+    let mut body = body::read_json(&mut request).await?;
+    standalone::span_cluster(&mut body)?;
+    body::replace(&mut request, &body);
+    crate::networks::create(cx, request).await
+}

@@ -1,0 +1,146 @@
+//! The cluster view: the volumes of all nodes. `docker_api::volumes` says what a pending one is.
+
+use std::collections::BTreeSet;
+
+use docker_api::{ApiError, Result, volumes};
+use http::{Method, StatusCode};
+use serde_json::Value;
+use types::NodeId;
+
+use crate::body::{self, Request, Response};
+use crate::engines::{Answers, Engines, escaped};
+
+/// Where a volume is.
+pub(crate) struct Volume {
+    name: String,
+    pub(crate) placed: Answers,
+    /// Only asked for if no node has the volume itself.
+    pending: Answers,
+}
+
+fn path(name: &str) -> String {
+    format!("/volumes/{}", escaped(name))
+}
+
+impl Volume {
+    /// Asks all engines, or with `NODE/NAME` one.
+    pub(crate) async fn find(engines: &Engines, wanted: &str) -> Self {
+        let mut nodes = engines.all();
+        let name = wanted.split_once('/').map_or(wanted, |(node, name)| {
+            nodes.retain(|id| engines.name(*id) == node || id.to_string() == node);
+            name
+        });
+        let placed = engines.get_each(nodes.clone(), &path(name)).await;
+        let is_asked = |id: &NodeId| placed.found.is_empty() && !placed.failed.contains_key(id);
+        let nodes: BTreeSet<_> = nodes.into_iter().filter(is_asked).collect();
+        let pending = engines
+            .get_each(nodes, &path(&volumes::pending_name(name)))
+            .await;
+        let name = name.to_owned();
+        Self {
+            name,
+            placed,
+            pending,
+        }
+    }
+
+    fn shown(&self, engines: &Engines) -> Option<Value> {
+        let (node, volume) = self.placed.found.iter().chain(&self.pending.found).next()?;
+        Some(volumes::shown(&engines.name(*node), volume.clone()))
+    }
+
+    fn missing(&self) -> ApiError {
+        ApiError::new(
+            StatusCode::NOT_FOUND,
+            format!("get {}: no such volume", self.name),
+        )
+    }
+
+    /// What to tell who gets a new volume while a node that may have the old one is silent.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        let why = self
+            .placed
+            .failed
+            .values()
+            .next()
+            .filter(|_| self.placed.found.is_empty())?;
+        let name = &self.name;
+        Some(format!(
+            "volume {name} is new and empty; another of that name may exist, but {why}"
+        ))
+    }
+
+    /// Makes a pending volume one of this node.
+    pub(crate) async fn settle(&self, engines: &Engines, node: NodeId) -> Result<()> {
+        let Some(pending) = self.pending.found.values().next() else {
+            return Ok(());
+        };
+        let body = volumes::to_create(&self.name, pending);
+        engines
+            .call(node, Method::POST, "/volumes/create", &body)
+            .await?;
+        self.remove_pending(engines).await
+    }
+
+    async fn remove_pending(&self, engines: &Engines) -> Result<()> {
+        let path = path(&volumes::pending_name(&self.name));
+        for node in self.pending.nodes() {
+            engines.delete(node, &path).await?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
+    let answers = engines
+        .get_all(&format!("/volumes?{query}"))
+        .await
+        .checked()?;
+    let warnings: Vec<_> = answers.failed.values().map(ToString::to_string).collect();
+    let lists = answers
+        .found
+        .into_iter()
+        .map(|(node, list)| (engines.name(node), list));
+    Ok(body::ok(&volumes::merged(lists.collect(), &warnings)))
+}
+
+pub(crate) async fn inspect(engines: &Engines, wanted: &str) -> Result<Response> {
+    let volume = Volume::find(engines, wanted).await;
+    Ok(body::ok(
+        &volume.shown(engines).ok_or_else(|| volume.missing())?,
+    ))
+}
+
+pub(crate) async fn create(engines: &Engines, mut request: Request) -> Result<Response> {
+    let mut body = body::read_json(&mut request).await?;
+    let (Some(name), Some(here)) = (volumes::make_pending(&mut body)?, engines.cx.here()) else {
+        return engines.cx.pass(request).await;
+    };
+    let shown = match Volume::find(engines, &name).await.shown(engines) {
+        Some(existing) => existing,
+        None => {
+            let made = engines.call(here, Method::POST, "/volumes/create", &body);
+            volumes::shown(&engines.name(here), made.await?)
+        }
+    };
+    Ok(body::json(StatusCode::CREATED, &shown))
+}
+
+pub(crate) async fn remove(engines: &Engines, wanted: &str) -> Result<Response> {
+    let volume = Volume::find(engines, wanted).await;
+    let name = &volume.name;
+    // A plugin's volume that all nodes see is one volume.
+    let is_one = volume.placed.found.values().all(|v| v["Scope"] == "global");
+    match volume.placed.nodes().first() {
+        Some(first) if volume.placed.found.len() > 1 && !is_one => {
+            let (count, first) = (volume.placed.found.len(), engines.name(*first));
+            let why = format!("{count} nodes have a volume {name}; name one, as in {first}/{name}");
+            return Err(ApiError::new(StatusCode::CONFLICT, why));
+        }
+        Some(node) => _ = engines.delete(*node, &path(name)).await?,
+        None if !volume.pending.found.is_empty() => volume.remove_pending(engines).await?,
+        None if engines.cx.query.flag("force") => {}
+        None => return Err(volume.missing()),
+    }
+    Ok(body::empty(StatusCode::NO_CONTENT))
+}
