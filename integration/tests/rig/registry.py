@@ -1,0 +1,57 @@
+"""A registry on this host's loopback with one small image, for the login `user` and `word`.
+
+Returns once it listens, and ends with the host.
+"""
+import base64, gzip, hashlib, http.server, io, json, os, platform, tarfile
+
+TYPE = "application/vnd.docker."
+blobs = {}
+
+
+def digest(data):
+    return "sha256:" + hashlib.sha256(data).hexdigest()
+
+
+def blob(kind, data):
+    blobs[digest(data)] = data
+    return {"mediaType": TYPE + kind, "size": len(data), "digest": digest(data)}
+
+
+layer = io.BytesIO()
+with tarfile.open(fileobj=layer, mode="w") as tar:
+    tar.addfile(tarfile.TarInfo("empty"))
+config = {
+    "os": "linux",
+    "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+    "rootfs": {"type": "layers", "diff_ids": [digest(layer.getvalue())]},
+}
+manifest = json.dumps({
+    "schemaVersion": 2,
+    "mediaType": TYPE + "distribution.manifest.v2+json",
+    "config": blob("container.image.v1+json", json.dumps(config).encode()),
+    "layers": [blob("image.rootfs.diff.tar.gzip", gzip.compress(layer.getvalue(), mtime=0))],
+}).encode()
+
+
+class Registry(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        is_known = self.headers["Authorization"] == "Basic " + base64.b64encode(b"user:word").decode()
+        body = blobs.get(self.path.rsplit("/", 1)[1], manifest) if is_known else b""
+        self.send_response(200 if is_known else 401)
+        self.send_header("WWW-Authenticate", 'Basic realm="test"')
+        self.send_header("Content-Type", TYPE + "distribution.manifest.v2+json")
+        self.send_header("Content-Length", len(body))
+        self.send_header("Docker-Content-Digest", digest(body))
+        self.end_headers()
+        if self.command == "GET":
+            self.wfile.write(body)
+
+    do_HEAD = do_GET
+
+
+server = http.server.ThreadingHTTPServer(("127.0.0.1", 5000), Registry)
+if os.fork() == 0:
+    os.setsid()
+    for stream in range(3):
+        os.dup2(os.open(os.devnull, os.O_RDWR), stream)
+    server.serve_forever()

@@ -1,0 +1,171 @@
+//! `docker run` and compose on a follower's cluster socket: the scheduler places their containers.
+
+use anyhow::{Result, ensure};
+use integration::{Cluster, Docker, Role};
+
+use crate::support::prepared;
+
+/// The nodes of the containers that the flags of `docker ps` behind it select.
+const NODES: &str = r#"docker ps --format '{{.Label "com.docker.swarm.node.name"}}'"#;
+
+/// Makes a container without starting it, which would only take time.
+const CREATE: &str = "docker create --network none";
+
+#[test]
+fn containers_are_placed_and_then_are_as_those_of_one_engine() -> Result<()> {
+    let Some(mut cluster) = prepared(3)? else {
+        return Ok(());
+    };
+    let view = Docker(cluster.dir().join("view"));
+    cluster.form(1, 0)?;
+    let socket = format!("--api={},cluster", view.0.display());
+    cluster.join(0, Role::Manager, &[&socket])?;
+    cluster.join(0, Role::Worker, &[])?;
+    cluster.wait_voters(0, 2)?;
+    view.eventually("docker node ls | grep -c Ready", "3")?;
+    view.ok("docker node update --label-add size=xxl n3")?;
+    placing(&view)?;
+    life(&cluster, &view)?;
+    images(&cluster, &view)?;
+    volumes(&cluster, &view)?;
+    node_comes_and_goes(&mut cluster, &view)
+}
+
+/// The node of a container that is made with these flags.
+fn lands(view: &Docker, flags: &str, node: &str) -> Result<()> {
+    let made = format!("$({CREATE} {flags} busybox true)");
+    view.prints(
+        &format!("docker inspect -f '{{{{.Node.Name}}}}' {made}"),
+        node,
+    )
+}
+
+fn placing(view: &Docker) -> Result<()> {
+    view.ok(&format!(
+        "for i in 1 2 3; do {CREATE} -p 8080:80 busybox true; done"
+    ))?;
+    view.prints(&format!("{NODES} -a | sort"), "n1 n2 n3")?;
+    view.refuses(
+        &format!("{CREATE} -p 8080:80 busybox true"),
+        "on 3 nodes); the container needs port 8080/tcp",
+    )?;
+    view.refuses(
+        &format!("{CREATE} -m 9999g busybox true"),
+        "insufficient resources",
+    )?;
+    view.refuses(
+        &format!("{CREATE} -e constraint:size=s busybox true"),
+        "needs constraint:size=s",
+    )?;
+    lands(view, "--name big -l tier=db -e constraint:size=xxl", "n3")?;
+    lands(
+        view,
+        "-l swarm.strategy=binpack -e constraint:size==~none",
+        "n3",
+    )?;
+    lands(
+        view,
+        "-e 'constraint:node==/^n[23]$/' -e 'affinity:tier!=d*'",
+        "n2",
+    )?;
+    lands(view, "--volumes-from big", "n3")?;
+    view.refuses(&format!("{CREATE} --name big busybox true"), "on node n3")?;
+    view.prints("docker ps -aq | wc -l; docker node ps -q n3", "7")?;
+    view.ok("docker rm $(docker ps -aq)")?;
+    view.prints("docker ps -aq", "")
+}
+
+fn life(cluster: &Cluster, view: &Docker) -> Result<()> {
+    let events = view.spawn("docker events --since 1 -f container=job")?;
+    let run = "docker run --rm -i --name job -e constraint:node==n3 busybox";
+    let done = view.sh(&format!(
+        "echo in | {run} sh -c 'cat; env | grep constr; exit 3'"
+    ))?;
+    ensure!((done.code, &*done.out) == (3, "in\n"), "{done:?}");
+    view.prints(&format!("{run} echo again"), "again")?;
+    events.wait_for("exitCode=3")?;
+    view.ok("docker run -d --name web -e constraint:node==n3 -p 8080:80 busybox httpd -f")?;
+    let port = format!("{}:8080", cluster.rig()?.address(3));
+    view.prints("docker port web 80 | head -1", &port)?;
+    view.ok("docker stop -t 0 web; docker rename web site")?;
+    view.prints(
+        "docker ps -a --format '{{.Names}} {{.State}}'",
+        "site exited",
+    )?;
+    view.prints("docker start site; docker exec site echo up", "site up")?;
+    // Removed behind the cluster's back, it frees its name and its port all the same.
+    cluster.rig()?.engine(3)?.ok("docker rm -f site")?;
+    lands(view, "--name site -e constraint:node==n3 -p 8080:80", "n3")?;
+    view.prints("docker rm site", "site")
+}
+
+fn images(cluster: &Cluster, view: &Docker) -> Result<()> {
+    let (rig, dir) = (cluster.rig()?, cluster.dir().display());
+    for host in 1..=3 {
+        rig.on(host, &["python3", "-c", include_str!("registry.py")])?;
+    }
+    view.refuses("docker pull localhost:5000/app", "(on 3 nodes)")?;
+    view.ok(&format!(
+        r#"echo '{{"auths": {{"localhost:5000": {{"auth": "dXNlcjp3b3Jk"}}}}}}' >{dir}/config.json
+           docker --config {dir} pull localhost:5000/app"#
+    ))?;
+    let count = "docker images -q localhost:5000/app | wc -l";
+    (1..=3).try_for_each(|host| rig.engine(host)?.prints(count, "1"))?;
+    view.prints(count, "1")?;
+    view.ok("docker rmi localhost:5000/app")?;
+    rig.engine(3)?.prints(count, "0")?;
+
+    // What is built on one node is seen by affinities at once, and follows its containers.
+    for version in ["one", "two"] {
+        let file = format!("FROM busybox\\nCMD echo {version}");
+        view.ok(&format!(
+            "printf '{file}' | DOCKER_BUILDKIT=0 docker build -qt own -"
+        ))?;
+        if version == "one" {
+            lands(view, "-e affinity:image=own", "n2")?;
+            lands(view, "-e affinity:image!=own -e constraint:node!=n1", "n3")?;
+        }
+        view.prints("docker run --rm -e constraint:node==n1 own", version)?;
+    }
+    view.ok("docker rm $(docker ps -aq)").map(drop)
+}
+
+fn volumes(cluster: &Cluster, view: &Docker) -> Result<()> {
+    view.prints(
+        "docker volume create --label a=b data; docker volume ls -q",
+        "data data",
+    )?;
+    let run = "docker run --rm --network none -v data:/d";
+    view.ok(&format!(
+        "{run} -e constraint:node==n3 busybox touch /d/kept"
+    ))?;
+    view.prints(&format!("{run} busybox ls /d"), "kept")?;
+    view.refuses(
+        &format!("{run} -e constraint:node==n1 busybox true"),
+        "volume data (on n3)",
+    )?;
+    let rig = cluster.rig()?;
+    rig.engine(3)?
+        .prints("docker volume ls -qf label=a=b", "data")?;
+    rig.engine(2)?
+        .prints("docker volume ls -q; docker volume create data", "data")?;
+    view.refuses("docker volume rm data", "2 nodes have a volume data")?;
+    view.prints(
+        "docker volume rm $(docker volume ls -q) | sort",
+        "n2/data n3/data",
+    )
+}
+
+fn node_comes_and_goes(cluster: &mut Cluster, view: &Docker) -> Result<()> {
+    view.ok("docker run -d --name stays -e constraint:size=xxl busybox sleep 900")?;
+    view.ok("docker node update --label-rm size n3")?;
+    cluster.ctl_ok(0, &["node", "drain", "n3"])?;
+    cluster.kill(2)?;
+    view.eventually(
+        "docker ps -a --format '{{.Names}} {{.Status}}'",
+        "stays Node down",
+    )?;
+    view.refuses("docker rm -f stays", "node n3 is down")?;
+    cluster.start(2, &["run"])?;
+    view.eventually("docker exec stays echo here", "here")
+}
