@@ -28,6 +28,7 @@ fn containers_are_placed_and_then_are_as_those_of_one_engine() -> Result<()> {
     life(&cluster, &view)?;
     images(&cluster, &view)?;
     volumes(&cluster, &view)?;
+    compose(&cluster, &view)?;
     node_comes_and_goes(&mut cluster, &view)
 }
 
@@ -153,6 +154,44 @@ fn volumes(cluster: &Cluster, view: &Docker) -> Result<()> {
     view.prints(
         "docker volume rm $(docker volume ls -q) | sort",
         "n2/data n3/data",
+    )
+}
+
+fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
+    let dir = cluster.dir().display();
+    std::fs::write(format!("{dir}/shop.yml"), include_str!("run_anywhere.yml"))?;
+    let compose = |word: &str| format!("env WORD={word} docker-compose -p shop -f {dir}/shop.yml");
+    let (one, two) = (compose("one"), compose("two"));
+    view.ok(&format!("{one} up -d --scale web=3"))?;
+    view.prints(&format!("{NODES} -f name=web | sort"), "n1 n2 n3")?;
+    let (db, probe) = (format!("$({one} ps -q db)"), "$(docker ps -aqf name=probe)");
+    view.prints(&format!("docker wait {probe}"), "7")?;
+    let names = format!("{one} exec -T db nslookup -type=a web. | grep -c '^Name'");
+    view.eventually(&names, "3")?;
+
+    let followed = view.spawn(&format!("docker logs -f {db}"))?;
+    followed.wait_for("db up")?;
+    let terminal =
+        format!("echo 'tty; exit 3' | script -qec \"docker exec -it {db} sh\" /dev/null");
+    let done = view.sh(&terminal)?;
+    ensure!(done.code == 3 && done.out.contains("/dev/pts/"), "{done:?}");
+    view.ok(&format!(
+        "docker cp {dir}/shop.yml {db}:/; docker cp {db}:/shop.yml {dir}/back"
+    ))?;
+    view.ok(&format!("cmp {dir}/shop.yml {dir}/back"))?;
+    view.prints(
+        &format!("docker stats --no-stream --format '{{{{.PIDs}}}}' {db}"),
+        "1",
+    )?;
+
+    // The new db needs the node of the old one for its volume, and the port that this still holds.
+    let done = view.sh(&format!("{two} up --exit-code-from probe"))?;
+    ensure!(done.code == 7, "{done:?}");
+    view.prints(&format!("docker logs {probe} | tail -2"), "one two")?;
+    view.ok(&format!("{two} down -v"))?;
+    view.prints(
+        "docker ps -aq; docker volume ls -q; docker network ls -qf name=shop",
+        "",
     )
 }
 

@@ -24,7 +24,7 @@ use types::{Labels, Node, NodeId, NodeState, ServiceSpec, Task, TaskId, Timestam
 use wire::api;
 use wire::swarm::v1 as pb;
 
-use crate::{ApiError, Query, Result, networks};
+use crate::{ApiError, Query, Result};
 
 /// The label of a container that chooses how nodes are ranked, as that of a service does.
 const STRATEGY_LABEL: &str = "swarm.strategy";
@@ -92,15 +92,23 @@ impl Demand {
         demand.spec.task.runtime = standalone::runtime(&demand.image);
         let env = expressions::read(&mut demand, state, json.get("Env")?)?;
         host::read(&mut demand, &json)?;
-        demand.read_networks(state, &body)?;
+        demand.read_networks(state, &json)?;
         demand.body = body;
         set(&mut demand.body, "Env", json!(env));
         Ok(demand)
     }
 
-    fn read_networks(&mut self, state: &State, body: &Value) -> Result<()> {
-        let is_everywhere = |name: &str| name.is_empty() || NODE_NETWORKS.contains(&name);
-        for target in BTreeSet::from_iter(networks::of_container(body)?) {
+    fn read_networks(&mut self, state: &State, json: &Json<'_>) -> Result<()> {
+        let is_everywhere =
+            |name: &str| matches!(name, "" | "default") || NODE_NETWORKS.contains(&name);
+        let endpoints = json.field("NetworkingConfig")?.field("EndpointsConfig")?;
+        let mode = json.field("HostConfig")?.get("NetworkMode")?;
+        for target in endpoints
+            .keys()
+            .cloned()
+            .chain([mode])
+            .collect::<BTreeSet<_>>()
+        {
             if state.attached_network(&target).is_some() {
                 self.spec.task.networks.push(NetworkAttachmentConfig {
                     target,
