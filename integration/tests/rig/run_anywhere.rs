@@ -23,7 +23,8 @@ fn containers_are_placed_and_then_are_as_those_of_one_engine() -> Result<()> {
     cluster.join(0, Role::Worker, &[])?;
     cluster.wait_voters(0, 2)?;
     view.eventually("docker node ls | grep -c Ready", "3")?;
-    view.ok("docker node update --label-add size=xxl n3")?;
+    // Refused if the node describes itself anew meanwhile.
+    view.eventually("docker node update --label-add size=xxl n3", "n3")?;
     placing(&view)?;
     life(&cluster, &view)?;
     images(&cluster, &view)?;
@@ -197,7 +198,7 @@ fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
 
 fn node_comes_and_goes(cluster: &mut Cluster, view: &Docker) -> Result<()> {
     view.ok("docker run -d --name stays -e constraint:size=xxl busybox sleep 900")?;
-    view.ok("docker node update --label-rm size n3")?;
+    view.eventually("docker node update --label-rm size n3", "n3")?;
     cluster.ctl_ok(0, &["node", "drain", "n3"])?;
     cluster.kill(2)?;
     view.eventually(
@@ -205,6 +206,10 @@ fn node_comes_and_goes(cluster: &mut Cluster, view: &Docker) -> Result<()> {
         "stays Node down",
     )?;
     view.refuses("docker rm -f stays", "node n3 is down")?;
+    view.refuses(
+        &format!("{CREATE} -v data:/d busybox true"),
+        "volume data may be on a node",
+    )?;
     cluster.start(2, &["run"])?;
     view.eventually("docker exec stays echo here", "here")
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use scheduler::affinity::REPLACED_LABEL;
 use store::{Action, Draft, Object, Record, State};
 use types::level::STANDALONE_CONTAINERS;
 use types::{Annotations, Entropy, Labels, ServiceSpec, Task, TaskId};
@@ -42,7 +43,7 @@ pub fn place(
     validate::standalone(&spec)?;
     // It may have been removed meanwhile, which frees as much.
     if let Ok(old) = find(draft.state(), &request.replaces) {
-        let old = without_room(old);
+        let old = replaced(old);
         crud::run(draft, Action::Update(Object::from(old)))?;
     }
     let task = Task {
@@ -105,11 +106,16 @@ fn check_name(state: &State, name: &str) -> Result<()> {
     )))
 }
 
-/// A task that holds neither ports nor reservations.
-fn without_room(task: &Task) -> Task {
+/// A task that is in no other's way, by its ports, its reservations or its labels.
+fn replaced(task: &Task) -> Task {
     let mut spec = ServiceSpec::clone(&task.service_spec);
     (spec.endpoint, spec.task.resources.reservations) = (None, None);
+    let mut annotations = task.annotations.clone().unwrap_or_default();
+    annotations
+        .labels
+        .insert(REPLACED_LABEL.to_owned(), String::new());
     Task {
+        annotations: Some(annotations),
         service_spec: spec.into(),
         endpoint: None,
         ..task.clone()

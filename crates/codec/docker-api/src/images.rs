@@ -55,9 +55,7 @@ pub fn supersedes(image: &Value, own: Option<&Value>, node: &Node) -> bool {
     let arch = normal_arch(image["Architecture"].as_str().unwrap_or_default());
     let described = node.description.as_ref();
     let runs = described.is_some_and(|d| normal_arch(&d.platform.architecture) == arch);
-    // Times of one form and zone. Engines leave out zeros at the end, so the zone is not compared.
-    let made = |image: &Value| Some(image["Created"].as_str()?.trim_end_matches('Z').to_owned());
-    runs && own.is_none_or(|own| own["Id"] != image["Id"] && made(own) < made(image))
+    runs && own.is_none_or(|own| own["Id"] != image["Id"])
 }
 
 /// The name under which an engine gives out this image alone: without a tag it would give all.
@@ -143,17 +141,17 @@ mod tests {
     }
 
     #[test]
-    fn only_a_newer_image_that_the_node_can_run_takes_the_place_of_its_own() {
+    fn only_another_image_that_the_node_can_run_takes_the_place_of_its_own() {
         let mut described = NodeDescription::default();
         described.platform.architecture = "x86_64".into();
         let node = Node {
             description: Some(described.into()),
             ..Node::new(types::NodeId::MIN, <_>::default())
         };
-        let image = |arch: &str, made: &str| json!({"Id": made, "Architecture": arch, "Created": format!("2026-01-01T00:00:{made}Z")});
-        let (old, new) = (image("amd64", "01"), image("amd64", "01.5"));
-        assert!(supersedes(&old, None, &node) && supersedes(&new, Some(&old), &node));
-        assert!(!supersedes(&old, Some(&new), &node) && !supersedes(&new, Some(&new), &node));
+        let image = |arch: &str, id: &str| json!({"Id": id, "Architecture": arch});
+        let (old, new) = (image("amd64", "01"), image("amd64", "02"));
+        assert!(supersedes(&new, None, &node) && supersedes(&new, Some(&old), &node));
+        assert!(!supersedes(&new, Some(&new), &node));
         assert!(!supersedes(&image("arm64", "02"), None, &node));
     }
 }

@@ -109,13 +109,16 @@ impl Demand {
             .chain([mode])
             .collect::<BTreeSet<_>>()
         {
-            if state.attached_network(&target).is_some() {
-                self.spec.task.networks.push(NetworkAttachmentConfig {
+            if is_everywhere(&target) || target.starts_with(host::OF_CONTAINER) {
+                continue;
+            }
+            // The node refuses one that is not attachable.
+            match control::attachment::find(state, &target) {
+                Ok(None) => self.engine_networks.push(target),
+                _ => self.spec.task.networks.push(NetworkAttachmentConfig {
                     target,
                     ..NetworkAttachmentConfig::default()
-                });
-            } else if !is_everywhere(&target) && !target.starts_with(host::OF_CONTAINER) {
-                self.engine_networks.push(target);
+                }),
             }
         }
         Ok(())
@@ -159,8 +162,8 @@ impl Demand {
         }
     }
 
-    /// Compose makes a container anew before it removes the old one, which has the same ports.
-    fn predecessor<'a>(&self, state: &'a State) -> Option<&'a Arc<Task>> {
+    /// The container that it replaces: compose makes the new one before it removes the old.
+    pub fn predecessor<'a>(&self, state: &'a State) -> Option<&'a Arc<Task>> {
         let own = COMPOSE_IDENTITY.map(|key| self.labels.get(key));
         let is_replica = own.iter().all(Option::is_some) && own[3].is_some_and(|v| v == "False");
         let is_same = |task: &&Arc<Task>| {
@@ -230,10 +233,10 @@ pub fn engines(state: &State) -> impl Iterator<Item = &Arc<Node>> {
     nodes.filter(move |node| (node.description.as_ref()).is_some_and(|d| lists(&d.engine.plugins)))
 }
 
-/// Whether a node is there and connected.
-pub fn is_ready(state: &State, node: NodeId) -> bool {
+/// Whether a node is there, and not known to be down.
+pub fn is_up(state: &State, node: NodeId) -> bool {
     let node = state.nodes().get(node);
-    node.is_some_and(|node| node.status.state == NodeState::Ready)
+    node.is_some_and(|node| node.status.state != NodeState::Down)
 }
 
 /// Makes a network without a driver one of the cluster that takes containers, as classic Swarm did:

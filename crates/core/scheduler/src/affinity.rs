@@ -31,6 +31,10 @@ const LABEL_PREFIX: &str = "service.labels.";
 /// Beginning of keys that name a label of containers.
 const CONTAINER_LABEL_PREFIX: &str = "container.labels.";
 
+/// Label of the task of a standalone container whose successor is placed. Its other labels count no
+/// more: a container that shuns its like must not shun the one that it replaces.
+pub const REPLACED_LABEL: &str = "swarm.replaced";
+
 /// What on a node is compared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Key {
@@ -168,9 +172,10 @@ impl Affinity {
     /// Whether it is one that names the task.
     pub(crate) fn names_task(&self, task: &Task) -> bool {
         if let Key::ContainerLabel(name) = &self.key {
-            let own = task.labels().and_then(|labels| labels.get(name));
-            let label = own.or_else(|| task.spec().container()?.labels.get(name));
-            return label.is_some_and(|value| self.value.matches(value));
+            let own = |name| task.labels().and_then(|labels| labels.get(name));
+            let label = own(name.as_str()).or_else(|| task.spec().container()?.labels.get(name));
+            return own(REPLACED_LABEL).is_none()
+                && label.is_some_and(|value| self.value.matches(value));
         }
         let full = task_name(task);
         let id = task.id.to_string();

@@ -336,7 +336,8 @@ fn place_at(at: usize) -> Place {
     Place::try_from(at).expect("nodes are far fewer than 2^32")
 }
 
-/// The node that a task occupies.
+/// The node that a task occupies. The record of an attachment is no load, and nothing to be near.
 pub(crate) fn occupied(task: &Task) -> Option<NodeId> {
-    task.node_id.filter(|_| task.is_active())
+    task.node_id
+        .filter(|_| task.is_active() && !task.is_attachment())
 }

@@ -162,7 +162,9 @@ impl Running {
             Message::Processes(answer) => {
                 let process = |(task, status): (&Arc<Task>, &TaskStatus)| {
                     let goes_on = status.state == TaskState::Running && task.is_runnable();
-                    let container = status.container.as_ref().filter(|_| goes_on)?;
+                    // A standalone container has a process only now and then.
+                    let has_process = goes_on && !task.is_unmanaged();
+                    let container = status.container.as_ref().filter(|_| has_process)?;
                     Some((task.clone(), container.pid))
                 };
                 let _gone = answer.send(self.owner.worker.tasks().filter_map(process).collect());

@@ -55,12 +55,12 @@ pub(crate) async fn one(
     };
     let operation = containers::operation(&task, request.method(), operation)?;
     let method = request.method().clone();
+    if task.is_standalone() && (&method, operation) == (&Method::POST, "rename") {
+        return standalone::rename(cx, state, task, request).await;
+    }
     let answer = send(cx, &state, &task, operation, request);
     match (method, operation) {
         (Method::GET, "json") => Ok(inspect(&state, &task, answer).await),
-        (Method::POST, "rename") if task.is_standalone() => {
-            standalone::rename(cx, &task, answer).await
-        }
         (Method::DELETE, "") if task.is_standalone() => {
             let answer = answer.await?;
             if answer.status().is_success() {
@@ -124,7 +124,7 @@ pub(crate) async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State
 }
 
 /// Passes a request to the engine that has a task's container.
-async fn send(
+pub(crate) async fn send(
     cx: &Context,
     state: &State,
     task: &Task,

@@ -22,7 +22,7 @@ use crate::body::{self, Body, Request, Response};
 use crate::server::Phase;
 
 /// Marks what was passed on, so that a daemon that is its own engine does not ask itself for ever.
-const PASSED: HeaderValue = HeaderValue::from_static("1.1 swarmd");
+pub(crate) const PASSED: HeaderValue = HeaderValue::from_static("1.1 swarmd");
 
 /// How long a ping waits for an engine that has answered one before. Commands about the cluster
 /// begin with a ping, and must work while the engine hangs.

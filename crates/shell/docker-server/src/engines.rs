@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use store::State;
 use tokio::time::timeout;
-use types::NodeId;
+use types::{NodeId, NodeRole};
 
 use crate::body::{self, Request, Response};
 use crate::handler::Context;
@@ -102,6 +102,14 @@ impl Engines {
         others.chain(self.cx.here()).collect()
     }
 
+    /// Those whose word may decide what another node runs or mounts. A worker's may not.
+    pub(crate) fn managers(&self) -> BTreeSet<NodeId> {
+        let role = |id: &NodeId| self.state.nodes().get(*id).map(|node| node.role);
+        let all = self.all().into_iter();
+        all.filter(|id| role(id) == Some(NodeRole::Manager))
+            .collect()
+    }
+
     pub(crate) fn name(&self, node: NodeId) -> String {
         self.state.node_name(node)
     }
@@ -113,7 +121,7 @@ impl Engines {
             return self.cx.pass(request).await;
         }
         let has_leader = self.cx.manager()?.knows_leader();
-        if !has_leader || !standalone::is_ready(&self.state, node) {
+        if !has_leader || !standalone::is_up(&self.state, node) {
             let why = if has_leader {
                 "is down"
             } else {

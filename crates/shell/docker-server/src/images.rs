@@ -24,21 +24,30 @@ pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
     )))
 }
 
-/// As this node has it, or else the node that has the newest.
+/// As this node has it, or else another manager, or else any node.
 pub(crate) async fn inspect(engines: &Engines, path: &str) -> Result<Response> {
-    let found = find(engines, &format!("/{}", escaped(path))).await?;
     let name = path.trim_start_matches("images/").rsplit_once('/');
+    let path = format!("/{}", escaped(path));
+    let found = match of_managers(engines, &path).await? {
+        Some(found) => Some(found),
+        None => engines.get_all(&path).await.found.pop_first(),
+    };
     let (_, image) = found.ok_or_else(|| missing(name.unwrap_or_default().0))?;
     Ok(body::ok(&image))
 }
 
-async fn find(engines: &Engines, path: &str) -> Result<Option<(NodeId, Value)>> {
+/// This node's image, or else the newest that another manager has.
+async fn of_managers(engines: &Engines, path: &str) -> Result<Option<(NodeId, Value)>> {
     if let Some(here) = engines.cx.here()
         && let Some(image) = engines.get(here, path).await?
     {
         return Ok(Some((here, image)));
     }
-    let found = engines.get_all(path).await.found.into_iter();
+    let found = engines
+        .get_each(engines.managers(), path)
+        .await
+        .found
+        .into_iter();
     Ok(found.max_by_key(|(_, image)| image["Created"].as_str().map(str::to_owned)))
 }
 
@@ -46,7 +55,7 @@ pub(crate) async fn remove(engines: &Engines, name: &str, query: &str) -> Result
     let path = format!("/images/{}?{query}", escaped(name));
     let mut nodes = engines.all();
     nodes.retain(|node| {
-        Some(*node) == engines.cx.here() || standalone::is_ready(&engines.state, *node)
+        Some(*node) == engines.cx.here() || standalone::is_up(&engines.state, *node)
     });
     let answers = gather(nodes, |node| engines.delete(node, &path)).await;
     if let Some(refusal) = failure(engines, &answers) {
@@ -105,7 +114,7 @@ async fn pull_on(
     out: &Sink,
 ) -> Result<Option<Value>> {
     let name = engines.name(node);
-    if Some(node) != engines.cx.here() && !standalone::is_ready(&engines.state, node) {
+    if Some(node) != engines.cx.here() && !standalone::is_up(&engines.state, node) {
         out.line(&json!({"id": name, "status": "Left out: the node is down"}))
             .await;
         return Ok(None);
@@ -124,32 +133,22 @@ async fn pull_on(
     Ok(Some(Value::Null))
 }
 
-/// Gives a node the image that the cluster view shows under a name, such as one that was just
-/// built. If none has it, the node's engine will say so, and the client pulls.
+/// Gives a node the image that a manager has under a name, such as one that was just built. Where
+/// that is not possible and the node has none, its engine will say so, and the client pulls.
 pub(crate) async fn provide(engines: &Engines, node: NodeId, name: &str) -> Result<()> {
-    // An image that is loaded has lost its digest.
-    let Some(described) = engines
-        .state
-        .nodes()
-        .get(node)
-        .filter(|_| !name.contains('@'))
-    else {
-        return Ok(());
-    };
     let path = format!("/images/{}/json", escaped(name));
     let own = engines.get(node, &path).await?;
-    let best = match (engines.cx.here(), &own) {
-        (_, None) => find(engines, &path).await.ok().flatten(),
-        (Some(here), Some(_)) => engines
-            .get(here, &path)
-            .await
-            .ok()
-            .flatten()
-            .map(|i| (here, i)),
-        (None, Some(_)) => None,
+    let described = engines.state.nodes().get(node);
+    // An image that is loaded has lost its digest.
+    let is_better = |(_, image): &(NodeId, Value)| {
+        !name.contains('@') && described.is_some_and(|n| images::supersedes(image, own.as_ref(), n))
     };
-    let best = best.filter(|(_, image)| images::supersedes(image, own.as_ref(), described));
-    let Some((source, image)) = best else {
+    let best = of_managers(engines, &path).await.ok().flatten();
+    let Some((source, image)) = best.filter(is_better) else {
+        // Compose pulls nothing that it has seen in the cluster view.
+        if own.is_none() && !engines.get_all(&path).await.found.is_empty() {
+            let _engine_says_so = pull_quietly(engines, node, name).await;
+        }
         return Ok(());
     };
     let copied = copy(engines, &images::tagged(name, &image), source, node).await;
@@ -169,7 +168,28 @@ async fn copy(engines: &Engines, name: &str, from: NodeId, to: NodeId) -> Result
     let tar = HeaderValue::from_static("application/x-tar");
     load.headers_mut().insert(CONTENT_TYPE, tar);
     *load.body_mut() = archive.into_body();
-    let answer = success(Box::pin(engines.send(to, load)).await?).await?;
+    finish(engines, to, load).await
+}
+
+async fn pull_quietly(engines: &Engines, node: NodeId, name: &str) -> Result<()> {
+    // Without a tag an engine pulls all of them.
+    let has_tag = name
+        .rsplit('/')
+        .next()
+        .is_some_and(|last| last.contains(':'));
+    let tag = if has_tag { "" } else { "latest" };
+    let path = format!("/images/create?fromImage={}&tag={tag}", escaped(name));
+    finish(
+        engines,
+        node,
+        engines::request(Method::POST, &path, &Value::Null)?,
+    )
+    .await
+}
+
+/// Reads the progress of a load or a pull to its end.
+async fn finish(engines: &Engines, node: NodeId, request: Request) -> Result<()> {
+    let answer = success(Box::pin(engines.send(node, request)).await?).await?;
     let mut lines = pin!(body::answered_lines(answer));
     while let Some(line) = lines.next().await {
         if let Some(why) = images::failure(&line?) {

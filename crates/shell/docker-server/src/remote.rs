@@ -12,7 +12,7 @@ use bytes::Bytes;
 use docker_api::{ApiError, Result, containers};
 use executor::{INPUT_PIECES_MAX, PIECE_BYTES_MAX};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE};
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE, VIA};
 use http::{HeaderName, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Frame};
@@ -157,7 +157,10 @@ fn headers(request: &Request) -> Vec<pb::Header> {
     if let Some(length) = request.body().size_hint().exact() {
         headers.insert(CONTENT_LENGTH, length.into());
     }
+    // A node whose engine is a cluster socket by mistake would ask all nodes again.
+    headers.insert(VIA, engine::PASSED);
     let passed = [
+        VIA,
         CONNECTION,
         CONTENT_LENGTH,
         CONTENT_TYPE,

@@ -12,7 +12,7 @@ use docker_api::{ApiError, Result, containers, images};
 use docker_json::read::Json;
 use http::{Method, StatusCode};
 use serde_json::Value;
-use store::Record;
+use store::{Record, State};
 use tokio::time::timeout;
 use types::{NodeId, Task, TaskId};
 use wire::api::RemoveTaskRequest;
@@ -27,6 +27,11 @@ use crate::volumes::Volume;
 /// How long the scheduler, and then the node, may take to say anything.
 const NEWS_MAX: Duration = Duration::from_secs(30);
 
+/// How long a node may take to get the image, and then to make the container. Its task waits for
+/// five minutes.
+const PREPARING_MAX: Duration = Duration::from_secs(180);
+const MAKING_MAX: Duration = Duration::from_secs(100);
+
 /// How long a container waits that fits nowhere: one that was just removed may still hold room.
 const ROOM_MAX: Duration = Duration::from_secs(2);
 
@@ -34,10 +39,16 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
     let body = body::read_json(&mut request).await?;
     let (state, cx) = (cx.view().await?.state, cx.clone());
     let demand = Demand::read(&state, &cx.query, body, manager::clock::now())?;
-    // As on one engine, it goes on without its client.
-    let made = tokio::spawn(place_and_make(Engines { cx, state }, demand)).await;
-    let made = made.map_err(|_| ApiError::unavailable("this node is stopping"))?;
-    Ok(body::json(StatusCode::CREATED, &made?))
+    let made = whole(place_and_make(Engines { cx, state }, demand)).await?;
+    Ok(body::json(StatusCode::CREATED, &made))
+}
+
+/// Does all of a change that has several steps, also if its client goes away.
+async fn whole<T: Send + 'static>(
+    change: impl Future<Output = Result<T>> + Send + 'static,
+) -> Result<T> {
+    let done = tokio::spawn(change).await;
+    done.map_err(|_| ApiError::unavailable("this node is stopping"))?
 }
 
 async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
@@ -47,7 +58,7 @@ async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
     if !demand.volumes.is_empty() {
         turn = Some(engines.cx.shared.new_volumes.lock().await);
     }
-    let volumes = follow_volumes(&engines, &mut demand).await;
+    let volumes = follow_volumes(&engines, &mut demand).await?;
     let _turn = turn.filter(|_| volumes.iter().any(|volume| volume.placed.found.is_empty()));
     follow_others(&engines, &mut demand).await?;
     let mut cluster = ClusterClient::new(engines.cx.channel()?);
@@ -59,11 +70,38 @@ async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
         .task_id
         .parse()
         .map_err(ApiError::unavailable)?;
-    let made = Box::pin(make(&engines.cx, &demand, task, &volumes)).await;
-    if made.is_err() {
-        release(&engines.cx, task).await;
+    let cx = &engines.cx;
+    let prepared = timeout(
+        PREPARING_MAX,
+        Box::pin(prepare(cx, &demand, task, &volumes)),
+    )
+    .await;
+    let late = |_| {
+        Err(ApiError::unavailable(
+            "its node did not get the image in time; pull it first",
+        ))
+    };
+    let node = match prepared.unwrap_or_else(late) {
+        Ok(node) => node,
+        Err(error) => {
+            release(cx, task).await;
+            return Err(error);
+        }
+    };
+    let mut made = make(&engines, &demand, task, node).await?;
+    let name = engines.name(node);
+    let mut warnings = made["Warnings"].as_array().cloned().unwrap_or_default();
+    warnings.extend(
+        volumes
+            .iter()
+            .filter_map(|volume| volume.warning(&name))
+            .map(Value::from),
+    );
+    if let Some(path) = demand.paths.first().filter(|_| Some(node) != cx.here()) {
+        warnings.push(format!("the container is on node {name}, and mounts {path} of that").into());
     }
-    made
+    made["Warnings"] = warnings.into();
+    Ok(made)
 }
 
 /// Refuses the name of one of this engine's own containers, and frees that of a container which has
@@ -92,10 +130,11 @@ async fn free_name(engines: &Engines, name: &str) -> Result<()> {
 }
 
 /// Keeps a container to the nodes that have its volumes.
-async fn follow_volumes(engines: &Engines, demand: &mut Demand) -> Vec<Volume> {
+async fn follow_volumes(engines: &Engines, demand: &mut Demand) -> Result<Vec<Volume>> {
     let mut volumes = Vec::new();
     for name in demand.volumes.clone() {
         let volume = Volume::find(engines, &name).await;
+        volume.check()?;
         if !volume.placed.found.is_empty() {
             demand.keep_to(
                 &engines.state,
@@ -105,7 +144,7 @@ async fn follow_volumes(engines: &Engines, demand: &mut Demand) -> Vec<Volume> {
         }
         volumes.push(volume);
     }
-    volumes
+    Ok(volumes)
 }
 
 /// The same for the containers, networks, images and paths that it names. No refusal is a 404: the
@@ -137,8 +176,13 @@ async fn follow_others(engines: &Engines, demand: &mut Demand) -> Result<()> {
         demand.keep_to(state, &nodes, &format!("network {name}"));
     }
     follow_images(engines, demand).await;
-    if let Some(here) = cx.here().filter(|_| !demand.paths.is_empty()) {
-        demand.prefer(state, &[here].into());
+    // Where the files are most likely: the old container wrote them, or the client has them.
+    let home = demand
+        .predecessor(state)
+        .and_then(|old| old.node_id)
+        .or(cx.here());
+    if let Some(home) = home.filter(|_| !demand.paths.is_empty()) {
+        demand.prefer(state, &[home].into());
     }
     Ok(())
 }
@@ -160,43 +204,54 @@ async fn follow_images(engines: &Engines, demand: &mut Demand) {
     }
 }
 
-/// Has the node that the scheduler chooses make the container; the answer of its engine.
-async fn make(cx: &Context, demand: &Demand, task: TaskId, volumes: &[Volume]) -> Result<Value> {
+/// The node that the scheduler chooses, once it has the image and the volumes.
+async fn prepare(
+    cx: &Context,
+    demand: &Demand,
+    task: TaskId,
+    volumes: &[Volume],
+) -> Result<NodeId> {
     let node = node_of(cx, demand, task).await?;
     let engines = Engines::of(cx).await?;
     Box::pin(crate::images::provide(&engines, node, &demand.image)).await?;
     for volume in volumes {
         volume.settle(&engines, node).await?;
     }
+    Ok(node)
+}
+
+/// Has the node make the container; the answer of its engine. Unless that has refused, the task
+/// stays: it finds a container that was made after all, or ends by itself.
+async fn make(engines: &Engines, demand: &Demand, task: TaskId, node: NodeId) -> Result<Value> {
+    let cx = &engines.cx;
     let (name, platform) = (escaped(&demand.name), escaped(cx.query.text("platform")));
     let path = format!("/containers/create?name={name}&platform={platform}");
-    let mut made = engines
-        .call(node, Method::POST, &path, &demand.body(task))
-        .await?;
-    let id = made["Id"]
-        .as_str()
-        .ok_or_else(|| ApiError::unavailable("the engine made nothing"))?;
+    let unclear = |why: &str| ApiError::unavailable(format!("{why}; the container may exist"));
+    let body = demand.body(task);
+    let made = timeout(MAKING_MAX, engines.call(node, Method::POST, &path, &body)).await;
+    let made = match made.map_err(|_| unclear("the engine does not answer"))? {
+        Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
+            Err(unclear(&error.message))
+        }
+        Err(refusal) => {
+            release(cx, task).await;
+            Err(refusal)
+        }
+        made => made,
+    }?;
     // From here on every manager finds it by its id.
-    let is_known = |task: &Task| containers::id(task) == id;
-    if !until(cx, task, NEWS_MAX, is_known)
-        .await?
-        .is_some_and(|task| is_known(&task))
-    {
-        let _left = engines.delete(node, &format!("/containers/{id}?v=1")).await;
-        let why = format!(
-            "node {} did not report the container in time",
+    let is_known = |task: &Task| {
+        made["Id"]
+            .as_str()
+            .is_some_and(|id| id == containers::id(task))
+    };
+    match until(cx, task, NEWS_MAX, is_known).await? {
+        Some(task) if is_known(&task) => Ok(made),
+        _ => Err(unclear(&format!(
+            "node {} does not report",
             engines.name(node)
-        );
-        return Err(ApiError::unavailable(why));
+        ))),
     }
-    let mut warnings = made["Warnings"].as_array().cloned().unwrap_or_default();
-    warnings.extend(volumes.iter().filter_map(Volume::doubt).map(Value::from));
-    if let Some(path) = demand.paths.first().filter(|_| Some(node) != cx.here()) {
-        let node = engines.name(node);
-        warnings.push(format!("the container is on node {node}, and mounts {path} of that").into());
-    }
-    made["Warnings"] = warnings.into();
-    Ok(made)
 }
 
 async fn node_of(cx: &Context, demand: &Demand, task: TaskId) -> Result<NodeId> {
@@ -244,23 +299,25 @@ pub(crate) async fn release(cx: &Context, task: TaskId) {
 /// Takes the new name in the cluster, then has the engine rename the container.
 pub(crate) async fn rename(
     cx: &Context,
-    task: &Task,
-    of_engine: impl Future<Output = Result<Response>>,
+    state: Arc<State>,
+    task: Arc<Task>,
+    request: Request,
 ) -> Result<Response> {
-    let to = |name: &str| RenameContainerRequest {
-        task_id: task.id.to_string(),
-        name: name.strip_prefix('/').unwrap_or(name).to_owned(),
-    };
-    let mut cluster = ClusterClient::new(cx.channel()?);
-    cluster.rename_container(to(cx.query.text("name"))).await?;
-    let answer = of_engine.await;
-    if !answer
-        .as_ref()
-        .is_ok_and(|answer| answer.status().is_success())
-    {
-        cluster.rename_container(to(task.name())).await?;
-    }
-    answer
+    let cx = cx.clone();
+    whole(async move {
+        let to = |name: &str| RenameContainerRequest {
+            task_id: task.id.to_string(),
+            name: name.strip_prefix('/').unwrap_or(name).to_owned(),
+        };
+        let mut cluster = ClusterClient::new(cx.channel()?);
+        cluster.rename_container(to(cx.query.text("name"))).await?;
+        let answer = crate::containers::send(&cx, &state, &task, "rename", request).await;
+        if !answer.as_ref().is_ok_and(|a| a.status().is_success()) {
+            cluster.rename_container(to(task.name())).await?;
+        }
+        answer
+    })
+    .await
 }
 
 /// Connects a container to a network, or disconnects it, on the node that has the container.

@@ -14,7 +14,8 @@ use crate::engines::{Answers, Engines, escaped};
 pub(crate) struct Volume {
     name: String,
     pub(crate) placed: Answers,
-    /// Only asked for if no node has the volume itself.
+    /// Only asked for if no node has the volume itself, and only of managers: its options can name
+    /// any path of a machine.
     pending: Answers,
 }
 
@@ -32,7 +33,10 @@ impl Volume {
         });
         let placed = engines.get_each(nodes.clone(), &path(name)).await;
         let is_asked = |id: &NodeId| placed.found.is_empty() && !placed.failed.contains_key(id);
-        let nodes: BTreeSet<_> = nodes.into_iter().filter(is_asked).collect();
+        let nodes: BTreeSet<_> = (&nodes & &engines.managers())
+            .into_iter()
+            .filter(is_asked)
+            .collect();
         let pending = engines
             .get_each(nodes, &path(&volumes::pending_name(name)))
             .await;
@@ -50,24 +54,36 @@ impl Volume {
     }
 
     fn missing(&self) -> ApiError {
-        ApiError::new(
-            StatusCode::NOT_FOUND,
-            format!("get {}: no such volume", self.name),
-        )
+        let unknown = format!("get {}: no such volume", self.name);
+        let doubt = self.check().err();
+        doubt.unwrap_or_else(|| ApiError::new(StatusCode::NOT_FOUND, unknown))
     }
 
-    /// What to tell who gets a new volume while a node that may have the old one is silent.
-    pub(crate) fn doubt(&self) -> Option<String> {
-        let why = self
-            .placed
-            .failed
-            .values()
-            .next()
-            .filter(|_| self.placed.found.is_empty())?;
-        let name = &self.name;
-        Some(format!(
-            "volume {name} is new and empty; another of that name may exist, but {why}"
-        ))
+    /// Refuses to take a volume for new while a node that may have it is silent: a database would
+    /// begin empty on another node.
+    pub(crate) fn check(&self) -> Result<()> {
+        let is_known = !self.placed.found.is_empty() || !self.pending.found.is_empty();
+        match self.placed.failed.values().next().filter(|_| !is_known) {
+            None => Ok(()),
+            Some(why) => Err(ApiError::unavailable(format!(
+                "volume {} may be on a node that cannot be asked ({why}); wait for that, or \
+                 create the volume anew",
+                self.name
+            ))),
+        }
+    }
+
+    /// Whether several nodes have different volumes of this name. That of a plugin may be one.
+    fn is_ambiguous(&self) -> bool {
+        let found = &self.placed.found;
+        found.len() > 1 && found.values().any(|volume| volume["Scope"] != "global")
+    }
+
+    /// What to tell who mounts one of several.
+    pub(crate) fn warning(&self, node: &str) -> Option<String> {
+        let (count, name) = (self.placed.found.len(), &self.name);
+        let text = format!("{count} nodes have a volume {name}; the container has that of {node}");
+        self.is_ambiguous().then_some(text)
     }
 
     /// Makes a pending volume one of this node.
@@ -129,10 +145,8 @@ pub(crate) async fn create(engines: &Engines, mut request: Request) -> Result<Re
 pub(crate) async fn remove(engines: &Engines, wanted: &str) -> Result<Response> {
     let volume = Volume::find(engines, wanted).await;
     let name = &volume.name;
-    // A plugin's volume that all nodes see is one volume.
-    let is_one = volume.placed.found.values().all(|v| v["Scope"] == "global");
     match volume.placed.nodes().first() {
-        Some(first) if volume.placed.found.len() > 1 && !is_one => {
+        Some(first) if volume.is_ambiguous() => {
             let (count, first) = (volume.placed.found.len(), engines.name(*first));
             let why = format!("{count} nodes have a volume {name}; name one, as in {first}/{name}");
             return Err(ApiError::new(StatusCode::CONFLICT, why));

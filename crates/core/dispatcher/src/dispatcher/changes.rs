@@ -5,6 +5,7 @@ use std::sync::Arc;
 use store::{Change, Commit};
 use types::{Cluster, Node, NodeId, NodeState, Task, defaults};
 
+use super::reports::can_be_orphaned;
 use super::{Context, Dispatcher, heartbeat_period};
 use crate::error::CallError;
 use crate::input::Effect;
@@ -127,7 +128,7 @@ impl Dispatcher {
             self.lost(node, cx);
         }
         while let Some(node) = self.orphans.pop(cx.now) {
-            if cx.view.tasks().on_node(node).any(|t| t.is_active()) {
+            if cx.view.tasks().on_node(node).any(|t| can_be_orphaned(t)) {
                 self.batcher.orphan(node);
                 self.orphans.set(node, cx.now.plus(ORPHAN_RECHECK));
             }

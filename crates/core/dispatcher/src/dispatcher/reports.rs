@@ -103,7 +103,7 @@ impl Dispatcher {
             return;
         }
         // A node that comes back meanwhile changes its record, and the guard drops the step.
-        for task in cx.view.tasks().on_node(id).filter(|t| t.is_active()) {
+        for task in cx.view.tasks().on_node(id).filter(|t| can_be_orphaned(t)) {
             let status = TaskStatus {
                 timestamp: cx.now,
                 state: TaskState::Orphaned,
@@ -195,4 +195,9 @@ fn is_news(task: &Task, status: &TaskStatus) -> bool {
             || known.err != status.err
             || known.container != status.container
             || known.ports != status.ports)
+}
+
+/// A standalone container is back with its node, however late, and only its task tells of it.
+pub(super) fn can_be_orphaned(task: &types::Task) -> bool {
+    task.is_active() && !task.is_standalone()
 }

@@ -437,6 +437,22 @@ fn upstream_a_new_leader_begins_the_day_of_lost_nodes_anew_and_rewrites_orphans(
 }
 
 #[test]
+fn a_standalone_container_is_kept_in_mind_however_long_its_node_is_down() {
+    let mut rig = Rig::new(1, NodeState::Unknown);
+    let node = node_id(0);
+    rig.register(node);
+    rig.add_task(task_id(1), node, &[]);
+    let mut spec = types::ServiceSpec::default();
+    spec.task.runtime = types::standalone::runtime("busybox");
+    let mut task = types::Task::new(task_id(2), spec);
+    (task.node_id, task.status.state) = (Some(node), TaskState::Running);
+    rig.act(Action::Create(task.into()));
+    rig.pass(secs(25 * 3600));
+    assert_eq!(rig.task_state(task_id(1)), TaskState::Orphaned);
+    assert_eq!(rig.task_state(task_id(2)), TaskState::Running);
+}
+
+#[test]
 fn missed_commits_are_made_good_by_looking_at_everything() {
     let mut rig = Rig::new(2, NodeState::Unknown);
     let node = node_id(0);

@@ -336,4 +336,19 @@ fn standalone_containers_go_to_nodes_that_take_them_and_shun_each_other_by_label
         world.err(tasks[2]),
         "no suitable node (affinity not satisfied on 2 nodes; missing plugin on 1 node)"
     );
+    let mut old = world.task(tasks[0]).clone();
+    let labels = &mut old.annotations.get_or_insert_default().labels;
+    labels.insert(crate::affinity::REPLACED_LABEL.into(), String::new());
+    let successor = types::Task {
+        id: task_id(4),
+        ..world.task(tasks[2]).clone()
+    };
+    let gone = Action::Remove(store::Key::Task(tasks[2]));
+    world.act([
+        gone,
+        Action::Update(old.into()),
+        Action::Create(successor.into()),
+    ]);
+    world.settle();
+    assert_eq!(world.node_of(task_id(4)), world.node_of(tasks[0]));
 }
