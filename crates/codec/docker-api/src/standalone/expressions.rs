@@ -49,6 +49,12 @@ fn given(demand: &Demand, env: &[String], (prefix, label): (&str, &str)) -> Resu
             .filter_map(|v| v.strip_prefix(prefix))
             .map(str::to_owned),
     );
+    // The leader would take each line for an expression.
+    if let Some(text) = all.iter().find(|text| text.trim().contains(['\n', '\r'])) {
+        return Err(ApiError::invalid(format!(
+            "{prefix}{text:?} has several lines"
+        )));
+    }
     all.sort();
     all.dedup();
     Ok(all)
