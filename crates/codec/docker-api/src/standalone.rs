@@ -50,7 +50,7 @@ pub struct Demand {
     pub volumes: Vec<String>,
     /// Its networks that some engine must have, since the cluster has not.
     pub engine_networks: Vec<String>,
-    /// Affinities to images. What nodes report of theirs is up to a minute old, so engines are asked.
+    /// Affinities to images. What nodes report is up to a minute old, so engines are asked.
     pub image_affinities: Vec<Affinity>,
     /// Paths of the machine that it mounts.
     pub paths: Vec<String>,

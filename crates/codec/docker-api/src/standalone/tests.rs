@@ -1,3 +1,5 @@
+//! What requests ask of a node, and what the leader makes of that.
+
 use control::standalone::place;
 use store::Draft;
 use types::entropy::SeededEntropy;
