@@ -116,6 +116,30 @@ fn managers_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
     upgrade([0, 1, 2])
 }
 
+/// Begins and ends with a level that is held at 1.
+fn advice_about_the_level_works(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let said = wait_status(cluster, 0, "level 1, held;")?;
+    let rise = advice("`swarmctl cluster update --feature-level auto` lets it rise");
+    rise.heard(&said)?.run(cluster, 0)?;
+    let said = wait_status(cluster, 0, "level 1, rises when")?;
+    let hold = advice("`swarmctl cluster update --feature-level hold` keeps");
+    hold.heard(&said)?.run(cluster, 0)?;
+    for (line, look) in [
+        (
+            "ca --rotate",
+            advice("is at {}; `swarmctl cluster status` shows"),
+        ),
+        (
+            "service create -p 127.0.0.1:80:80 a",
+            advice("level 2; upgrade all managers, and see `swarmctl cluster status`"),
+        ),
+    ] {
+        let said = ctl(cluster, line)?.refused(1)?;
+        has(look.heard(&said)?.run(cluster, 0)?, "level 1, held;");
+    }
+    Ok(())
+}
+
 #[test]
 fn the_way_back_is_open_until_the_rise_and_closed_in_words_after_it() -> anyhow::Result<()> {
     let (Some(old), new) = (Binaries::released()?, Binaries::built()?) else {
@@ -134,25 +158,7 @@ fn the_way_back_is_open_until_the_rise_and_closed_in_words_after_it() -> anyhow:
         ],
     )?;
     replace(&mut cluster, 0, &new)?;
-    let said = wait_status(&cluster, 0, "level 1, held;")?;
-    let rise = advice("`swarmctl cluster update --feature-level auto` lets it rise");
-    rise.heard(&said)?.run(&mut cluster, 0)?;
-    let said = wait_status(&cluster, 0, "level 1, rises when")?;
-    let hold = advice("`swarmctl cluster update --feature-level hold` keeps");
-    hold.heard(&said)?.run(&mut cluster, 0)?;
-    for (line, look) in [
-        (
-            "ca --rotate",
-            advice("is at {}; `swarmctl cluster status` shows"),
-        ),
-        (
-            "service create -p 127.0.0.1:80:80 a",
-            advice("level 2; upgrade all managers, and see `swarmctl cluster status`"),
-        ),
-    ] {
-        let said = ctl(&cluster, line)?.refused(1)?;
-        has(look.heard(&said)?.run(&mut cluster, 0)?, "level 1, held;");
-    }
+    advice_about_the_level_works(&mut cluster)?;
     (0..4).try_for_each(|n| write(&cluster, 0, &format!("new{n}")))?;
     replace(&mut cluster, 0, &old)?;
     ensure!(configs(&cluster, 0)?.len() == 4);

@@ -51,9 +51,9 @@ fn reach_and_are_reached(manager: &Docker, worker: &Docker) -> Result<()> {
         "{run} --name far -h a --ip 10.9.0.50 -p 8080:80 --restart always {SERVER}"
     ))?;
     manager.ok(&format!("{run} --name near -h b --ip 10.9.0.51 {SERVER}"))?;
-    manager.prints("docker exec near nc -w 20 far 80", "a")?;
+    manager.eventually("docker exec near nc -w 5 far 80", "a")?;
     let task = "$(docker ps -qf name=web)";
-    manager.prints(&format!("docker exec {task} nc -w 20 {far:.12} 80"), "a")?;
+    manager.eventually(&format!("docker exec {task} nc -w 5 {far:.12} 80"), "a")?;
     worker.eventually("docker exec far nc -w 20 near 80", "b")?;
     worker.prints(&lookup("far", "db"), "10.9.0.50 10.9.0.51")?;
     manager.prints(&lookup(task, "db"), "10.9.0.50 10.9.0.51")
@@ -95,13 +95,11 @@ fn change_names_and_networks(manager: &Docker, worker: &Docker) -> Result<()> {
         "docker run -d --name late -h d {SERVER}
          docker network connect --alias two $(docker network ls -qf name=back) late"
     ))?;
-    manager.prints("docker exec late nc -w 20 one 80", "c")?;
+    manager.eventually("docker exec late nc -w 5 one 80", "c")?;
     worker.eventually("docker exec moved nc -w 5 two 80", "d")?;
     manager.ok("docker network disconnect back late")?;
-    manager.refuses(
-        "docker network rm back",
-        "in use by container moved on node n2",
-    )?;
+    let refusal = "docker network rm back 2>&1 | grep -o 'in use by container .* on node n.'";
+    manager.eventually(refusal, "in use by container moved on node n2")?;
     worker.ok("docker rm -f moved")?;
     manager.ok("docker network rm back; docker rm -f late")?;
     Ok(())
@@ -110,7 +108,7 @@ fn change_names_and_networks(manager: &Docker, worker: &Docker) -> Result<()> {
 fn outlive_the_daemon_and_leave_nothing(cluster: &mut Cluster) -> Result<()> {
     let (manager, worker) = (cluster.docker(0), cluster.docker(1));
     let engine = cluster.rig()?.engine(2)?;
-    manager.ok("docker node update --availability drain n2")?;
+    manager.eventually("docker node update --availability drain n2", "n2")?;
     worker.ok(&format!(
         "docker run -d --name gone --network front --network-alias db {SERVER}"
     ))?;

@@ -280,6 +280,10 @@ fn take_generic(left: &mut Vec<GenericResource>, unit: &GenericResource) -> bool
 impl Eviction<'_> {
     fn step(&self, view: &State, node: &Node, now: Timestamp) -> Step {
         let task = self.task;
+        debug_assert!(
+            !task.is_unmanaged(),
+            "a client's container is never evicted"
+        );
         let service = task.service_id.and_then(|id| view.services().get(id));
         let guards = [Guard::task(task), Guard::node(node)].into_iter();
         let guards = guards.chain(service.map(|s| Guard::service(s)));

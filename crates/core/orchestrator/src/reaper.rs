@@ -192,6 +192,10 @@ impl Reaper {
                 None => {}
             }
         }
+        debug_assert!(
+            self.kept.first().is_none_or(|(at, _)| *at > now),
+            "what is kept is not due"
+        );
     }
 
     /// A removed node frees the records of tasks that it was to stop.

@@ -108,7 +108,9 @@ pub(crate) fn fill<D: Dialect>(
 ) -> Result<String, D::Error> {
     let variables = vec![(String::new(), value.clone())];
     let mut out = String::new();
-    Walk { dialect, variables }.nodes(nodes, value, &mut out)?;
+    let mut walk = Walk { dialect, variables };
+    walk.nodes(nodes, value, &mut out)?;
+    debug_assert_eq!(walk.variables.len(), 1, "a variable ends with its block");
     Ok(out)
 }
 
@@ -168,6 +170,7 @@ impl<D: Dialect> Walk<'_, D> {
             BlockKind::Range if holds => self.dialect.entries(&value)?,
             _ => vec![(value.clone(), value)],
         };
+        debug_assert!(holds || rounds.len() == 1, "`else` is written once");
         let outer = self.variables.len();
         for (key, item) in rounds {
             let names = block.names.iter().rev().cloned();

@@ -206,6 +206,7 @@ fn the_commands_that_stand_for_dockers_habits_work() -> Result<()> {
 /// These are said after an interrupt, on real engines, to other clients, in metrics or by
 /// `swarmd dev`.
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table")]
 fn commands_for_services_work_as_they_are_written() -> Result<()> {
     let cluster = &mut alone("sim")?;
     ctl(cluster, &format!("{CREATE} --name=web a"))?.ok()?;

@@ -252,7 +252,12 @@ pub fn add_to_info(state: &State, here: Option<NodeId>, info: &mut Value) {
 }
 
 fn node_line(state: &State, node: &Node) -> Value {
-    let tasks = || state.tasks().on_node(node.id).filter(|t| t.is_active());
+    let tasks = || {
+        state
+            .tasks()
+            .on_node(node.id)
+            .filter(|t| t.is_active() && !t.is_attachment())
+    };
     let (cpus, memory) = sum(tasks().filter_map(|task| task.spec().reservations()));
     let (has_cpus, has_memory) = sum(node.description.iter().map(|d| &d.resources));
     let line = format!(

@@ -66,7 +66,11 @@ async fn react(proxy: &Proxy, networks: &Networks, event: EventMessage) {
     let moved = match event.action.as_deref().unwrap_or_default() {
         _ if about.contains_key(LABEL_TASK) => None,
         "rename" => return networks.attachments.doubt.notify_one(),
-        "destroy" => return networks.released.notify_one(),
+        "destroy" => {
+            // Its end may have come while this process did not know its endpoints yet.
+            networks.attachments.doubt.notify_one();
+            return networks.released.notify_one();
+        }
         "start" if about.contains_key(LABEL_SERVERS) => actor.id.as_ref(),
         "connect" if is_ours => about.get("container"),
         "disconnect" if is_ours => {
