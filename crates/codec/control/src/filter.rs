@@ -41,8 +41,12 @@ impl Common<'_> {
                 && prefixes.admit(|| row.name().to_lowercase())
                 && self.labels.is_none_or(|wanted| has_labels(labels, wanted))
         });
-        let passing: BTreeSet<_> = passing.map(|row| row.id()).collect();
-        passing.into_iter().filter_map(|id| table.get(id)).collect()
+        let mut passing: Vec<_> = passing.collect();
+        if !names.is_empty() || ids.narrows() || prefixes.narrows() {
+            passing.sort_unstable_by_key(|row| row.id());
+            passing.dedup_by_key(|row| row.id());
+        }
+        passing
     }
 }
 

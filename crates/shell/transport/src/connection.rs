@@ -219,6 +219,22 @@ impl AsyncWrite for Connection {
         }
     }
 
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match &mut self.get_mut().io {
+            Io::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
+            Io::Local(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
+        }
+    }
+
+    /// Else an HTTP server copies each body into a buffer of the connection, and keeps that.
+    fn is_write_vectored(&self) -> bool {
+        matches!(self.io, Io::Local(_))
+    }
+
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().io {
             Io::Tls(stream) => Pin::new(stream).poll_flush(cx),
