@@ -171,6 +171,8 @@ fn a_log_that_contradicts_the_leaders_is_told_once_and_everywhere() -> anyhow::R
     }
     cluster.wait_voters(1, 3)?;
     wait_status(&cluster, 0, "Tables:    as the leader's")?;
-    let hand_over = advice("hand leadership over (`swarmctl cluster transfer-leadership`)");
-    hand_over.run(&mut cluster, 1).map(drop)
+    integration::wait_for("a follower that is caught up", SOON, || {
+        let hand_over = advice("hand leadership over (`swarmctl cluster transfer-leadership`)");
+        hand_over.run(&mut cluster, 1).map(|_| Some(()))
+    })
 }

@@ -45,14 +45,8 @@ fn check_network(state: &State, network: &Network) -> Result<()> {
         let text = format!("network {} not manually attachable", network.name());
         return Err(ControlError::Forbidden(text));
     }
-    if state.feature_level() < ATTACHMENTS {
-        return Err(ControlError::Precondition(format!(
-            "containers on network {} need feature level {ATTACHMENTS}; upgrade all managers, and \
-             see `swarmctl cluster status` for what the level waits for",
-            network.name()
-        )));
-    }
-    Ok(())
+    let what = format!("a container on network {}", network.name());
+    crud::require_level(state, ATTACHMENTS, &what)
 }
 
 fn check(wanted: &Attachment) -> Result<()> {

@@ -123,3 +123,14 @@ where
     let read = D::try_from(given).map_err(wire::convert::ConvertError::from);
     Ok(read.map_err(|e| e.inside("spec"))?)
 }
+
+/// Refuses what needs a higher feature level than the cluster has.
+pub(crate) fn require_level(state: &State, needed: u32, what: &str) -> Result<(), ControlError> {
+    match state.feature_level() < needed {
+        true => Err(ControlError::Precondition(format!(
+            "{what} needs feature level {needed}; upgrade all managers, and see \
+             `swarmctl cluster status` for what the level waits for"
+        ))),
+        false => Ok(()),
+    }
+}

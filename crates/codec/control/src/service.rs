@@ -6,8 +6,11 @@ use std::sync::Arc;
 use scheduler::affinity;
 use store::{Draft, Key, State};
 use types::defaults;
-use types::level::{LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL};
+use types::level::{
+    LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, SPREAD_OVER_NODES, STANDALONE_CONTAINERS,
+};
 use types::service::{JobStatus, UpdateState, UpdateStatus};
+use types::task::PlacementPreference::Spread;
 use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, TaskState, Timestamp};
 use wire::api;
 
@@ -126,7 +129,12 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     let affinities = spec.options.affinities.iter();
     let mut affinities = affinities.filter_map(|text| affinity::parse(text).ok());
     if affinities.any(|affinity| matches!(affinity.key(), affinity::Key::ContainerLabel(_))) {
-        crate::standalone::check_level(state, "an affinity to labels of containers")?;
+        let what = "an affinity to labels of containers";
+        crud::require_level(state, STANDALONE_CONTAINERS, what)?;
+    }
+    let mut preferences = spec.task.placement.iter().flat_map(|p| &p.preferences);
+    if preferences.any(|Spread { descriptor }| !descriptor.to_lowercase().contains(".labels.")) {
+        crud::require_level(state, SPREAD_OVER_NODES, "spreading over nodes")?;
     }
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     match state.feature_level() < LOCALHOST_PORTS && ports.any(|port| port.is_on_localhost()) {

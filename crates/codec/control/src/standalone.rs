@@ -31,7 +31,7 @@ pub fn place(
     request: pb::PlaceContainerRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<TaskId> {
-    check_level(draft.state(), "placing containers")?;
+    crud::require_level(draft.state(), STANDALONE_CONTAINERS, "placing containers")?;
     check_name(draft.state(), &request.name)?;
     let spec: ServiceSpec = crud::spec(request.spec)?;
     let annotations = Annotations {
@@ -65,16 +65,6 @@ pub fn rename(draft: &mut Draft, request: &pb::RenameContainerRequest) -> Result
     let annotations = task.annotations.get_or_insert_default();
     annotations.name.clone_from(&request.name);
     crud::run(draft, Action::Update(Object::from(task)))
-}
-
-pub(crate) fn check_level(state: &State, what: &str) -> Result<()> {
-    match state.feature_level() < STANDALONE_CONTAINERS {
-        true => Err(ControlError::Precondition(format!(
-            "{what} needs feature level {STANDALONE_CONTAINERS}; upgrade all managers, and see \
-             `swarmctl cluster status` for what the level waits for"
-        ))),
-        false => Ok(()),
-    }
 }
 
 fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {

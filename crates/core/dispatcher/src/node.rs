@@ -36,6 +36,8 @@ pub(crate) enum Presence {
     Away {
         /// When this leader first heard so.
         since: Timestamp,
+        /// The machine of its last session, if this leader saw that.
+        machine: Option<u64>,
     },
     /// Missed its heartbeats, or says that it cannot run tasks.
     Lost {
@@ -90,6 +92,15 @@ impl Entry {
     pub(crate) fn session(&mut self) -> Option<&mut Session> {
         match &mut self.presence {
             Presence::Present(session) => Some(session),
+            _ => None,
+        }
+    }
+
+    /// The machine that speaks for the node, where that is known.
+    pub(crate) fn machine(&self) -> Option<u64> {
+        match &self.presence {
+            Presence::Present(session) => session.machine,
+            Presence::Away { machine, .. } => *machine,
             _ => None,
         }
     }

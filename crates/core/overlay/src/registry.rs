@@ -384,7 +384,8 @@ fn hostname(task: &Task, node: Option<&Node>) -> Option<String> {
     // A node chooses its own name, and must not take over one of the world outside with it.
     let is_claimed =
         name != *template && node.hostname.contains('.') && name.contains(&node.hostname);
-    (!is_claimed).then_some(name)
+    // Nobody can ask for a longer name, and a template can make a far longer one for each task.
+    (!is_claimed && name.len() <= 253).then_some(name)
 }
 
 fn whereabouts(node: &Node) -> Whereabouts {

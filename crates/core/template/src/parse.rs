@@ -68,7 +68,7 @@ fn pieces(text: &str) -> Result<Vec<Piece>> {
 /// Where the action's `}}` is, leaving out those inside quotes and comments.
 fn action_end(action: &str) -> Option<usize> {
     if action.trim_start_matches(['-', ' ']).starts_with("/*") {
-        let end = action.find("*/").unwrap_or(0);
+        let end = action.find("*/")?;
         return Some(end + action[end..].find("}}")?);
     }
     let bytes = action.as_bytes();
@@ -181,8 +181,11 @@ fn declared(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
 }
 
 fn variable(word: &str) -> Option<String> {
+    /// Names are copied and compared in loops, at no charge.
+    const NAME_BYTES_MAX: usize = 256;
     let name = word.strip_prefix('$')?;
-    let is_name = !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    let is_name = (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.chars().all(|c| c.is_alphanumeric() || c == '_');
     is_name.then(|| name.to_owned())
 }
 

@@ -57,7 +57,7 @@ pub trait Dialect: Sized {
     /// If it has no value.
     fn show(&self, action: &Action<'_, Self>) -> Result<String, Self::Error>;
 
-    /// Hears of each piece of the template's own text that is written.
+    /// Hears of each piece of the template's own text that is written, and of each call.
     ///
     /// # Errors
     /// If that is too much.
@@ -224,6 +224,7 @@ impl<D: Dialect> Walk<'_, D> {
         name: &str,
         args: impl Iterator<Item = Result<D::Value, D::Error>>,
     ) -> Result<D::Value, D::Error> {
+        self.dialect.spend(0)?;
         let decisive = match name {
             "and" => false,
             "or" => true,

@@ -39,6 +39,10 @@ pub const STANDALONE_CONTAINERS: u32 = 2;
 /// records.
 pub const ATTACHMENTS: u32 = 2;
 
+/// A preference may spread over `node.id` or `node.hostname`: a leader of level 1 would refuse
+/// every update of such a service.
+pub const SPREAD_OVER_NODES: u32 = 2;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = TYPED_EVICTIONS;
 

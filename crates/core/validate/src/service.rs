@@ -30,7 +30,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     check_mode(&mut check, spec);
     check_task(&mut check, &spec.task);
     if let Some(container) = spec.task.container() {
-        check_templates(&mut check, container, &spec.annotations);
+        check_templates(&mut check, container, spec);
     }
     check_placing(&mut check, spec);
     check_timing(&mut check, spec);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use store::State;
 use template::spec::{Lookup, TemplateContext, TemplateError, expand_payload, expand_text};
-use types::{Annotations, ContainerSpec, Driver, ServiceSpec};
+use types::{ContainerSpec, Driver, ServiceSpec};
 
 use crate::container::PATH;
 use crate::problem::Check;
@@ -13,17 +13,26 @@ use crate::problem::Check;
 /// Stands for a text that only a node knows. It is long, so that any part of it can be taken.
 const SOME_TEXT: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
+/// What templates may add to a spec in all. Linux passes no larger environment to a program.
+const GROWTH_BYTES_MAX: usize = 6 << 20;
+
 /// How to keep the template of another program.
 const AS_TEXT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
 
 /// Expands what nodes expand, with the labels that the service has. What only stock engines know
 /// passes here; see [`check_supported`].
-pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: &Annotations) {
-    let facts = facts(service);
+pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: &ServiceSpec) {
+    let (facts, mut grown) = (facts(service), 0);
     each_template(spec, |path, text| match expand_text(text, &facts) {
-        Ok(_) | Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
+        Ok(expanded) => grown += expanded.len().saturating_sub(text.len()),
+        Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
         Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
     });
+    check.require(
+        grown <= GROWTH_BYTES_MAX,
+        PATH,
+        format_args!("its templates add {grown} bytes: the most is {GROWTH_BYTES_MAX}"),
+    );
 }
 
 /// Refuses what none of the nodes that the service may use can expand, in its spec and in its
@@ -42,7 +51,7 @@ pub(crate) fn check_supported(
         each_template(stored, |_, text| _ = known.insert(text));
         each_file(view, stored, |_, text| _ = known.insert(text));
     }
-    let facts = facts(&spec.annotations);
+    let facts = facts(spec);
     let on_stock_engine = std::cell::LazyCell::new(may_run_on_stock_engine);
     let is_rejected =
         |error: &TemplateError| matches!(error, TemplateError::Undefined(_)) || !*on_stock_engine;
@@ -76,7 +85,8 @@ pub(crate) fn check_supported(
 }
 
 /// The facts of a first task.
-fn facts(service: &Annotations) -> TemplateContext {
+fn facts(spec: &ServiceSpec) -> TemplateContext {
+    let service = &spec.annotations;
     let some = || SOME_TEXT.to_owned();
     TemplateContext {
         service_id: some(),
@@ -91,7 +101,11 @@ fn facts(service: &Annotations) -> TemplateContext {
         node_architecture: some(),
         task_id: some(),
         task_name: some(),
-        task_slot: "1".to_owned(),
+        task_slot: if spec.mode.is_global() {
+            some()
+        } else {
+            "1".to_owned()
+        },
     }
 }
 

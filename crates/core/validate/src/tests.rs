@@ -832,3 +832,17 @@ proptest! {
         prop_assert_eq!(parse_image(&text), Ok(()), "{}", text);
     }
 }
+
+#[test]
+fn templates_that_blow_a_spec_up_are_refused() {
+    let mut spec = ServiceSpec {
+        annotations: Annotations::named("web"),
+        ..ServiceSpec::default()
+    };
+    let container = spec.task.container_mut().unwrap();
+    container.image = "a".into();
+    let wide = |n| format!(r#"A{n}={{{{printf "%30000s" ""}}}}"#);
+    container.env = (0..300).map(wide).collect();
+    let refusal = service(&spec).unwrap_err().to_string();
+    assert!(refusal.contains("its templates add"), "{refusal}");
+}

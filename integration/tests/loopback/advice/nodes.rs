@@ -256,11 +256,17 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
         .with(&["--since=1h", "--until=-2s"])
         .run(cluster, 0)?;
     has(events, "service create");
-    let force = advice("use `docker service update --force`");
-    force.with(&["--detach", "web"]).run(cluster, 0)?;
+    // Docker's command is refused if the leader writes the service while it runs.
+    wait_for("the forced update", SOON, || {
+        let force = advice("use `docker service update --force`");
+        force.with(&["--detach", "web"]).run(cluster, 0).map(Some)
+    })?;
     ctl(cluster, "network create front")?.ok()?;
-    let add = advice("use `docker service update --network-add`");
-    add.with(&["front", "--detach", "web"]).run(cluster, 0)?;
+    wait_for("the network to be added", SOON, || {
+        let add = advice("use `docker service update --network-add`");
+        let add = add.with(&["front", "--detach", "web"]);
+        add.run(cluster, 0).map(Some)
+    })?;
     advice("see `docker network ls --filter driver=swarmd`").run(cluster, 0)?;
     let token = advice("the token that `swarmctl join-token worker` prints");
     has(token.run(cluster, 0)?, "SWMTKN");

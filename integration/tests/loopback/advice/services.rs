@@ -102,7 +102,9 @@ fn commands_that_do_not_get_their_way_say_how_to_go_on() -> Result<()> {
     let plan = plan.with(&["--replicas=2", "idle"]).run(cluster, 0)?;
     has(plan, "--check-version");
 
-    ctl(cluster, &format!("{CREATE} --name=web a sleep 900"))?.ok()?;
+    // A successor would look for the program while it is written.
+    let once = "--restart-condition=none";
+    ctl(cluster, &format!("{CREATE} {once} --name=web a sleep 900"))?.ok()?;
     cluster.wait_running(0, "web", 1, SOON)?;
     let late = cluster.dir().join("late");
     let update = format!("service update --args={} web", late.display());
@@ -206,7 +208,6 @@ fn the_commands_that_stand_for_dockers_habits_work() -> Result<()> {
 /// These are said after an interrupt, on real engines, to other clients, in metrics or by
 /// `swarmd dev`.
 #[test]
-#[expect(clippy::too_many_lines, reason = "a table")]
 fn commands_for_services_work_as_they_are_written() -> Result<()> {
     let cluster = &mut alone("sim")?;
     ctl(cluster, &format!("{CREATE} --name=web a"))?.ok()?;
@@ -256,14 +257,7 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
         ),
         (advice("use one of `swarmctl network ls`"), "", "NETWORK ID"),
         (
-            advice(
-                "{STANDALONE_CONTAINERS}; upgrade all managers, and see `swarmctl cluster status`",
-            ),
-            "",
-            "Features",
-        ),
-        (
-            advice("{ATTACHMENTS}; upgrade all managers, and see `swarmctl cluster status`"),
+            advice("{needed}; upgrade all managers, and see `swarmctl cluster status`"),
             "",
             "Features",
         ),

@@ -30,7 +30,7 @@ impl Dispatcher {
                 return Err(CallError::StaleSession);
             }
             Some(Presence::Present(_) | Presence::Awaited) => None,
-            Some(Presence::Away { since }) => Some(*since),
+            Some(Presence::Away { since, .. }) => Some(*since),
             // Its tasks were given to others.
             Some(Presence::Absent | Presence::Lost { .. }) | None => {
                 return Err(CallError::NotRegistered);
@@ -43,9 +43,10 @@ impl Dispatcher {
             && node.spec.availability != Availability::Drain
             && !cx.view.tasks().on_node(id).any(is_starting);
         if is_awaited {
+            let machine = self.nodes.get(&id).and_then(Entry::machine);
             self.end_session(id, &CallError::Replaced);
             let since = since.unwrap_or(cx.now);
-            self.nodes.entry(id).or_default().presence = Presence::Away { since };
+            self.nodes.entry(id).or_default().presence = Presence::Away { since, machine };
             self.heartbeats.set(id, cx.now.plus(grace(period)));
             self.reconcile(id, cx);
         } else if let Some(since) = since {
@@ -56,11 +57,10 @@ impl Dispatcher {
         Ok(Answer::Heartbeat { period })
     }
 
-    /// A clone that leaves must not take the original down. A node without a session can be removed
-    /// as it is.
+    /// A clone that leaves must not take the original down. A node whose machine is not known has
+    /// no session, and can be removed as it is.
     fn left(&mut self, id: NodeId, machine: u64, cx: Context<'_>) -> Result<(), CallError> {
-        let session = self.nodes.get_mut(&id).and_then(Entry::session);
-        if session.is_none_or(|session| session.machine != Some(machine)) {
+        if self.nodes.get(&id).and_then(Entry::machine) != Some(machine) {
             return Err(CallError::NotRegistered);
         }
         self.end_session(id, &CallError::NotRegistered);

@@ -154,17 +154,23 @@ fn success_of_a_task_that_was_given_up_counts_only_where_its_agent_vouches_for_i
 
 #[test]
 fn a_node_that_leaves_is_down_at_once_but_not_on_the_word_of_a_clone() {
-    let mut rig = Rig::new(1, NodeState::Unknown);
-    let stream = StreamId(rig.fresh());
-    rig.input(Input::OpenSession(OpenSession {
-        machine: Some(7),
-        stream,
-        node: node_id(0),
-        description: None,
-        session: String::new(),
-        addr: "10.0.0.9".into(),
-    }));
-    let mut left = |machine| after(&mut rig, Absence::Left { machine }, 1);
-    assert_eq!(left(8), NodeState::Ready);
-    assert_eq!(left(7), NodeState::Down);
+    for (has_stand_in, before) in [(false, NodeState::Ready), (true, NodeState::Disconnected)] {
+        let mut rig = Rig::new(1, NodeState::Unknown);
+        let stream = StreamId(rig.fresh());
+        rig.input(Input::OpenSession(OpenSession {
+            machine: Some(7),
+            stream,
+            node: node_id(0),
+            description: None,
+            session: String::new(),
+            addr: "10.0.0.9".into(),
+        }));
+        if has_stand_in {
+            rig.input(Input::StreamClosed { stream });
+            after(&mut rig, Absence::TasksRun, 2);
+        }
+        let mut left = |machine| after(&mut rig, Absence::Left { machine }, 1);
+        assert_eq!(left(8), before);
+        assert_eq!(left(7), NodeState::Down);
+    }
 }

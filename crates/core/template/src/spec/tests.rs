@@ -91,6 +91,7 @@ fn what_cannot_be_expanded_is_an_error_also_in_a_branch_that_is_not_taken() {
     let error = |template: &str| expand(template).unwrap_err();
     let hidden = |action: &str| error(&format!("{{{{if false}}}}{action}{{{{end}}}}"));
     assert_eq!(error("{{.Service.Name"), Unclosed);
+    assert_eq!(error("{{/*}}"), Unclosed);
     assert_eq!(error("{{}}"), Empty);
     assert!(matches!(error("{{.Service.Labels.none}}"), Missing { .. }));
     assert_eq!(hidden("{{.Task.Nope}}"), UnknownField(".Task.Nope".into()));
@@ -118,7 +119,9 @@ fn what_cannot_be_expanded_is_an_error_also_in_a_branch_that_is_not_taken() {
 fn loops_and_variables_that_multiply_are_cut_short() {
     let loops = "{{range $.Service.Labels}}".repeat(30) + &"{{end}}".repeat(30);
     let doubling = r#"{{$a := "a"}}"#.to_owned() + &"{{$a = print $a $a}}".repeat(60);
-    for template in [loops, doubling] {
+    let chain = format!("{{{{$x := 1{}}}}}", "|or".repeat(2_000));
+    let calls = "{{range $.Service.Labels}}".repeat(6) + &chain + &"{{end}}".repeat(6);
+    for template in [loops, doubling, calls] {
         let why = "it takes too many steps or bytes".to_owned();
         assert_eq!(expand(&template), Err(Unsupported(why)));
     }
