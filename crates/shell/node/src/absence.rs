@@ -176,8 +176,8 @@ impl StandIn {
 /// may be gone, which changes nothing.
 pub(crate) async fn say_goodbye(credentials: Arc<Credentials>, managers: &[String], machine: u64) {
     let mut calls = JoinSet::new();
-    for addr in managers.iter().cloned() {
-        let dialer = Dialer::member(credentials.clone());
+    for addr in managers {
+        let (addr, dialer) = (addr.clone(), Dialer::member(credentials.clone()));
         let session_id = format!("{ABSENCE_LEFT}{machine}");
         calls.spawn(async move {
             let mut client = DispatcherClient::new(dialer.connect(&addr).await.ok()?);
