@@ -250,6 +250,28 @@ fn only_a_socket_that_was_asked_for_keeps_a_node_from_starting() -> Result<()> {
 }
 
 #[test]
+fn the_packaged_command_for_dockerds_place_waits_for_a_cluster() -> Result<()> {
+    let unit = include_str!("../../../packaging/docker-socket/swarmd.service.d/docker-socket.conf");
+    let mut cluster = Cluster::loopback("sim")?;
+    let unit = unit.replace("///run/", &format!("//{}/", cluster.dir().display()));
+    let flags = unit.split_whitespace().filter(|w| w.starts_with("--"));
+    let line: Vec<_> = ["run"].into_iter().chain(flags).collect();
+    let node = cluster.add(&[]);
+    let docker = Docker(cluster.dir().join("docker.sock"));
+    cluster.start_with_input(
+        node,
+        &line,
+        OwnedFd::from(UnixListener::bind(&docker.0)?).into(),
+    )?;
+    integration::wait_for("it to be in no cluster", SOON, || {
+        let (_, info) = docker.http("GET /info", "")?;
+        Ok((info["Swarm"]["LocalNodeState"] == "inactive").then_some(()))
+    })?;
+    ensure!(cluster.dir().join("swarmd/cluster.sock").exists());
+    Ok(())
+}
+
+#[test]
 fn a_socket_that_is_handed_over_outlives_the_daemon() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&["--api=stdin"]);
