@@ -575,7 +575,7 @@ async fn drivers_of_enabled_plugins_are_offered() {
     let own = PluginDescription::of_networks();
     let offered = described.engine.plugins.into_iter();
     let offered: Vec<_> = offered.filter(|plugin| *plugin != own).collect();
-    assert_eq!(offered, [loki]);
+    assert_eq!(offered, [loki, types::standalone::plugin()]);
 }
 
 /// An answer with which a container was created.
