@@ -18,6 +18,10 @@ const BATCH_MAX: usize = 1_024;
 /// How long a round may take: longer than the gate waits for a leader.
 const ROUND_MAX: Duration = Duration::from_secs(20);
 
+/// While several clients read at once, their reads gather for so long between two rounds. A client
+/// that is alone never waits.
+const GATHERING: Duration = Duration::from_millis(20);
+
 type Read = (LocalManager, oneshot::Sender<Result<View>>);
 
 /// Asks the leader one question at a time. Reads that come while one is out share the next.
@@ -51,8 +55,12 @@ async fn run(mut queue: mpsc::Receiver<Read>) {
         let view = tokio::time::timeout(ROUND_MAX, round(manager)).await;
         let behind = "this manager does not keep up with the leader; ask another one";
         let view = view.unwrap_or_else(|_| Err(ApiError::unavailable(behind)));
+        let is_crowded = reads.len() > 1 || !queue.is_empty();
         for (_, reply) in reads {
             let _gone = reply.send(view.clone());
+        }
+        if is_crowded {
+            tokio::time::sleep(GATHERING).await;
         }
     }
 }

@@ -15,9 +15,9 @@ use types::NodeId;
 use crate::body::{self, JSON, Response};
 use crate::handler::Context;
 
-/// What one manager writes of lists of all nodes. That is enough for six waiting commands among a
+/// What one manager writes of lists of all nodes. That is enough for four waiting commands among a
 /// thousand nodes; more of them look less often, instead of taking the manager's processors.
-const NODE_BYTES_PER_SEC: f64 = 64e6;
+const NODE_BYTES_PER_SEC: f64 = 32e6;
 
 /// So much of that may be used at once.
 const BURST: Duration = Duration::from_millis(250);
@@ -110,7 +110,7 @@ mod tests {
             sleep(Duration::from_millis(200)).await;
         }
         assert_eq!(start.elapsed().as_millis() / 100, 40);
-        join_all((0..73).map(|_| list.turn())).await;
+        join_all((0..37).map(|_| list.turn())).await;
         assert_eq!(start.elapsed().as_millis() / 100, 60);
     }
 }
