@@ -18,7 +18,7 @@ use serde::de::IgnoredAny;
 
 use crate::figures::{self, median};
 use crate::{Format, cluster, fleet};
-use client::{Client, POLL_PERIOD};
+use client::Client;
 
 const MANAGERS: usize = 3;
 
@@ -66,8 +66,6 @@ enum Peer {
 struct Waiting {
     looks_per_sec: f64,
     cores: f64,
-    /// Had every answer come at once, so that each command looked five times a second.
-    cores_at_full_rate: f64,
 }
 
 /// A list, from the request to the last byte; the median of the turns.
@@ -160,7 +158,6 @@ async fn wait_at_once(
     Ok(Waiting {
         looks_per_sec: looks / took.as_secs_f64(),
         cores: used / took.as_secs_f64(),
-        cores_at_full_rate: used / looks * f64::from(commands) / POLL_PERIOD.as_secs_f64(),
     })
 }
 
@@ -213,8 +210,8 @@ async fn read_in_turns(lists: &[(&'static str, &Path, &str)]) -> anyhow::Result<
 fn print_table(r: &Report) {
     println!("{MANAGERS} managers, {} pretended nodes", r.nodes);
     println!(
-        "{} waiting commands: {:.2} cores at {:.0} looks a second, {:.2} at their full rate",
-        r.commands, r.waiting.cores, r.waiting.looks_per_sec, r.waiting.cores_at_full_rate
+        "{} waiting commands: {:.2} cores at {:.0} looks a second",
+        r.commands, r.waiting.cores, r.waiting.looks_per_sec
     );
     for List { what, rows, secs } in &r.lists {
         println!("{what:26}{secs:6.3} s for {rows} rows");

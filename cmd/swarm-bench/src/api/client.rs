@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::net::UnixStream;
 
 /// The docker command's pause between two looks at a service.
-pub(super) const POLL_PERIOD: Duration = Duration::from_millis(200);
+const POLL_PERIOD: Duration = Duration::from_millis(200);
 
 /// How long it goes on looking once all tasks run.
 const MONITOR: Duration = Duration::from_secs(5);
