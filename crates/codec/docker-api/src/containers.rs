@@ -1,4 +1,4 @@
-//! The cluster view: the containers of all nodes' tasks, as far as the tables know them.
+//! The cluster view: the containers of tasks and the standalone ones, as far as tables know them.
 //!
 //! `here` is the node whose engine is asked beside the tables, if one is; its tasks are left to it.
 

@@ -47,6 +47,14 @@ impl ApiError {
         Self::new(StatusCode::NOT_IMPLEMENTED, message)
     }
 
+    /// An engine's refusal, in the words of its answer.
+    pub fn of_engine(status: StatusCode, answer: &serde_json::Value) -> Self {
+        Self::new(
+            status,
+            answer["message"].as_str().unwrap_or("the engine refused"),
+        )
+    }
+
     /// There is no such thing.
     pub fn not_found(what: impl Display) -> Self {
         Self::new(StatusCode::NOT_FOUND, format!("{what} not found"))

@@ -1,4 +1,4 @@
-//! The cluster view: containers of all nodes. What is not a task's is this node's engine's.
+//! The cluster view: containers of all nodes. What the tables do not know is this engine's.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -95,10 +95,7 @@ impl Engine {
             return Ok(response);
         }
         let body = self.json(response.into_body()).await.unwrap_or_default();
-        Err(ApiError::new(
-            status,
-            body["message"].as_str().unwrap_or("the engine refused"),
-        ))
+        Err(ApiError::of_engine(status, &body))
     }
 
     pub(crate) async fn json(&self, body: Body) -> Result<Value> {

@@ -84,8 +84,7 @@ pub(crate) async fn success(answer: Response) -> Result<Response> {
         return Ok(answer);
     }
     let said = body::answered(answer).await.unwrap_or_default();
-    let why = said["message"].as_str().unwrap_or("the engine refused");
-    Err(ApiError::new(status, why))
+    Err(ApiError::of_engine(status, &said))
 }
 
 impl Engines {
