@@ -150,6 +150,33 @@ fn answering_outside(
     (0..QUESTIONS).map(ask).collect()
 }
 
+/// Opens connections to the addresses that it is given, all from one port, and then uses them.
+const FROM_ONE_PORT: &str = "
+import socket, sys
+port, held = 0, []
+for host in sys.argv[1:]:
+    held.append(s := socket.socket())
+    s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    s.bind(('', port))
+    port = s.getsockname()[1]
+    s.settimeout(20)
+    s.connect((host, 9090))
+for s in held:
+    s.send(b'GET /cgi-bin/who HTTP/1.0\\r\\n\\r\\n')
+    print(s.makefile().read())
+";
+
+/// As a balancer in front of the cluster does: its kernel gives a port to one connection for each
+/// address. All end at one task.
+fn one_port_of_a_client_asks_all_hosts(cluster: &Cluster) -> anyhow::Result<()> {
+    let rig = cluster.rig()?;
+    let mut line = vec!["python3", "-c", FROM_ONE_PORT];
+    line.extend(cluster.nodes().iter().map(|node| node.address.as_str()));
+    let said = rig.client(&line)?;
+    ensure!(said.matches(&rig.client_address()).count() == 3, "{said}");
+    Ok(())
+}
+
 #[test]
 fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> anyhow::Result<()> {
     let Some(mut cluster) = cluster(1, 2)? else {
@@ -174,6 +201,7 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
         assert_eq!(answering_outside(&cluster, node, 8080)?, everybody);
         assert_eq!(answering_outside(&cluster, node, 9090)?.len(), 1);
     }
+    one_port_of_a_client_asks_all_hosts(&cluster)?;
 
     // Hosts ask as well, themselves and each other, whoever has the task.
     let at = |node: usize| cluster.node(node).address.clone();

@@ -89,7 +89,7 @@ impl Gateway {
             self.udp = None;
             self.is_clean = false;
         }
-        dig(&self.tunnels, &wanted).await?;
+        dig(own.address, &self.tunnels, &wanted).await?;
         self.tunnels = wanted;
         self.find(told, running).await;
         let local = self.local.iter();
@@ -244,15 +244,15 @@ async fn open(own: Device, host: Option<Ipv4Addr>, wanted: Tunnels) -> Result<()
         Tool::Ip.script(&tunnel::short_cut("add"))?;
         let forwarding = Tool::Bridge.run(&["fdb", "show", "dev", TUNNEL])?;
         let peers = Reach::read(&forwarding, "").peers.into_keys();
-        close(peers.filter(|peer| !wanted.contains_key(peer)));
+        close(own.address, peers.filter(|peer| !wanted.contains_key(peer)));
         Ok(())
     })
     .await
 }
 
-fn close(peers: impl Iterator<Item = Ipv4Addr>) {
+fn close(own: Ipv4Addr, peers: impl Iterator<Item = Ipv4Addr>) {
     for peer in peers {
-        let close = tunnel::close(peer);
+        let close = tunnel::close(own, peer);
         Tool::Bridge.try_script(&close.bridge);
         Tool::Ip.try_script(&close.ip);
     }
@@ -283,7 +283,7 @@ fn let_through(verb: &str) -> Result<(), CommandError> {
 }
 
 /// Makes the tunnels that are wanted and takes the others away.
-async fn dig(had: &Tunnels, wanted: &Tunnels) -> Result<(), CommandError> {
+async fn dig(own: Ipv4Addr, had: &Tunnels, wanted: &Tunnels) -> Result<(), CommandError> {
     let gone = had.keys().filter(|peer| !wanted.contains_key(peer));
     let gone: Vec<_> = gone.copied().collect();
     let new = wanted
@@ -294,10 +294,10 @@ async fn dig(had: &Tunnels, wanted: &Tunnels) -> Result<(), CommandError> {
         return Ok(());
     }
     on_own_thread(move || {
-        close(gone.into_iter());
+        close(own, gone.into_iter());
         let (mut cleared, mut opened) = (String::new(), Changes::default());
         for (peer, host) in new {
-            let open = tunnel::open(peer, host);
+            let open = tunnel::open(own, peer, host);
             cleared += &tunnel::clear(peer);
             opened.ip += &open.ip;
             opened.bridge += &open.bridge;

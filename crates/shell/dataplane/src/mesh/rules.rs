@@ -8,7 +8,7 @@ use overlay::Mesh;
 use types::service::Protocol;
 use types::{NodeId, TaskId};
 
-use super::tunnel::{BRIDGES, MARK, MARK_MASK, TUNNEL, mark, tunnels};
+use super::tunnel::{BRIDGES, MARK, MARK_MASK, TUNNEL, far_end, mark, tunnels};
 use crate::conntrack::Flow;
 use crate::plane::Stage;
 use crate::script::{line, list, mac};
@@ -39,6 +39,7 @@ impl Ways {
         // Where none serves, others may send here for one that did until a moment ago, or that
         // they heard of first.
         let mut spare = BTreeMap::new();
+        let own = mesh.nodes.get(&node).map(|gate| gate.address);
         for (task, backend) in &mesh.backends {
             for port in backend.ports() {
                 let key = (port.protocol, port.published_port);
@@ -50,7 +51,8 @@ impl Ways {
                 } else {
                     let gate = mesh.nodes.get(&backend.node);
                     let gate = gate.filter(|gate| gate.host.is_some());
-                    gate.map(|gate| (gate.address, port.published_port))
+                    let end = own.zip(gate).map(|(own, gate)| far_end(own, gate.address));
+                    end.map(|end| (end, port.published_port))
                 };
                 let Some(target) = target else { continue };
                 if backend.serves {

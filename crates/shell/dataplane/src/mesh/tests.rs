@@ -1,6 +1,6 @@
 //! What is said of the mesh, for two nodes and a port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use types::service::{Endpoint, PortConfig, Protocol};
 use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
 use super::rules::{Ways, rules};
-use super::tunnel::{MARK, open};
+use super::tunnel::{MARK, far_end, open};
 use crate::conntrack::Flow;
 use crate::plane::Stage;
 
@@ -83,7 +83,8 @@ fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
     ];
     let local = local.map(|(task, at)| (task, (at, Stage::Starting))).into();
     let port = (Protocol::Tcp, 8080);
-    let (here, there) = ((Ipv4Addr::new(172, 17, 0, 2), 80), (gate(2).address, 8080));
+    let here = (Ipv4Addr::new(172, 17, 0, 2), 80);
+    let there = (Ipv4Addr::new(169, 254, 192, 3), 8080);
     let ways = Ways::find(&mesh(), node(1), &local);
     assert_eq!(ways.clients, [(port, vec![here, there])].into());
     assert_eq!(ways.peers, [(port, vec![here])].into());
@@ -100,7 +101,7 @@ fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
         ways.peers,
         [(port, vec![(Ipv4Addr::new(172, 17, 0, 4), 80)])].into()
     );
-    assert_eq!(ways.clients, [(port, vec![(gate(1).address, 8080)])].into());
+    assert_eq!(ways.clients, [(port, vec![there])].into());
 }
 
 #[test]
@@ -116,6 +117,15 @@ fn peers_that_are_late_are_led_to_the_task_that_still_listens() {
         let ways = Ways::find(&mesh, node(2), &local.into());
         assert_eq!(ways.peers[&(Protocol::Tcp, 8080)], [(at(expected), 80)]);
     }
+}
+
+#[test]
+fn every_node_has_an_address_of_its_own_for_a_peer() {
+    let nodes = (1..16_383).map(|n| Ipv4Addr::from_bits(gate(0).address.to_bits() + n));
+    let peer = gate(7).address;
+    let ends: BTreeSet<_> = nodes.clone().map(|own| far_end(own, peer)).collect();
+    assert_eq!(ends.len(), nodes.count());
+    assert!(ends.iter().all(|end| end.octets() >= [169, 254, 192, 0]));
 }
 
 #[test]
@@ -135,7 +145,7 @@ fn answers_go_back_through_the_tunnel_that_the_question_came_through() {
         text.contains(&format!("map {{ 02:0a:a9:fe:40:02 : {mark} }}")),
         "{text}"
     );
-    let tunnel = open(gate(2).address, gate(2).host.unwrap());
+    let tunnel = open(gate(1).address, gate(2).address, gate(2).host.unwrap());
     let back = format!("default via 169.254.64.2 dev vxmesh onlink table {mark}\n");
     assert!(tunnel.ip.contains(&back), "{}", tunnel.ip);
     assert!(tunnel.ip.contains(&format!(

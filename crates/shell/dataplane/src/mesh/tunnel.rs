@@ -33,12 +33,26 @@ pub(crate) const RULE_PRIORITY: u32 = 5_377;
 /// Places of the rules that lead all other packets past those: there are two for each node.
 const SHORT_CUT_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
 
+/// The range of the far ends of tunnels, as large as that of the nodes' own addresses. It lies above
+/// those of clouds' metadata services.
+const FAR_ENDS: Ipv4Addr = Ipv4Addr::new(169, 254, 192, 0);
+const FAR_ENDS_MASK: u32 = (1 << 14) - 1;
+
 /// Where each tunnel of a node leads.
 pub(crate) type Tunnels = BTreeMap<Ipv4Addr, Ipv4Addr>;
 
 /// The mark of what comes through the tunnel to a node, and the table that leads back there.
 pub(crate) fn mark(peer: Ipv4Addr) -> u32 {
     MARK | (peer.to_bits() & !MARK_MASK)
+}
+
+/// The address that a node gives to connections which it sends to a peer.
+///
+/// No two nodes use the same for one peer. A client may ask several nodes from one port of its own,
+/// and a peer that got both connections for one address would take them for one.
+pub(crate) fn far_end(own: Ipv4Addr, peer: Ipv4Addr) -> Ipv4Addr {
+    let pair = (own.to_bits() ^ peer.to_bits()) & FAR_ENDS_MASK;
+    Ipv4Addr::from_bits(FAR_ENDS.to_bits() | pair)
 }
 
 /// The tunnels of a node.
@@ -73,13 +87,14 @@ pub(crate) fn short_cut(verb: &str) -> String {
 }
 
 /// Takes a tunnel away. Each line may fail: not all need be there.
-pub(crate) fn close(peer: Ipv4Addr) -> Changes {
-    let (mark, mac) = (mark(peer), mac(peer));
+pub(crate) fn close(own: Ipv4Addr, peer: Ipv4Addr) -> Changes {
+    let (mark, mac, far_end) = (mark(peer), mac(peer), far_end(own, peer));
     Changes {
         bridge: format!("fdb del {mac} dev {TUNNEL}\n"),
         ip: way_back("del", peer)
             + &format!(
                 "route del default table {mark}\n\
+                 route del {far_end}/32 dev {TUNNEL}\n\
                  route del {peer}/32 dev {TUNNEL}\n\
                  neigh del {peer} dev {TUNNEL}\n"
             ),
@@ -102,13 +117,14 @@ pub(crate) fn clear_all(rules: &str) -> String {
 }
 
 /// Makes a tunnel, or has it lead elsewhere.
-pub(crate) fn open(peer: Ipv4Addr, host: Ipv4Addr) -> Changes {
-    let (mark, mac) = (mark(peer), mac(peer));
+pub(crate) fn open(own: Ipv4Addr, peer: Ipv4Addr, host: Ipv4Addr) -> Changes {
+    let (mark, mac, far_end) = (mark(peer), mac(peer), far_end(own, peer));
     Changes {
         bridge: format!("fdb replace {mac} dev {TUNNEL} dst {host}\n"),
         ip: format!(
             "neigh replace {peer} lladdr {mac} dev {TUNNEL} nud permanent\n\
              route replace {peer}/32 dev {TUNNEL}\n\
+             route replace {far_end}/32 via {peer} dev {TUNNEL} onlink\n\
              route replace default via {peer} dev {TUNNEL} onlink table {mark}\n"
         ) + &way_back("add", peer),
     }
