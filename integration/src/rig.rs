@@ -14,8 +14,16 @@ use nix::fcntl::{Flock, FlockArg};
 use crate::ctl::{self, Output};
 
 /// Programs that the script runs.
-const PROGRAMS: [&str; 8] = [
-    "docker", "dockerd", "nft", "ip", "nsenter", "unshare", "busybox", "tini",
+const PROGRAMS: [&str; 9] = [
+    "docker",
+    "dockerd",
+    "nft",
+    "ip",
+    "nsenter",
+    "unshare",
+    "busybox",
+    "tini",
+    "conntrack",
 ];
 
 /// Where the script keeps the disks of a rig's hosts, and how their directory's name begins.

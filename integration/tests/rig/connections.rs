@@ -4,7 +4,7 @@ use anyhow::ensure;
 use integration::Cluster;
 
 use crate::overlay::{create, within};
-use crate::support::{SOON, cluster};
+use crate::support::{IMAGE, SOON, cluster};
 
 /// Takes a moment for each answer, so that a task is always in the middle of one.
 const SLOW: &str = "mkdir -p /www/cgi-bin; echo served >/www/index.html; cd /www/cgi-bin; \
@@ -102,6 +102,30 @@ fn udp_senders_follow(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The engine would delete those of other tasks with them, now and then.
+fn a_task_leaves_no_ended_connections_to_its_engine(cluster: &Cluster) -> anyhow::Result<()> {
+    let lingers = "service create --quiet --no-resolve-image --name=lingers --replicas=2 \
+        --constraint=node.hostname==n1 --publish=8090:80 --update-monitor=100ms \
+        --stop-signal=CONT --stop-grace-period=10m";
+    let line = lingers.split(' ').chain([IMAGE, "sh", "-c", SLOW]);
+    cluster.ctl_ok(0, &line.collect::<Vec<_>>())?;
+    let (rig, host) = (cluster.rig()?, &cluster.node(0).address);
+    let until_known_of = |tasks: usize| {
+        cluster.wait(&format!("ended connections of {tasks} tasks"), SOON, |_| {
+            rig.client(&["wget", "-T2", "-qO-", &format!("http://{host}:8090/")])?;
+            let list = "conntrack -L -p tcp --dport 8090 --state TIME_WAIT | awk '{print $9}'";
+            let answered = rig.on(1, &["sh", "-c", &format!("{list} | sort -u")])?;
+            ensure!(answered.lines().count() == tasks, "{answered}");
+            Ok(Some(()))
+        })
+    };
+    until_known_of(2)?;
+    cluster.ctl_ok(0, &["service", "scale", "--detach", "lingers=1"])?;
+    until_known_of(1)?;
+    assert_eq!(rig.containers(1, "lingers")?.len(), 2);
+    Ok(())
+}
+
 fn no_request_fails(cluster: &Cluster) -> anyhow::Result<()> {
     let host = &cluster.node(0).address;
     let ask = format!(
@@ -150,7 +174,8 @@ fn clients_find_tasks_by_name_and_lose_nothing_when_those_are_replaced() -> anyh
         let udp = scope.spawn(|| udp_senders_follow(&cluster));
         no_request_fails(&cluster)?;
         udp.join().expect("no panic")
-    })
+    })?;
+    a_task_leaves_no_ended_connections_to_its_engine(&cluster)
 }
 
 /// Asks for a page until there is no file `on` in a folder, each time on a new connection, and

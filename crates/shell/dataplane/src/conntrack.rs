@@ -1,7 +1,5 @@
-//! Deletes UDP flows from the kernel's connection tracking, over netlink.
-//!
-//! Rules choose a task for the first packet of a flow only, and the flow of a sender that is never
-//! silent never expires. Numbers are those of `linux/netfilter/nfnetlink_conntrack.h`.
+//! Deletes entries of tasks that go from the kernel's connection tracking, over netlink. Numbers are
+//! those of `linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -23,9 +21,14 @@ const NLA_TYPE_MASK: u16 = 0x3fff;
 
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_PROTOINFO: u16 = 4;
+const CTA_PROTOINFO_TCP: u16 = 1;
+const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 const CTA_MARK: u16 = 8;
 const CTA_FILTER: u16 = 25;
 const CTA_FILTER_ORIG_FLAGS: u16 = 1;
+const CTA_FILTER_REPLY_FLAGS: u16 = 2;
+const CTA_FILTER_F_IP_SRC: u32 = 1;
 const CTA_FILTER_F_PROTO_NUM: u32 = 1 << 3;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
@@ -36,6 +39,8 @@ const SOURCE: (u16, u16) = (1, 2);
 const DESTINATION: (u16, u16) = (2, 3);
 
 const UDP: u8 = 17;
+const TCP_TIME_WAIT: u8 = 7;
+const TCP_CLOSE: u8 = 8;
 const HEADER_BYTES: usize = 16;
 
 /// Netfilter's own header: IPv4, version 0.
@@ -56,10 +61,27 @@ pub(crate) struct Flow {
     pub(crate) mark: u32,
 }
 
-/// Deletes stale flows of the thread's namespace. Everything else works on a kernel that refuses.
+/// Deletes stale UDP flows of the thread's namespace. Rules choose a task for the first packet of a
+/// flow only, and the flow of a sender that is never silent never expires.
 pub(crate) fn forget(is_stale: impl Fn(&Flow) -> bool) {
+    let is_stale = |entry: &[u8]| flow(entry).is_some_and(|flow| is_stale(&flow));
+    warn_once(delete(&only_udp(), is_stale, CTA_TUPLE_ORIG));
+}
+
+/// Deletes the TCP connections to a container that have ended. It must get no new ones.
+///
+/// The engine does so when the container stops: it lists them, and then deletes each by its
+/// client's address and port. A client that has used the port again meanwhile loses its connection
+/// to another task. Here they are named by the container's end, which no new one has.
+pub(crate) fn forget_closed(container: Ipv4Addr) {
+    let is_stale = |entry: &[u8]| is_closed_at(entry, container);
+    warn_once(delete(&only_from(container), is_stale, CTA_TUPLE_REPLY));
+}
+
+/// Everything else works on a kernel that refuses.
+fn warn_once(deleted: io::Result<()>) {
     static TOLD: std::sync::Once = std::sync::Once::new();
-    if let Err(error) = delete(is_stale) {
+    if let Err(error) = deleted {
         TOLD.call_once(|| {
             tracing::warn!(
                 %error,
@@ -69,13 +91,14 @@ pub(crate) fn forget(is_stale: impl Fn(&Flow) -> bool) {
     }
 }
 
-fn delete(is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
+/// Deletes the stale ones of the entries that pass a filter, each by one of its two tuples.
+fn delete(filter: &[u8], is_stale: impl Fn(&[u8]) -> bool, by: u16) -> io::Result<()> {
     let socket = Socket::new(AF_NETLINK.into(), Type::RAW, Some(NETLINK_NETFILTER.into()))?;
     socket.set_read_timeout(Some(ANSWER_TIME_MAX))?;
     let mut stale = Vec::new();
-    call(&socket, (CT_GET, NLM_F_DUMP), &only_udp(), |entry| {
-        if flow(entry).is_some_and(|flow| is_stale(&flow)) {
-            stale.extend(find(entry, CTA_TUPLE_ORIG).map(|tuple| nested(CTA_TUPLE_ORIG, tuple)));
+    call(&socket, (CT_GET, NLM_F_DUMP), filter, |entry| {
+        if is_stale(entry) {
+            stale.extend(find(entry, by).map(|tuple| nested(by, tuple)));
         }
     })?;
     for tuple in stale {
@@ -96,6 +119,13 @@ fn only_udp() -> Vec<u8> {
         nested(CTA_FILTER, &flags),
     ]
     .concat()
+}
+
+/// The same for what an address answers.
+fn only_from(address: Ipv4Addr) -> Vec<u8> {
+    let source = nested(CTA_TUPLE_IP, &attribute(SOURCE.0, &address.octets()));
+    let flags = attribute(CTA_FILTER_REPLY_FLAGS, &CTA_FILTER_F_IP_SRC.to_ne_bytes());
+    [nested(CTA_TUPLE_REPLY, &source), nested(CTA_FILTER, &flags)].concat()
 }
 
 /// Sends a request, and shows `each` the attributes of every entry of the answer.
@@ -157,6 +187,13 @@ fn find(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
     }
 }
 
+fn is_closed_at(entry: &[u8], address: Ipv4Addr) -> bool {
+    let at = |path: [u16; 3]| path.into_iter().try_fold(entry, find);
+    let state = at([CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE]);
+    matches!(state, Some([TCP_TIME_WAIT | TCP_CLOSE]))
+        && at([CTA_TUPLE_REPLY, CTA_TUPLE_IP, SOURCE.0]) == Some(&address.octets())
+}
+
 /// `None` for what is not UDP.
 fn flow(entry: &[u8]) -> Option<Flow> {
     let end = |tuple, (address, port)| {
@@ -182,6 +219,18 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn only_connections_that_have_ended_at_the_container_are_closed() {
+        let (container, other) = (Ipv4Addr::new(172, 18, 0, 2), Ipv4Addr::new(172, 18, 0, 3));
+        let entry = |at, state| {
+            let tcp = nested(CTA_PROTOINFO_TCP, &attribute(1, &[state]));
+            [only_from(at), nested(CTA_PROTOINFO, &tcp)].concat()
+        };
+        let closed = (0..10).filter(|state| is_closed_at(&entry(container, *state), container));
+        assert!(closed.eq([TCP_TIME_WAIT, TCP_CLOSE]));
+        assert!(!is_closed_at(&entry(other, TCP_CLOSE), container));
+    }
+
     proptest! {
         #[test]
         fn attributes_of_any_length_are_found_again(values in vec(vec(any::<u8>(), 0..9), 0..6)) {
@@ -196,6 +245,7 @@ mod tests {
         fn any_bytes_are_read_to_an_end(bytes in vec(prop_oneof![Just(0), 0..40u8], 0..48)) {
             prop_assert!(messages(&bytes).count() <= bytes.len() / HEADER_BYTES);
             prop_assert_eq!(flow(&bytes), None);
+            prop_assert!(!is_closed_at(&bytes, Ipv4Addr::UNSPECIFIED));
         }
     }
 }

@@ -9,6 +9,8 @@ use tokio::time::{sleep, timeout};
 use types::TaskId;
 use types::service::Protocol;
 
+use crate::mesh;
+
 /// How long the news that a task does not serve may come after the order to stop it.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -22,14 +24,19 @@ struct Balancing {
     is_covered: bool,
 }
 
-/// Waits until a task that is to stop may get its signal. Where no other task takes its clients,
-/// waiting would only keep them from its successor.
-pub(crate) async fn wait(mut told: watch::Receiver<Option<Attached>>, task: TaskId) {
+/// Waits until a task that is to stop, whose first process is `pid`, may get its signal. Where no
+/// other task takes its clients, waiting would only keep them from its successor.
+pub(crate) async fn wait(mut told: watch::Receiver<Option<Attached>>, task: TaskId, pid: i32) {
     let is_out = |told: &Option<Attached>| standings(told, task).all(|s| !s.serves);
     drop(timeout(NEWS_TIME_MAX, told.wait_for(is_out)).await);
     let is_covered = standings(&told.borrow(), task).any(|s| s.is_covered);
-    if is_covered {
-        sleep(DRAIN_TIME).await;
+    if !is_covered {
+        return;
+    }
+    sleep(DRAIN_TIME).await;
+    let is_in_mesh = |told: &Attached| told.mesh.iter().any(|m| m.backends.contains_key(&task));
+    if told.borrow().as_ref().is_some_and(is_in_mesh) {
+        mesh::forget_connections(pid).await;
     }
 }
 

@@ -164,6 +164,17 @@ fn forget_flows(ways: &Ways) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Leaves nothing of a container's ended connections for its engine to clear away.
+pub(crate) async fn forget_connections(pid: i32) {
+    if let Some(address) = address_of(pid).await {
+        let forget = move || {
+            conntrack::forget_closed(address);
+            Ok(())
+        };
+        let _said_there = on_own_thread(forget).await;
+    }
+}
+
 /// The address by which a container is reached from its node; `None` if it has ended or has no way
 /// out.
 async fn address_of(pid: i32) -> Option<Ipv4Addr> {

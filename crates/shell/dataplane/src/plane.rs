@@ -155,9 +155,9 @@ impl Plane {
 
     /// Waits until a task that is to stop has no clients any more, for some seconds at most.
     pub async fn drain(&self, task: TaskId) {
-        let runs = self.running.borrow().contains_key(&task);
-        if runs {
-            drain::wait(self.told.subscribe(), task).await;
+        let process = self.running.borrow().get(&task).copied();
+        if let Some((pid, _)) = process {
+            drain::wait(self.told.subscribe(), task, pid).await;
             self.running.send_modify(|running| {
                 running.entry(task).and_modify(|p| p.1 = Stage::Stopping);
             });
