@@ -311,7 +311,9 @@ fn path(variable: Option<String>, fields: &str) -> Result<Term> {
         .filter(|_| !fields.is_empty())
         .map(str::to_owned)
         .collect();
-    match fields.iter().any(String::is_empty) {
+    // The rest is then the name of a label, which may have dots anywhere.
+    let is_label = fields.len() > 2 && fields[..2] == ["Service", "Labels"];
+    match !is_label && fields.iter().any(String::is_empty) {
         true => wrong(format!("a field has no name in \".{}\"", fields.join("."))),
         false => Ok(Term::Path { variable, fields }),
     }

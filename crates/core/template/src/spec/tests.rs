@@ -20,6 +20,17 @@ fn expand(text: &str) -> Result<String> {
 }
 
 #[test]
+fn the_name_of_a_label_may_have_dots_anywhere() {
+    let facts = TemplateContext {
+        service_labels: [(".a..b.".to_owned(), "c".to_owned())].into(),
+        ..TemplateContext::default()
+    };
+    let expanded = expand_text("{{.Service.Labels..a..b.}}", &facts);
+    assert_eq!(expanded.unwrap(), "c");
+    assert!(expand("{{.Service..Name}}").is_err());
+}
+
+#[test]
 fn fields_and_texts_expand() {
     for (template, expected) in [
         ("plain } text {", "plain } text {"),
