@@ -18,8 +18,8 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use consensus::RaftId;
-use params::{BUGS, Bug};
-use world::{CONVERGED_WITHIN_MS, LEADER_WITHIN_MS, Marks, World};
+use params::{BUGS, Bug, Params};
+use world::{CONVERGED_WITHIN_MS, Event, LEADER_WITHIN_MS, Marks, World};
 
 /// Seeds of a normal test run: some ten simulated minutes, in a few seconds.
 const SEEDS: u64 = 120;
@@ -181,6 +181,36 @@ fn one_seed() {
     if let Some(seed) = number("SIM_SEED") {
         println!("{:#?}", run(seed, None));
     }
+}
+
+/// `SIM_MINUTES=1440` makes it a day.
+#[test]
+fn a_noisy_network_unseats_no_leader() {
+    let mut world = World::new(1, None);
+    world.params = Params {
+        members_target: 3,
+        loss: 500,
+        duplicates: 100,
+        delay_ms_max: 120,
+        disk_ms_max: 30,
+        crash_per_effect: 0,
+        crash_after_vote: 0,
+        client_ms_max: 20_000,
+        ..world.params
+    };
+    world.queue.retain(|_, e| !matches!(e, Event::Fault));
+    while world.oracle.membership.voters.len() < 3 {
+        world.run_until(world.now + 100);
+        assert!(world.now < 600_000, "the cluster does not grow");
+    }
+    world.queue.retain(|_, e| !matches!(e, Event::Admin));
+    world.run_until(world.now + CONVERGED_WITHIN_MS);
+    let leader = leader_within(&mut world, LEADER_WITHIN_MS, "at first");
+    let (term, written) = (world.hosts[&leader].leads_ready(), world.oracle.acked.len());
+    world.run_until(world.now + 60_000 * number("SIM_MINUTES").unwrap_or(20));
+    assert_eq!(world.oracle.membership.voters.len(), 3);
+    assert_eq!(world.hosts[&leader].leads_ready(), term);
+    assert!(world.oracle.acked.len() > written);
 }
 
 #[test]
