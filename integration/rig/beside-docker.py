@@ -1,0 +1,117 @@
+#!/usr/bin/env python3
+"""TCP between containers of two hosts: our networks and Docker's overlay, in turns.
+
+    integration/rig/beside-docker.py DIRECTORY_OF_PROGRAMS [TURNS]      # as root; needs iperf3
+
+Four hosts of the rig: two are our cluster, two are in Docker's swarm mode. The machine's own
+iperf3 and Python run in the containers' network namespaces. Each figure is the median of its
+ratios to Docker's in the same turn.
+"""
+import json
+import os
+import statistics
+import subprocess
+import sys
+import time
+
+HOSTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "hosts.sh")
+SECONDS = 1.5
+IDLE = "busybox:latest sleep 3600"
+NODE = "--state-dir /run/swarmd/state --executor docker --detach --advertise-addr"
+
+SERVER = """
+import socket
+server = socket.create_server(("", 5202), backlog=1024)
+while True:
+    server.accept()[0].close()
+"""
+
+# It waits for the server's end and answers with a reset, so that no port stays taken.
+CLIENT = """
+import socket, struct, sys, time
+count, seconds = 0, float(sys.argv[2])
+end = time.monotonic() + seconds
+while time.monotonic() < end:
+    with socket.socket() as client:
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        client.connect((sys.argv[1], 5202))
+        client.recv(1)
+    count += 1
+print(count / seconds)
+"""
+
+
+def run(*words):
+    return subprocess.run(words, check=True, text=True, stdout=subprocess.PIPE).stdout.strip()
+
+
+def on(host, line):
+    return run(HOSTS, "exec", str(host), *line.split())
+
+
+def inside(host):
+    """What runs a program in the network namespace of a host's only container."""
+    pid = on(host, "docker inspect -f {{.State.Pid}} " + on(host, "docker ps -q"))
+    return [HOSTS, "exec", str(host), "nsenter", "-n", "-t", pid]
+
+
+def serve(host):
+    """Starts both servers in a host's container, and returns its address. They end with the host."""
+    there = inside(host)
+    for server in (["iperf3", "-s"], ["python3", "-c", SERVER]):
+        subprocess.Popen(there + server, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    return run(*there, "ip", "-4", "-o", "addr", "show", "to", "10.0.0.0/8").split()[3].split("/")[0]
+
+
+def ours(programs):
+    first, second = run(HOSTS, "ip", "1"), run(HOSTS, "ip", "2")
+    on(1, f"{programs}/swarmd init {NODE} {first}")
+    token = on(1, f"{programs}/swarmctl join-token worker -q")
+    on(2, f"{programs}/swarmd join --token {token} {NODE} {second} {first}:2377")
+    on(1, f"{programs}/swarmctl network create front")
+    create = f"{programs}/swarmctl service create -q --no-resolve-image --update-monitor 100ms"
+    create += " --network front --constraint"
+    on(1, f"{create} node.role==manager --name client {IDLE}")
+    on(1, f"{create} node.role==worker --name server -p 5201:5201 -p 5202:5202 {IDLE}")
+    answer = on(1, f"docker exec {on(1, 'docker ps -q')} nslookup -type=a server")
+    return {
+        "to a task": (inside(1), serve(2)),
+        "by virtual address": (inside(1), answer.split()[-1]),
+        "by a published port": ([HOSTS, "client"], first),
+    }
+
+
+def dockers():
+    first = run(HOSTS, "ip", "3")
+    on(3, f"docker swarm init --advertise-addr {first}")
+    on(4, f"docker swarm join --token {on(3, 'docker swarm join-token worker -q')} {first}:2377")
+    on(3, "docker network create -d overlay --attachable front")
+    for host in (3, 4):
+        on(host, f"docker run -d --network front {IDLE}")
+    return inside(3), serve(4)
+
+
+def measure(client, server):
+    """Gigabits and connections a second."""
+    said = json.loads(run(*client, "iperf3", "-J", "-n", "1G", "-c", server))
+    connections = run(*client, "python3", "-c", CLIENT, server, str(SECONDS))
+    return said["end"]["sum_received"]["bits_per_second"] / 1e9, float(connections)
+
+
+def main(programs, turns="9"):
+    ways = {"Docker's overlay": dockers(), **ours(os.path.abspath(programs))}
+    time.sleep(3)
+    turns = [[measure(*way) for way in ways.values()] for _ in range(int(turns))]
+    print(f"{'':20}{'Gb/s':>8}{'ratio':>7}{'connections/s':>15}{'ratio':>7}")
+    for at, name in enumerate(ways):
+        figure = [statistics.median(turn[at][k] for turn in turns) for k in (0, 1)]
+        ratio = [statistics.median(turn[at][k] / turn[0][k] for turn in turns) for k in (0, 1)]
+        print(f"{name:20}{figure[0]:8.1f}{ratio[0]:7.2f}{figure[1]:15.0f}{ratio[1]:7.2f}")
+
+
+if len(sys.argv) not in (2, 3):
+    sys.exit(__doc__)
+if "RIG_DIR" not in os.environ:
+    os.environ.update(RIG="beside", QUIET="1")
+    os.execv(HOSTS, [HOSTS, "with", "4", sys.executable, *sys.argv])
+main(*sys.argv[1:])
