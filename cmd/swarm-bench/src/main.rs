@@ -24,6 +24,10 @@ mod writes;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
+/// That of `swarmd`, whose parts are measured in this process.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Measures a cluster.
 #[derive(Debug, Parser)]
 #[command(version)]

@@ -40,7 +40,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=200))]
     agents: u8,
     /// Seconds between the last removal and the last look at the managers' memory.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = report::REST_SECS, value_name = "SECONDS")]
     rest: u64,
     /// Longest time for one command, in seconds.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
@@ -56,7 +56,10 @@ pub(crate) struct Args {
 /// If a command fails or is late, a cost grows faster than the size, or the leader changes.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let (tasks, services) = (sizes(&args.tasks)?, sizes(&args.services)?);
-    let mut report = Report::default();
+    let mut report = Report {
+        rest_secs: args.rest,
+        ..Report::default()
+    };
     for size in tasks {
         report.tasks.push(one_service(args, size).await?);
     }

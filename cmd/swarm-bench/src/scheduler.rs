@@ -284,8 +284,16 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
     let network = args
         .plugin_filter
         .then(|| Arc::new(network(NetworkId::random(&mut entropy))));
+    let mut ids: Vec<_> = (0..args.tasks)
+        .map(|_| TaskId::random(&mut entropy))
+        .collect();
+    if args.services == Services::One {
+        // As the orchestrator makes them.
+        let plans = ids.chunks_mut(orchestrator::ACTIONS_PER_PLAN_MAX);
+        plans.for_each(orchestrator::gather_ids);
+    }
     let mut shared = None;
-    for n in 0..args.tasks {
+    for (n, id) in (0..).zip(ids) {
         let service = match (args.services, &shared) {
             (Services::None, _) => None,
             (Services::One, Some(service)) => Some(Arc::clone(service)),
@@ -299,12 +307,7 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
                 Some(made)
             }
         };
-        let task = task(
-            TaskId::random(&mut entropy),
-            n,
-            service.as_deref(),
-            network.as_ref(),
-        );
+        let task = task(id, n, service.as_deref(), network.as_ref());
         image.add(ImageItem::Object(task.into()))?;
     }
     Ok(image.finish(1))

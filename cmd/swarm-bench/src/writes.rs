@@ -66,6 +66,9 @@ struct Report {
     #[serde(flatten)]
     times: Times,
     leader_rss_mib: f64,
+    /// Processor time for each write, in microseconds: of all managers, and the leader's part.
+    managers_cpu_us: f64,
+    leader_cpu_us: f64,
     /// Log entries that the writes took: fewer than writes if they were grouped.
     log_entries: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -120,11 +123,13 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
     }
     tokio::time::sleep(WARM_UP).await;
     let before = cluster::status(testbed.node(leader)).await?.commit_index;
+    let cpu_before = cpu_secs(&testbed, leader)?;
     let start = Instant::now();
     shared.measuring.store(true, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_secs(args.seconds.into())).await;
     shared.measuring.store(false, Ordering::Relaxed);
     let took = start.elapsed();
+    let cpu_after = cpu_secs(&testbed, leader)?;
     let after = cluster::status(testbed.node(leader)).await?.commit_index;
     shared.ended.store(true, Ordering::Relaxed);
     let leader_rss = integration::resident_bytes(testbed.pid(leader)?)?;
@@ -139,12 +144,21 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
         writes: times.len() as u64,
         failed: shared.failed.load(Ordering::Relaxed),
         writes_per_sec: times.len() as f64 / took.as_secs_f64(),
+        managers_cpu_us: (cpu_after.0 - cpu_before.0) * 1e6 / times.len() as f64,
+        leader_cpu_us: (cpu_after.1 - cpu_before.1) * 1e6 / times.len() as f64,
         times: Times::of(times),
         leader_rss_mib: leader_rss as f64 / f64::from(1 << 20),
         log_entries: after.saturating_sub(before),
         etcd: None,
         times_etcd: None,
     })
+}
+
+/// Processor time of all managers so far, and of the leader.
+fn cpu_secs(testbed: &Cluster, leader: usize) -> anyhow::Result<(f64, f64)> {
+    let of = |node| integration::cpu_secs(testbed.pid(node)?);
+    let all = (0..testbed.nodes().len()).map(of);
+    Ok((all.sum::<anyhow::Result<_>>()?, of(leader)?))
 }
 
 /// Channels to the leader that show its own certificate.
@@ -223,6 +237,10 @@ fn print_table(r: &Report) {
     println!(
         "latency      {:>10.2} ms  median, {:.2} ms p99, {:.2} ms longest",
         r.times.p50_ms, r.times.p99_ms, r.times.max_ms
+    );
+    println!(
+        "processor    {:>10.0} µs  of all managers for each write, {:.0} µs of the leader",
+        r.managers_cpu_us, r.leader_cpu_us
     );
     println!("log entries  {:>10}", r.log_entries);
     println!("leader       {:>10.0} MiB resident", r.leader_rss_mib);

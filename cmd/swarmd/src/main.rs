@@ -27,6 +27,10 @@ use clap::Parser;
 use cli::{Cli, Command};
 use run::Entry;
 
+/// It gives freed memory back to the kernel; its settings are in `.cargo/config.toml`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 fn main() -> ExitCode {
     // The shim of a task must not touch anything before it has its own session.
     if let Some(dir) = executors::become_shim() {

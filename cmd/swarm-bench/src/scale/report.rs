@@ -5,6 +5,10 @@ use serde::Serialize;
 /// Most that a cost may grow by when the size grows by ten.
 const GROWTH_MAX: f64 = 12.0;
 
+/// Most that a manager keeps so long after all was removed, as a multiple of what it had before.
+const MEMORY_AFTER_MAX: f64 = 1.5;
+pub(super) const REST_SECS: u64 = 60;
+
 /// Less processor time counts as this much: the kernel tells it in hundredths of a second.
 const CPU_SECS_MIN: f64 = 0.1;
 
@@ -38,6 +42,8 @@ pub(super) struct Run {
 /// All clusters, the smaller ones first.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
+    /// How long the managers rested after the last removal.
+    pub(super) rest_secs: u64,
     pub(super) tasks: Vec<Run>,
     pub(super) services: Vec<Run>,
 }
@@ -80,6 +86,15 @@ impl Report {
                 let size = run.size;
                 if run.elections > 0 {
                     faults.push(format!("the leader was unseated at {size} {unit}"));
+                }
+                let memory = run.managers_after_mib.iter().zip(&run.managers_before_mib);
+                let kept = memory
+                    .map(|(after, before)| after / before)
+                    .fold(0.0, f64::max);
+                if kept > MEMORY_AFTER_MAX && self.rest_secs >= REST_SECS {
+                    faults.push(format!(
+                        "a manager keeps {kept:.2} times its memory after {size} {unit}"
+                    ));
                 }
                 for (index, Cost { command, .. }) in run.costs.iter().enumerate() {
                     let grown = growth(runs, at, index).into_iter().flatten();
@@ -139,7 +154,7 @@ mod tests {
         };
         let report = Report {
             tasks: runs.iter().map(run).collect(),
-            services: Vec::new(),
+            ..Report::default()
         };
         report.faults()
     }
@@ -152,6 +167,28 @@ mod tests {
             faults(&[(100, 1.0), (200, 2.0), (400, 8.0)], 0),
             ["service rm: the client's CPU grows by 100.0 towards 400 tasks"]
         );
+    }
+
+    #[test]
+    fn memory_that_stays_fails_once_the_managers_have_rested() {
+        let faults = |rest_secs, after| {
+            let run = Run {
+                size: 100,
+                managers_before_mib: vec![30.0, 20.0],
+                managers_after_mib: vec![40.0, after],
+                ..Run::default()
+            };
+            let (tasks, services) = (vec![run], Vec::new());
+            let report = Report {
+                rest_secs,
+                tasks,
+                services,
+            };
+            report.faults()
+        };
+        let kept = "a manager keeps 2.00 times its memory after 100 tasks";
+        assert_eq!(faults(60, 40.0), [kept]);
+        assert!(faults(60, 30.0).is_empty() && faults(5, 40.0).is_empty());
     }
 
     #[test]

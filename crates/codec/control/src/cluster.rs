@@ -122,3 +122,16 @@ fn check_supported(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
 fn unsupported(field: &str, what: &str) -> ControlError {
     ControlError::Unsupported(format!("{field}: {what} is not offered by this version"))
 }
+
+/// How many objects the tables hold.
+pub fn counts(state: &State) -> wire::swarm::v1::StoreCounts {
+    wire::swarm::v1::StoreCounts {
+        nodes: state.nodes().len() as u64,
+        services: state.services().len() as u64,
+        tasks: state.tasks().len() as u64,
+        networks: state.networks().len() as u64,
+        secrets: state.secrets().len() as u64,
+        configs: state.configs().len() as u64,
+        volumes: state.volumes().len() as u64,
+    }
+}

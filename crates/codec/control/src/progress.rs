@@ -2,38 +2,125 @@
 //!
 //! A pure function of the tables; it never waits and never guesses.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod tally;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orchestrator::Judge;
-use store::State;
+use store::{Change, State};
 use types::node::{Availability, Membership};
 use types::service::{UpdateState, UpdateStatus};
-use types::task::RestartCondition;
-use types::{Node, NodeState, Service, ServiceMode, SlotKey, Task, TaskState, defaults};
+use types::{Node, NodeState, Service, ServiceId, ServiceMode, SlotKey, Task, TaskState, defaults};
 use wire::{api, swarm::v1 as pb};
 
-use crate::service::Counts;
+use tally::{Sign, Slot, Tally};
 
 /// Rows sent when the client does not say how many it wants.
 const ROWS_DEFAULT: usize = 50;
 
-/// The progress of a service, or its removal.
-pub fn of(state: &State, id: types::ServiceId, rows_max: usize) -> pb::ServiceProgress {
-    let version = Some(api::Version {
-        index: state.version(),
-    });
-    let Some(service) = state.services().get(id) else {
-        return pb::ServiceProgress {
-            service_id: id.to_string(),
-            phase: pb::service_progress::Phase::Removed.into(),
-            failure: "the service was removed".into(),
-            version,
-            ..Default::default()
+/// Follows a service through the changes of the tables.
+#[derive(Debug)]
+pub struct Progress {
+    id: ServiceId,
+    /// Its tasks, and the tables in which they were counted. `None` if all are to be counted anew.
+    counted: Option<(Tally, Arc<State>)>,
+    /// Slots that have changed since.
+    changed: BTreeSet<SlotKey>,
+    has_news: bool,
+}
+
+impl Progress {
+    /// Nothing is counted yet.
+    pub fn new(id: ServiceId) -> Self {
+        Self {
+            id,
+            counted: None,
+            changed: BTreeSet::new(),
+            has_news: true,
+        }
+    }
+
+    /// Notes what is to be counted again.
+    pub fn observe(&mut self, change: &Change) {
+        match change {
+            Change::Task(diff) if diff.latest().service_id == Some(self.id) => {
+                let both = diff.old.iter().chain(&diff.new);
+                self.changed.extend(both.map(|task| SlotKey::of(task)));
+                self.has_news = true;
+            }
+            Change::Service(diff) if diff.latest().id == self.id => *self = Self::new(self.id),
+            // Tasks are judged by them.
+            Change::Node(_) | Change::Cluster(_) => self.counted = None,
+            _ => {}
+        }
+    }
+
+    /// Whether the service or its tasks have changed since the last message.
+    pub fn has_news(&self) -> bool {
+        self.has_news
+    }
+
+    /// Whether the next message takes a look at every task of the service.
+    pub fn counts_anew(&self) -> bool {
+        self.counted.is_none()
+    }
+
+    /// Lets go of older tables where these, all of whose changes were observed, serve as well.
+    pub fn keep_up(&mut self, state: &Arc<State>) {
+        if let Some((_, counted)) = self.counted.as_mut().filter(|_| self.changed.is_empty()) {
+            *counted = state.clone();
+        }
+    }
+
+    /// The progress of the service, or its removal, in tables all of whose changes were observed.
+    pub fn message(&mut self, state: &Arc<State>, rows_max: usize) -> pb::ServiceProgress {
+        self.has_news = false;
+        let Some(service) = state.services().get(self.id) else {
+            return pb::ServiceProgress {
+                service_id: self.id.to_string(),
+                phase: pb::service_progress::Phase::Removed.into(),
+                failure: "the service was removed".into(),
+                version: Some(version(state)),
+                ..Default::default()
+            };
         };
-    };
-    let rows = Rows::new(state, service);
-    let phase = phase(service, &rows);
+        let tally = self.count(state, service);
+        let (tally, _) = self.counted.insert((tally, state.clone()));
+        message(&Rows::new(state, service, tally), rows_max)
+    }
+
+    fn count(&mut self, state: &State, service: &Arc<Service>) -> Tally {
+        let changed = std::mem::take(&mut self.changed);
+        let Some((mut tally, before)) = self.counted.take() else {
+            let (mut tally, all) = (Tally::default(), state.tasks().of_service(self.id));
+            tally.count(Sign::Plus, (state, service), all.collect());
+            return tally;
+        };
+        for (sign, state) in [(Sign::Minus, &*before), (Sign::Plus, state)] {
+            let tasks = changed.iter().flat_map(|key| records(state, service, *key));
+            tally.count(sign, (state, service), tasks.collect());
+        }
+        tally
+    }
+}
+
+fn records<'a>(state: &'a State, service: &Service, key: SlotKey) -> Vec<&'a Arc<Task>> {
+    let mut records = orchestrator::records(state, service.id, key);
+    // All tasks of a global service have one number.
+    records.retain(|task| SlotKey::of(task) == key);
+    records
+}
+
+fn version(state: &State) -> api::Version {
+    api::Version {
+        index: state.version(),
+    }
+}
+
+fn message(rows: &Rows<'_>, rows_max: usize) -> pb::ServiceProgress {
+    let (state, service, tally) = (rows.state, rows.service, rows.tally);
+    let phase = phase(service, rows);
     let origin = service
         .update_status
         .as_ref()
@@ -44,26 +131,21 @@ pub fn of(state: &State, id: types::ServiceId, rows_max: usize) -> pb::ServicePr
         rows_max
     };
     pb::ServiceProgress {
-        service_id: id.to_string(),
+        service_id: service.id.to_string(),
         service_name: service.spec.annotations.name.clone(),
         phase: phase.into(),
         converged: phase == pb::service_progress::Phase::Converged,
-        failure: failure(service, phase, &rows),
+        failure: failure(service, phase, rows),
         blocked_by: rows.blocked_by(),
         tasks_desired: rows.desired,
-        tasks_running: rows.running,
-        tasks_completed: rows.completed,
-        tasks_failed: rows.failed,
-        tasks_up_to_date: rows.up_to_date,
-        truncated: rows.live.len() > limit,
-        tasks: rows
-            .live
-            .iter()
-            .take(limit)
-            .map(|task| rows.row(state, task))
-            .collect(),
+        tasks_running: tally.running,
+        tasks_completed: tally.completed,
+        tasks_failed: tally.failed,
+        tasks_up_to_date: tally.up_to_date,
+        truncated: tally.live.len() > limit,
+        tasks: rows.first(limit),
         update_status: service.update_status.as_ref().map(Into::into),
-        version,
+        version: Some(version(state)),
         spec_version: Some(api::Version {
             index: service.spec_version,
         }),
@@ -116,141 +198,67 @@ fn failure(service: &Service, phase: pb::service_progress::Phase, rows: &Rows<'_
     }
 }
 
-/// Tasks of a slot that failed with the present spec.
-#[derive(Default)]
-struct Failures<'a> {
-    count: u32,
-    last: Option<&'a Task>,
-}
-
-/// The tasks of a service, sorted by what a user wants to see first.
+/// What a tally means for its service.
 struct Rows<'a> {
-    service: &'a Service,
-    judge: Judge<'a>,
-    live: Vec<&'a Task>,
-    /// What failed in each slot and is still on record.
-    failures: BTreeMap<SlotKey, Failures<'a>>,
+    state: &'a State,
+    service: &'a Arc<Service>,
+    tally: &'a Tally,
+    live: u64,
     desired: u64,
-    running: u64,
-    completed: u64,
-    failed: u64,
-    up_to_date: u64,
-    /// Tasks that run and that no update is going to replace.
-    settled: u64,
-    /// Tasks that have ended and were not dealt with yet: they may be replaced at once.
-    undecided: u64,
-    /// Slots that stay empty because their last task did what it had to. Not those of jobs.
+    /// As in the tally, but none while the service has as many tasks as it wants.
     finished: u64,
-    /// The last tasks of slots that stay empty for lack of attempts.
-    given_up: Vec<&'a Arc<Task>>,
+    given_up: u64,
 }
 
 impl<'a> Rows<'a> {
-    fn new(state: &'a State, service: &'a Arc<Service>) -> Self {
-        let counts = Counts::of(state, service);
-        let tasks: Vec<_> = state.tasks().of_service(service.id).collect();
-        let mut rows = Self {
-            service,
-            judge: Judge::new(state, service, &tasks),
-            live: Vec::new(),
-            failures: BTreeMap::new(),
-            desired: counts.desired,
-            running: 0,
-            completed: counts.completed,
-            failed: 0,
-            up_to_date: 0,
-            settled: 0,
-            undecided: 0,
-            finished: 0,
-            given_up: Vec::new(),
-        };
-        let is_global = service.spec.mode.is_global();
-        if is_global {
-            let placed = state.nodes().iter().filter(|n| takes_global(n, service));
-            rows.desired = rows.desired.max(placed.count() as u64);
-        }
-        if let ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } = service.spec.mode
-        {
-            rows.desired = total_completions;
-        }
-        let iteration = service.job_status.map(|j| j.iteration);
-        for &task in &tasks {
-            if !service.spec.mode.is_job() || task.job_iteration == iteration {
-                rows.count(task);
+    fn new(state: &'a State, service: &'a Arc<Service>, tally: &'a Tally) -> Self {
+        let desired = match service.spec.mode {
+            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::ReplicatedJob {
+                total_completions, ..
+            } => total_completions,
+            ServiceMode::Global | ServiceMode::GlobalJob => {
+                let placed = state.nodes().iter().filter(|n| takes_global(n, service));
+                tally.wanted.max(placed.count() as u64)
             }
-        }
-        if is_global || (rows.live.len() as u64) < rows.desired {
-            rows.count_ends(&tasks);
-        }
+        };
+        let (live, is_global) = (tally.live.len() as u64, service.spec.mode.is_global());
+        let (finished, given_up) = match is_global || live < desired {
+            true => (tally.finished, tally.given_up.len() as u64),
+            false => (0, 0),
+        };
+        let mut rows = Self {
+            state,
+            service,
+            tally,
+            live,
+            desired,
+            finished,
+            given_up,
+        };
         if is_global {
             // A node that does not answer at present may have had its task.
             rows.desired = rows.desired.max(rows.taken());
         }
-        rows.live
-            .sort_by_key(|t| (t.status.state == TaskState::Running, t.slot, t.id));
         rows
     }
 
-    fn count(&mut self, task: &'a Task) {
-        let ended = task.status.state.is_terminal();
-        self.undecided += u64::from(ended && task.desired_state <= TaskState::Complete);
-        if task.desired_state <= TaskState::Complete && !task.status.state.is_terminal() {
-            self.live.push(task);
-            let running = task.status.state == TaskState::Running;
-            self.running += u64::from(running);
-            self.up_to_date += u64::from(running && !self.judge.is_outdated(task));
-            self.settled += u64::from(running && !self.judge.awaits_update(task));
-        } else if task.status.has_failed() && Self::ran_present_spec(self.service, task) {
-            self.failed += 1;
-            self.failures
-                .entry(SlotKey::of(task))
-                .or_default()
-                .add(task);
-        }
-    }
-
-    /// Counts the slots that stay empty. Few have to be looked at: where something lives, or a job
-    /// has a completion, nothing was given up.
-    fn count_ends(&mut self, tasks: &[&Arc<Task>]) {
-        let is_job = self.service.spec.mode.is_job();
-        let counted = |t: &Task| is_job && t.status.has_finished();
-        let ended = tasks.iter().filter(|t| !t.is_runnable() && !counted(t));
-        let mut slots: BTreeSet<SlotKey> = ended.map(|t| SlotKey::of(t)).collect();
-        for task in &self.live {
-            slots.remove(&SlotKey::of(task));
-        }
-        let slots = slots.into_iter();
-        let last = slots.filter_map(|slot| self.judge.last_of_ended(slot));
-        let (finished, given_up): (Vec<&Arc<Task>>, Vec<_>) = last.partition(|t| is_finished(t));
-        self.finished = finished.len() as u64;
-        self.given_up = given_up;
-    }
-
-    /// Whether a task that ended was made from what the service asks for now. A change of the
-    /// number of replicas makes a new spec version and leaves tasks as they are.
-    fn ran_present_spec(service: &Service, task: &Task) -> bool {
-        task.spec_version == Some(service.spec_version)
-            || task.service_spec.task == service.spec.task
-    }
-
     fn is_done(&self, service: &Service) -> bool {
+        let tally = self.tally;
         let scheduled = orchestrator::runs_only_when_due(service);
-        if scheduled && self.live.is_empty() && self.undecided == 0 && self.failed == 0 {
+        if scheduled && self.live == 0 && tally.undecided == 0 && tally.failed == 0 {
             // Nobody waits for the next time that it is due.
             return true;
         }
         match service.spec.mode {
             ServiceMode::ReplicatedJob {
                 total_completions, ..
-            } => self.completed >= total_completions,
+            } => tally.completed >= total_completions,
             ServiceMode::GlobalJob => {
-                self.live.is_empty() && self.given_up.is_empty() && self.completed >= self.desired
+                self.live == 0 && self.given_up == 0 && tally.completed >= self.desired
             }
             ServiceMode::Replicated { .. } | ServiceMode::Global => {
-                let live = self.live.len() as u64;
-                self.settled == live && live + self.finished == self.desired
+                tally.settled == self.live && self.live + self.finished == self.desired
             }
         }
     }
@@ -258,21 +266,19 @@ impl<'a> Rows<'a> {
     /// The restart policy has given up slots, and nothing is on its way in the others.
     fn cannot_finish(&self, service: &Service) -> bool {
         let is_job = service.spec.mode.is_job();
-        let settled = if is_job { 0 } else { self.settled };
-        let is_settled = self.live.len() as u64 == settled;
-        is_settled && !self.given_up.is_empty() && self.taken() == self.desired
+        let settled = if is_job { 0 } else { self.tally.settled };
+        self.live == settled && self.given_up > 0 && self.taken() == self.desired
     }
 
     /// Slots that have a task, or had one that nothing follows.
     fn taken(&self) -> u64 {
-        let (live, given_up) = (self.live.len() as u64, self.given_up.len() as u64);
-        live + self.completed + self.finished + given_up
+        self.live + self.tally.completed + self.finished + self.given_up
     }
 
     fn why_given_up(&self) -> String {
-        let (count, desired) = (self.given_up.len(), self.desired);
+        let (count, desired) = (self.given_up, self.desired);
         let what = format!("{count} of {desired} tasks ended and may not be tried again");
-        let mut reasons = self.given_up.iter().map(|t| &*t.status.err);
+        let mut reasons = self.tally.given_up.values().map(|t| &*t.status.err);
         match reasons.find(|err| !err.is_empty()) {
             Some(why) => format!("{what}: {why}"),
             None => what,
@@ -280,23 +286,25 @@ impl<'a> Rows<'a> {
     }
 
     fn blocked_by(&self) -> String {
-        let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
-        for task in self
-            .live
-            .iter()
-            .filter(|t| t.status.state != TaskState::Running)
-        {
-            let reason = self.reason(task);
-            if !reason.is_empty() {
-                *reasons.entry(reason).or_default() += 1;
-            }
-        }
-        let most = reasons.into_iter().max_by_key(|(_, count)| *count);
-        most.map(|(reason, _)| reason).unwrap_or_default()
+        let most = self.tally.reasons.iter().max_by_key(|(_, count)| **count);
+        most.map(|(reason, _)| reason.clone()).unwrap_or_default()
     }
 
-    fn row(&self, state: &State, task: &Task) -> pb::TaskProgress {
-        let node = task.node_id.and_then(|id| state.nodes().get(id));
+    /// The tasks that a user wants to see first.
+    fn first(&self, limit: usize) -> Vec<pb::TaskProgress> {
+        let first = self.tally.live.iter().take(limit);
+        let first = first.filter_map(|(_, _, id)| self.state.tasks().get(*id));
+        let first: Vec<_> = first.collect();
+        let judge = Judge::new(self.state, self.service, &first);
+        first.iter().map(|task| self.row(&judge, task)).collect()
+    }
+
+    fn row(&self, judge: &Judge<'_>, task: &Task) -> pb::TaskProgress {
+        let node = task.node_id.and_then(|id| self.state.nodes().get(id));
+        let slot = Slot {
+            service: self.service,
+            records: &records(self.state, self.service, SlotKey::of(task)),
+        };
         pb::TaskProgress {
             task_id: task.id.to_string(),
             slot: task.slot,
@@ -304,50 +312,14 @@ impl<'a> Rows<'a> {
             node_hostname: node.map(|n| n.hostname().to_owned()).unwrap_or_default(),
             state: task.status.state.number(),
             desired_state: task.desired_state.number(),
-            blocked_by: self.reason(task),
+            blocked_by: slot.reason(task),
             err: task.status.err.to_string(),
             reason: wire::reason::number(task.status.reason()),
             since_ns: i64::try_from(task.status.timestamp.0).unwrap_or(i64::MAX),
-            up_to_date: !self.judge.is_outdated(task),
-            restarts: self.failures.get(&SlotKey::of(task)).map_or(0, |f| f.count),
+            up_to_date: !judge.is_outdated(task),
+            restarts: u32::try_from(slot.failures().count()).unwrap_or(u32::MAX),
         }
     }
-
-    /// Why a task is not further. Where the one before it failed, that is what the user has to
-    /// know: the task itself only waits for its turn to fail again.
-    fn reason(&self, task: &Task) -> String {
-        let failed = self.failures.get(&SlotKey::of(task)).and_then(|f| f.last);
-        match failed {
-            Some(failed)
-                if task.status.err.is_empty() && task.status.state != TaskState::Running =>
-            {
-                let why = match failed.status.err.as_ref() {
-                    "" => failed.status.message.as_ref(),
-                    err => err,
-                };
-                format!("trying again after a failure: {why}")
-            }
-            _ => reason(task),
-        }
-    }
-}
-
-impl<'a> Failures<'a> {
-    fn add(&mut self, task: &'a Task) {
-        self.count += 1;
-        let newer = |last: &Task| last.status.timestamp < task.status.timestamp;
-        if self.last.is_none_or(newer) {
-            self.last = Some(task);
-        }
-    }
-}
-
-/// Whether a task that nothing follows did what it had to. One that is to be restarted whatever
-/// happens never has: its attempts are used up.
-fn is_finished(task: &Task) -> bool {
-    let restart = task.spec().restart.as_ref();
-    let may_end = restart.is_some_and(|r| r.condition != RestartCondition::Any);
-    may_end && task.status.has_finished()
 }
 
 /// Whether a service with one task on every node puts one on this node, as far as its record says:
@@ -376,15 +348,20 @@ pub fn reason(task: &Task) -> String {
 
 #[cfg(test)]
 mod tests {
-    use store::Object;
+    use store::{Action, Draft, Key, Object, Step};
     use types::container::PullOptions;
+    use types::entropy::SeededEntropy;
     use types::service::{EndpointSpec, JobStatus, PortConfig};
-    use types::task::{Placement, RestartPolicy};
-    use types::{NodeId, NodeSpec, ServiceSpec, Timestamp};
+    use types::task::{Placement, RestartCondition, RestartPolicy};
+    use types::{Entropy, NodeId, NodeSpec, ServiceSpec, Timestamp};
     use wire::swarm::v1::service_progress::Phase;
 
     use super::*;
     use crate::testing::tables;
+
+    fn of(state: &State, id: ServiceId, rows_max: usize) -> pb::ServiceProgress {
+        Progress::new(id).message(&Arc::new(state.clone()), rows_max)
+    }
 
     fn task(state: TaskState, desired: TaskState, err: &str) -> Task {
         let mut task = executor::testing::task("web", |_| {});
@@ -464,6 +441,80 @@ mod tests {
             total_completions: 1,
         };
         service.job_status = Some(types::service::JobStatus::default());
+    }
+
+    /// A task is made, changed or removed in one of four slots, or the first node is paused or not.
+    fn any_change(state: &State, service: &Service, entropy: &mut SeededEntropy) -> Action {
+        use TaskState::{Assigned, Complete, Failed, Ready, Running, Shutdown};
+        let mut draw = |bound: usize| entropy.below(bound as u64) as usize;
+        let (id, slot) = (draw(12) as u128 + 1, draw(4) as u64 + 1);
+        if draw(20) == 0 {
+            let mut node = Node::clone(state.nodes().iter().next().unwrap());
+            node.spec.availability = [Availability::Pause, Availability::Active][draw(2)];
+            return Action::Update(node.into());
+        }
+        let observed = [Assigned, Ready, Running, Running, Complete, Failed][draw(6)];
+        let desired = [Ready, Running, Running, Shutdown][draw(4)];
+        let mut new = task(observed, desired, ["", "", "no image", "no disk"][draw(4)]);
+        new.id = types::TaskId::from_u128(id).unwrap();
+        (new.service_id, new.service_spec) = (Some(service.id), service.spec.clone());
+        new.slot = if service.spec.mode.is_global() {
+            0
+        } else {
+            slot
+        };
+        new.node_id = NodeId::from_u128(slot.into());
+        new.job_iteration = service.spec.mode.is_job().then_some(0);
+        match state.tasks().get(new.id) {
+            None => Action::Create(new.into()),
+            Some(old) if draw(3) == 0 => Action::Remove(Key::Task(old.id)),
+            Some(old) => {
+                new.meta = old.meta;
+                Action::Update(new.into())
+            }
+        }
+    }
+
+    #[test]
+    fn following_the_changes_gives_what_counting_anew_does() {
+        let job = ServiceMode::ReplicatedJob {
+            max_concurrent: 4,
+            total_completions: 4,
+        };
+        let replicated = ServiceMode::Replicated { replicas: 4 };
+        for mode in [replicated, job, ServiceMode::Global, ServiceMode::GlobalJob] {
+            let model = executor::testing::task("web", |_| {});
+            let mut spec = ServiceSpec::clone(&model.service_spec);
+            spec.mode = mode;
+            spec.task.restart = Some(RestartPolicy {
+                condition: RestartCondition::None,
+                ..RestartPolicy::default()
+            });
+            let mut service = Service::new(model.service_id.unwrap(), spec);
+            service.spec_version = 1;
+            service.job_status = mode.is_job().then(JobStatus::default);
+            let node = |n| Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default()).into();
+            let objects = (1..=4).map(node).chain([service.clone().into()]);
+            let mut state = Arc::new(tables(Timestamp::ZERO, objects));
+            let (mut progress, mut entropy) = (Progress::new(service.id), SeededEntropy::new(1));
+            let mut followed = 0;
+            for _ in 0..600 {
+                let mut draft = Draft::new(&state, Timestamp::ZERO);
+                let change = any_change(&state, &service, &mut entropy);
+                draft.add(Step::unguarded(change)).unwrap();
+                let (_, commit, next) = draft.finish();
+                state = Arc::new(next);
+                commit.changes.iter().for_each(|c| progress.observe(c));
+                progress.keep_up(&state);
+                if entropy.below(2) == 0 {
+                    followed += u32::from(!progress.counts_anew());
+                    let mut anew = Progress::new(service.id);
+                    assert_eq!(progress.message(&state, 3), anew.message(&state, 3));
+                    assert_eq!(progress.counted, anew.counted);
+                }
+            }
+            assert!(followed > 200, "{followed}");
+        }
     }
 
     #[test]

@@ -64,6 +64,15 @@ impl MemLog {
         Some(crate::LogPosition { term, index })
     }
 
+    pub(crate) fn entries_within(&self, index: u64, bytes: u64) -> u64 {
+        let upto = index.saturating_sub(self.base.0) as usize;
+        let sums = self.entries.iter().take(upto).rev().scan(0, |sum, entry| {
+            *sum += convert::entry_bytes(entry);
+            Some(*sum)
+        });
+        sums.take_while(|sum| *sum <= bytes).count() as u64
+    }
+
     pub(crate) fn snapshot_index(&self) -> u64 {
         self.snapshot.as_ref().map_or(0, |s| s.index)
     }
@@ -112,6 +121,7 @@ impl MemLog {
                 .term_of(base)
                 .expect("a snapshot covers entries that were applied");
             self.entries.drain(..(base - self.base.0) as usize);
+            self.entries.shrink_to(2 * self.entries.len());
             self.base = (base, term);
         }
         self.snapshot = Some(snapshot);

@@ -216,6 +216,11 @@ impl Consensus {
         self.raw.store().first()
     }
 
+    /// How many entries, from `index` backwards, take no more than `bytes` in memory.
+    pub fn entries_within(&self, index: u64, bytes: u64) -> u64 {
+        self.raw.store().entries_within(index, bytes)
+    }
+
     /// Last index of the log, durable or not.
     pub fn last_index(&self) -> u64 {
         self.raw.raft.raft_log.last_index()

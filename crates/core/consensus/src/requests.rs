@@ -12,6 +12,8 @@ use crate::types::{ProposalId, ReadId, ReadReady, Rejected, RequestId};
 pub(crate) struct Requests {
     /// By index: term and name.
     proposals: BTreeMap<u64, (u64, ProposalId)>,
+    /// The term that this member led when they were last looked through.
+    led: Option<u64>,
     /// Reads for which the quorum was not asked yet.
     unasked: Vec<ReadId>,
     /// The question that is out, and its reads.
@@ -45,7 +47,8 @@ impl Requests {
 
     /// Gives up on proposals of terms other than the one this member leads.
     pub(crate) fn forget_proposals(&mut self, leads: Option<u64>) -> Vec<ProposalId> {
-        if self.proposals.is_empty() {
+        let leads_on = std::mem::replace(&mut self.led, leads) == leads && leads.is_some();
+        if leads_on || self.proposals.is_empty() {
             return Vec::new();
         }
         let lost = |term: u64| Some(term) != leads;

@@ -2,12 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use store::{Guard, Plan, Step};
+use store::{Action, Guard, Plan, Step};
 use types::{NodeId, ServiceId, TaskId};
 
 /// Most actions in one plan (give or take one step). A new task is about 60 bytes in the log, so
 /// a full plan stays well under a MiB and is applied within milliseconds.
 pub const ACTIONS_PER_PLAN_MAX: usize = 5_000;
+
+/// From so many new tasks on, those of a plan get neighbouring ids.
+const NEIGHBOURS_MIN: usize = 256;
+
+/// The bits that such ids share: their first two characters, give or take.
+const NEIGHBOURS_MASK: u128 = !(u128::MAX >> 11);
 
 /// A plan under construction with the actions it may still take.
 #[derive(Debug)]
@@ -44,8 +50,32 @@ impl Budget {
     }
 
     /// The plan.
-    pub(crate) fn into_plan(self) -> Plan {
+    pub(crate) fn into_plan(mut self) -> Plan {
+        let actions = self.plan.steps.iter_mut().flat_map(|s| &mut s.actions);
+        gather_ids(actions.filter_map(|action| match action {
+            Action::NewTask(new) => Some(&mut new.id),
+            _ => None,
+        }));
         self.plan
+    }
+}
+
+/// Makes the random ids of a plan's new tasks neighbours, in their order, if they are many.
+///
+/// Tables are trees by id, and tasks that are made together are placed, reported, counted and
+/// removed together. With scattered ids each of them costs a way down the tree that no cache holds.
+pub fn gather_ids<'a>(ids: impl IntoIterator<Item = &'a mut TaskId>) {
+    let ids: Vec<_> = ids.into_iter().collect();
+    if ids.len() < NEIGHBOURS_MIN {
+        return;
+    }
+    let shared = ids[0].get() & NEIGHBOURS_MASK;
+    let near = |id: &&mut TaskId| TaskId::from_u128(shared | (id.get() & !NEIGHBOURS_MASK));
+    let mut gathered: Vec<_> = ids.iter().filter_map(near).collect();
+    gathered.sort_unstable();
+    debug_assert_eq!(gathered.len(), ids.len(), "an id has its top bit");
+    for (id, gathered) in ids.into_iter().zip(gathered) {
+        *id = gathered;
     }
 }
 
@@ -72,5 +102,47 @@ impl Guarded {
             };
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::NewTask;
+    use types::TaskState;
+    use types::entropy::SeededEntropy;
+
+    use super::*;
+
+    /// The ids of so many new tasks, as `service ps` shortens them.
+    fn short_ids(count: u64) -> Vec<String> {
+        let (mut budget, mut entropy) = (Budget::new(), SeededEntropy::new(1));
+        for slot in 1..=count {
+            budget.push(Step::unguarded(Action::NewTask(NewTask {
+                id: TaskId::random(&mut entropy),
+                service: ServiceId::MIN,
+                spec_version: 1,
+                slot,
+                node: None,
+                desired_state: TaskState::Running,
+                job_iteration: None,
+            })));
+        }
+        let id = |step: Step| match &step.actions[0] {
+            Action::NewTask(new) => format!("{:.12}", new.id),
+            other => panic!("{other:?}"),
+        };
+        budget.into_plan().steps.into_iter().map(id).collect()
+    }
+
+    #[test]
+    fn many_new_tasks_get_neighbouring_ids_that_still_tell_them_apart_and_few_do_not() {
+        let beginnings = |ids: &[String]| {
+            let all: BTreeSet<_> = ids.iter().map(|id| &id[..2]).collect();
+            all.len()
+        };
+        let many = short_ids(5_000);
+        assert!(many.is_sorted_by(|a, b| a < b));
+        assert!(beginnings(&many) <= 2);
+        assert!(beginnings(&short_ids(100)) > 50);
     }
 }

@@ -41,7 +41,7 @@ mod update_number;
 #[cfg(test)]
 mod tests;
 
-pub use budget::ACTIONS_PER_PLAN_MAX;
+pub use budget::{ACTIONS_PER_PLAN_MAX, gather_ids};
 pub use enforcer::Enforcer;
 pub use judge::Judge;
 pub use orchestrator::Orchestrator;
@@ -49,5 +49,6 @@ pub use reaper::Reaper;
 pub use rebalance::{REQUEST_IDLE_MAX, Rebalancer};
 pub use restart::delayed_until;
 pub use schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
+pub use slot::records;
 pub use spec_change::revise;
 pub use update::{PLACED_DEADLINE, UNPLACED_DEADLINE};

@@ -134,7 +134,7 @@ pub(crate) fn iteration(service: &Service) -> Option<u64> {
 }
 
 /// Every record of a slot, in no particular order.
-pub(crate) fn records(view: &State, service: ServiceId, key: SlotKey) -> Vec<&Arc<Task>> {
+pub fn records(view: &State, service: ServiceId, key: SlotKey) -> Vec<&Arc<Task>> {
     match key {
         SlotKey::Number(number) => view.tasks().of_slot(service, number).collect(),
         SlotKey::Node(node) => view.tasks().of_service_on_node(service, node),

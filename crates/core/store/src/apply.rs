@@ -25,30 +25,36 @@ impl State {
     /// about to propose this refuses the transaction. On a manager that applies a committed
     /// entry it means that managers have diverged, and the manager must stop.
     pub fn apply(&mut self, tx: &Transaction) -> Result<Commit, ApplyError> {
+        let (next, commit) = self.clone().applied(tx)?;
+        *self = next;
+        Ok(commit)
+    }
+
+    /// The same for whoever has no use for the state after an error. What it shares with no other
+    /// is changed in place, so a run of transactions copies each part of a table once at most.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    pub fn applied(mut self, tx: &Transaction) -> Result<(Self, Commit), ApplyError> {
         if tx.version != self.version + 1 {
             return Err(ApplyError::OutOfOrder {
                 have: self.version,
                 given: tx.version,
             });
         }
-        let mut next = self.clone();
-        next.version = tx.version;
-        next.time = next.time.max(tx.at);
-        let mut step = Applying {
-            state: &mut next,
-            at: tx.at,
-            changes: Vec::new(),
-        };
+        self.version = tx.version;
+        self.time = self.time.max(tx.at);
+        let changes = Vec::with_capacity(tx.actions.len());
+        let mut step = Applying::after(&mut self, tx.at, changes);
         for action in &tx.actions {
             step.run(action)?;
         }
-        let changes = step.changes;
-        *self = next;
-        Ok(Commit {
+        let commit = Commit {
             version: tx.version,
             at: tx.at,
-            changes,
-        })
+            changes: step.changes,
+        };
+        Ok((self, commit))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use smol_str::{SmolStr, StrExt};
 use types::Meta;
 use types::id::ID_LEN;
 
@@ -13,7 +14,8 @@ use crate::record::Record;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Table<T: Record> {
     rows: OrdMap<T::Id, Arc<T>>,
-    names: OrdSet<(String, T::Id)>,
+    /// A change copies the names around its own, which takes no allocation for these.
+    names: OrdSet<(SmolStr, T::Id)>,
 }
 
 impl<T: Record> Default for Table<T> {
@@ -60,7 +62,7 @@ impl<T: Record> Table<T> {
 
     /// Objects of exactly this name, regardless of case; at most one where names are unique.
     pub fn by_name(&self, name: &str) -> impl Iterator<Item = &Arc<T>> {
-        let key = name.to_lowercase();
+        let key = fold(name);
         self.names_from(key.clone())
             .take_while(move |(n, _)| **n == key)
             .map(|(_, row)| row)
@@ -68,9 +70,9 @@ impl<T: Record> Table<T> {
 
     /// Objects whose name begins so, regardless of case.
     pub fn by_name_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<T>> {
-        let key = prefix.to_lowercase();
+        let key = fold(prefix);
         self.names_from(key.clone())
-            .take_while(move |(n, _)| n.starts_with(&key))
+            .take_while(move |(n, _)| n.starts_with(key.as_str()))
             .map(|(_, row)| row)
     }
 
@@ -82,7 +84,7 @@ impl<T: Record> Table<T> {
             .flat_map(|(low, high)| self.rows.range(low..=high).map(|(_, row)| row))
     }
 
-    fn names_from(&self, key: String) -> impl Iterator<Item = (&String, &Arc<T>)> {
+    fn names_from(&self, key: SmolStr) -> impl Iterator<Item = (&SmolStr, &Arc<T>)> {
         let low = T::id_from_u128(1).map(|min| (key, min));
         low.into_iter()
             .flat_map(|low| self.names.range(low..))
@@ -188,15 +190,24 @@ impl<T: Record> Table<T> {
 
     fn index(&mut self, row: &T) {
         if !row.name().is_empty() {
-            self.names.insert((row.name().to_lowercase(), row.id()));
+            self.names.insert((fold(row.name()), row.id()));
         }
     }
 
     fn unindex(&mut self, row: &T) {
         if !row.name().is_empty() {
-            let before = self.names.remove(&(row.name().to_lowercase(), row.id()));
+            let before = self.names.remove(&(fold(row.name()), row.id()));
             debug_assert!(before.is_some(), "an object with a name is found by it");
         }
+    }
+}
+
+/// A name as it is compared.
+fn fold(name: &str) -> SmolStr {
+    match name.is_ascii() {
+        true => name.to_ascii_lowercase_smolstr(),
+        // Not letter by letter: the lower case of a sigma depends on its place.
+        false => name.to_lowercase().into(),
     }
 }
 

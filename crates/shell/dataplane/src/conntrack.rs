@@ -1,5 +1,5 @@
-//! Deletes entries of tasks that go from the kernel's connection tracking, over netlink. Numbers are
-//! those of `linux/netfilter/nfnetlink_conntrack.h`.
+//! Deletes entries of tasks that go from the kernel's connection tracking, over netlink. Numbers
+//! are those of `linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddrV4};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Change, Draft, State};
+use store::{Draft, State};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
@@ -22,7 +23,7 @@ use crate::survey::Report;
 use crate::{backup, level};
 use control::Member;
 use control::crud;
-use control::progress;
+use control::progress::Progress;
 use control::rebalance::{self, Asked};
 use control::recovery::has_quorum;
 use control::removal::Removal;
@@ -34,8 +35,8 @@ const QUEUE: usize = 4;
 /// Shortest time between two progress messages: people read no faster.
 const PROGRESS_PERIOD_MIN: Duration = Duration::from_millis(100);
 
-/// Progress takes a look at every task of the service. With this much more time for each, that is
-/// about a tenth of a processor, however large the service is.
+/// After a change of the service or of a node, progress takes a look at every task. With this much
+/// more time for each, that is about a tenth of a processor, however large the service is.
 const PROGRESS_PERIOD_PER_TASK: Duration = Duration::from_micros(10);
 
 /// Time between two messages about a removal, but for the last.
@@ -93,56 +94,46 @@ fn member(member: &Member, report: Report, state: &State, by_leader: bool) -> pb
     }
 }
 
-fn counts(state: &State) -> pb::StoreCounts {
-    pb::StoreCounts {
-        nodes: state.nodes().len() as u64,
-        services: state.services().len() as u64,
-        tasks: state.tasks().len() as u64,
-        networks: state.networks().len() as u64,
-        secrets: state.secrets().len() as u64,
-        configs: state.configs().len() as u64,
-        volumes: state.volumes().len() as u64,
-    }
-}
-
-/// Whether a change may change what is shown of a service.
-fn concerns(change: &Change, id: ServiceId) -> bool {
-    match change {
-        Change::Service(diff) => diff.latest().id == id,
-        Change::Task(diff) => diff.latest().service_id == Some(id),
-        _ => false,
-    }
-}
-
 async fn watch_service(
-    ledger: Arc<Ledger>,
-    mut cursor: Cursor,
-    request: (ServiceId, usize, bool),
+    (mut state, mut cursor): (Arc<State>, Cursor),
+    (id, rows, until_settled): (ServiceId, usize, bool),
     out: mpsc::Sender<Result<pb::ServiceProgress, Status>>,
 ) {
-    let (id, rows, until_settled) = request;
+    use pb::service_progress::Phase;
+    let mut progress = Progress::new(id);
     loop {
-        let state = ledger.state();
-        let tasks = state.tasks().len();
-        let progress = aside(tasks, move || progress::of(&state, id, rows));
-        let tasks = progress.tasks_desired.min(tasks as u64);
-        let pause = PROGRESS_PERIOD_PER_TASK * u32::try_from(tasks).unwrap_or(u32::MAX);
-        let phase = progress.phase();
-        if out.send(Ok(progress)).await.is_err() {
-            return;
-        }
-        use pb::service_progress::Phase;
+        let (tasks, counts_anew) = (state.tasks().len(), progress.counts_anew());
+        let message = aside(tasks, || progress.message(&state, rows));
+        let counted = message.tasks_desired.min(tasks as u64) * u64::from(counts_anew);
+        let pause = PROGRESS_PERIOD_PER_TASK * u32::try_from(counted).unwrap_or(u32::MAX);
+        let phase = message.phase();
         let settled = matches!(phase, Phase::Converged | Phase::Failed | Phase::Paused);
-        if phase == Phase::Removed || (settled && until_settled) {
+        let is_last = phase == Phase::Removed || (settled && until_settled);
+        if out.send(Ok(message)).await.is_err() || is_last {
             return;
         }
-        tokio::time::sleep(pause.max(PROGRESS_PERIOD_MIN)).await;
-        let goes_on = tokio::select! {
-            state = cursor.next_where(|c| concerns(c, id)) => state.is_some(),
-            () = out.closed() => false,
-        };
-        if !goes_on {
-            return;
+        let due = Instant::now() + pause.max(PROGRESS_PERIOD_MIN);
+        loop {
+            // The tables come with the first of their commits.
+            let is_abreast = cursor.seen() == state.version();
+            if is_abreast {
+                progress.keep_up(&state);
+            }
+            let news = tokio::select! {
+                biased;
+                () = out.closed() => return,
+                () = sleep_until(due), if is_abreast && progress.has_news() => break,
+                news = cursor.next() => news,
+            };
+            match news {
+                Some(FeedItem::Commits(commits, newest)) => {
+                    let changes = commits.iter().flat_map(|commit| &commit.changes);
+                    changes.for_each(|change| progress.observe(change));
+                    state = newest;
+                }
+                Some(FeedItem::Afresh(newest)) => (progress, state) = (Progress::new(id), newest),
+                None => return,
+            }
         }
     }
 }
@@ -159,7 +150,7 @@ async fn watch_removal(
         if out.send(Ok(progress)).await.is_err() || is_last {
             return;
         }
-        let due = tokio::time::Instant::now() + REMOVAL_PERIOD;
+        let due = Instant::now() + REMOVAL_PERIOD;
         while !removal.is_over()
             && let Ok(news) = tokio::time::timeout_at(due, cursor.next()).await
         {
@@ -217,7 +208,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
             disk,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             has_quorum: has_quorum(&members, self.node_id),
-            counts: Some(counts(&state)),
+            counts: Some(control::cluster::counts(&state)),
             tables_differ_since: self.ledger.differ_since().unwrap_or_default(),
             ..Default::default()
         }))
@@ -337,10 +328,9 @@ impl pb::cluster_server::Cluster for ClusterApi {
         let id = crud::find(state.services(), &request.service_id)
             .or_refuse()?
             .id;
-        let (_, cursor) = self.ledger.subscribe();
         let (out, stream) = mpsc::channel(QUEUE);
         let what = (id, request.tasks_max as usize, request.until_settled);
-        tokio::spawn(watch_service(self.ledger.clone(), cursor, what, out));
+        tokio::spawn(watch_service(self.ledger.subscribe(), what, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 

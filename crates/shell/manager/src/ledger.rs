@@ -18,12 +18,15 @@ use leadership::{
     Basis, CLOCK_PERIOD, Encode, FeedReader, HISTORY_CHANGES_MAX, Leading, Limits,
     TRANSACTION_BYTES_MAX,
 };
-use store::{Change, Commit, Draft, History, Plan, Resume, State, Transaction};
+use store::{Change, Commit, Commitment, Draft, History, Plan, Resume, State, Transaction};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::{self, Steady, Wall};
 use crate::quorum::BoxFuture;
+
+/// Readers hear of what is applied after so many changes at most: far fewer than a feed holds.
+const PUBLISHED_CHANGES_MAX: usize = 1_024;
 
 /// How a proposal ends. Dropping it does not take the proposal back.
 pub type Proposal = BoxFuture<'static, Result<(), ProposeFailure>>;
@@ -404,30 +407,42 @@ impl Ledger {
         }
     }
 
-    /// Applies a committed entry of `term`; `decode` reads its transaction, which the leader that
-    /// made it need not do.
+    /// Applies committed entries, each with its term and a way to read its transaction, which the
+    /// leader that made it need not do. Readers get them together.
     ///
     /// # Panics
-    /// If the entry does not follow from the tables: managers have diverged, and going on would
+    /// If an entry does not follow from the tables: managers have diverged, and going on would
     /// spread the damage.
-    pub fn apply(&self, term: u64, decode: impl FnOnce() -> Transaction) {
-        let expected = self.committed_version.borrow().wrapping_add(1);
-        let own = self
-            .leading()
-            .as_mut()
-            .and_then(|l| l.core.commit(term, expected));
-        match own {
-            Some(done) => self.publish(Arc::new(done.state), done.commit),
-            None => {
-                let mut state = State::clone(&self.state());
-                let tx = decode();
-                let commit = state
-                    .apply(&tx)
-                    .unwrap_or_else(|e| panic!("a committed entry cannot be applied: {e}"));
-                self.compare(&state, &tx);
-                self.publish(Arc::new(state), Arc::new(commit));
+    pub fn apply<D: FnOnce() -> Transaction>(&self, entries: impl IntoIterator<Item = (u64, D)>) {
+        let mut entries = entries.into_iter().peekable();
+        while entries.peek().is_some() {
+            let mut state = State::clone(&self.state());
+            let (mut commits, mut changes) = (Vec::new(), 0);
+            while changes < PUBLISHED_CHANGES_MAX
+                && let Some((term, decode)) = entries.next()
+            {
+                let done = self.after(state, term, decode);
+                changes += done.commit.changes.len();
+                commits.push(done.commit);
+                state = done.state;
             }
+            self.publish(Arc::new(state), commits);
         }
+    }
+
+    /// What comes of the entry that follows a state.
+    fn after(&self, state: State, term: u64, decode: impl FnOnce() -> Transaction) -> Commitment {
+        let commit = |l: &mut Timed| l.core.commit(term, state.version() + 1);
+        if let Some(own) = self.leading().as_mut().and_then(commit) {
+            return own;
+        }
+        let tx = decode();
+        let applied = state.applied(&tx);
+        let (state, commit) =
+            applied.unwrap_or_else(|e| panic!("a committed entry cannot be applied: {e}"));
+        self.compare(&state, &tx);
+        let commit = Arc::new(commit);
+        Commitment { state, commit }
     }
 
     /// Notes when the tables come to something else than where the transaction was made. That does
@@ -451,11 +466,12 @@ impl Ledger {
         Some(self.differ_since.load(Ordering::Relaxed)).filter(|version| *version > 0)
     }
 
-    fn publish(&self, state: Arc<State>, commit: Arc<Commit>) {
+    fn publish(&self, state: Arc<State>, commits: Vec<Arc<Commit>>) {
         let version = state.version();
         let mut feed = lock(&self.feed);
-        feed.push(commit);
-        self.committed.store(state);
+        commits.into_iter().for_each(|commit| feed.push(commit));
+        // Freed when the lock is.
+        let _before = self.committed.swap(state);
         // Told before the lock is free: whoever reads the feed then knows that this was in it, and
         // does not look for it again.
         self.committed_version.send_replace(version);

@@ -42,11 +42,16 @@ pub(crate) fn aside<R>(rows: usize, work: impl FnOnce() -> R) -> R {
 
 /// Takes the changes of mass removals out of the feed, for ever. In a quiet cluster nothing would
 /// push them out, and they keep objects alive that lie scattered over all the memory that was used.
-pub(crate) async fn shed_removals(ledger: Arc<Ledger>) {
+///
+/// When one is over, `compact` rids the log of the entries that made and removed those objects.
+pub(crate) async fn shed_removals<F: Future>(ledger: Arc<Ledger>, compact: impl Fn() -> F) {
     let mut limit = REMOVALS_MANY;
     loop {
         let is_due = ledger.feed().removals() > limit;
         let version = ledger.feed().version();
+        if !is_due && limit == REMOVALS_FEW {
+            compact().await;
+        }
         sleep(REMOVALS_KEPT).await;
         if is_due {
             ledger.feed().forget(version);

@@ -34,16 +34,15 @@ impl StateMachine for Machine {
     /// If an entry cannot be read or does not follow from the tables: it was made by a newer
     /// program, or managers have diverged. Either way this manager must not go on.
     fn apply(&mut self, committed: &[Applied]) {
-        for entry in committed {
-            self.ledger.apply(entry.term, || {
-                decode_transaction(&entry.data).unwrap_or_else(|e| {
-                    panic!(
-                        "log entry {} cannot be applied by this program: {e}",
-                        entry.index
-                    )
-                })
-            });
-        }
+        let read = |entry: &Applied| {
+            let index = entry.index;
+            decode_transaction(&entry.data).unwrap_or_else(|e| {
+                panic!("log entry {index} cannot be applied by this program: {e}")
+            })
+        };
+        let entries = committed.iter();
+        self.ledger
+            .apply(entries.map(|entry| (entry.term, move || read(entry))));
     }
 
     fn membership(&mut self, membership: &Arc<Membership>) {

@@ -416,7 +416,8 @@ impl Manager {
         let (changed, standings) = watch::channel(0);
         let standing = follow_standings(ledger.clone(), changed, stop.clone());
         let retain = follow_retention(ledger.clone(), handle.clone(), stop.clone());
-        let shed = crate::load::shed_removals(ledger.clone());
+        let replica = handle.clone();
+        let shed = crate::load::shed_removals(ledger.clone(), move || replica.snapshot());
         let shed = stop.clone().run_until_cancelled_owned(shed);
         let tasks = vec![
             tokio::spawn(async { _ = shed.await }),

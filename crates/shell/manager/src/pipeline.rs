@@ -1,6 +1,7 @@
 //! Drives the leader's [`Pipeline`]: proposes what it plans, and sleeps between its passes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leadership::Pipeline;
 use leadership::stages::MakeStages;
@@ -10,6 +11,10 @@ use tokio::time::Instant;
 use crate::clock::{Steady, sleep_until};
 use crate::entropy::SystemEntropy;
 use crate::ledger::{Head, Leadership, Ledger, Proposal};
+
+/// After a pass that found nothing to do, the next one waits so long. Many small writes then share
+/// one, and none of them has to wake this thread.
+const IDLE_PAUSE: Duration = Duration::from_millis(3);
 
 /// Runs the stages until the leadership is over. A pass may take long: give it a thread of its own.
 ///
@@ -31,7 +36,10 @@ pub async fn run(
         pipeline,
         clock,
     };
-    while driver.pass().await.is_some() {
+    while let Some(has_planned) = driver.pass().await {
+        if !has_planned {
+            tokio::time::sleep(IDLE_PAUSE).await;
+        }
         driver.rest().await;
     }
 }
@@ -70,8 +78,10 @@ impl Driver<'_> {
         Some(())
     }
 
-    /// Runs every stage once. `None` when the leadership is over.
-    async fn pass(&mut self) -> Option<()> {
+    /// Runs every stage once, and says whether any had something to do. `None` when the leadership
+    /// is over.
+    async fn pass(&mut self) -> Option<bool> {
+        let mut has_planned = false;
         self.catch_up()?;
         self.pipeline.begin();
         while let Some(stage) = self.pipeline.advance() {
@@ -80,6 +90,7 @@ impl Driver<'_> {
             if planned == 0 {
                 continue;
             }
+            has_planned = true;
             let (proposals, dropped) = self.ledger.propose_plan(self.leadership, plan)?;
             tracing::debug!(stage = stage.name(), planned, dropped, "planned");
             for proposal in proposals {
@@ -89,14 +100,13 @@ impl Driver<'_> {
             self.ledger.is_roomy(self.leadership).await;
             self.catch_up()?;
         }
-        Some(())
+        Some(has_planned)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::time::Duration;
 
     use bytes::Bytes;
     use leadership::stages::{Stage, StageKind};

@@ -145,9 +145,8 @@ mod tests {
         fn propose(&self, leadership: Leadership, _: Bytes) -> Proposal {
             let ledger = self.0.get().and_then(Weak::upgrade).expect("a ledger");
             Box::pin(async move {
-                ledger.apply(leadership.term, || {
-                    panic!("the leader does not decode its own")
-                });
+                let decode = || panic!("the leader does not decode its own");
+                ledger.apply([(leadership.term, decode)]);
                 Ok(())
             })
         }

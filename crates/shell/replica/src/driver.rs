@@ -45,6 +45,11 @@ const TAKE: usize = 1_024;
 /// Entries handed out and not yet applied, above which proposals are refused: the state machine
 /// cannot keep up, and waiting entries take memory.
 const APPLY_LAG_ENTRIES_MAX: u64 = 65_536;
+/// With so many entries on their way to a majority, a leader lets proposals gather until those are
+/// committed, or until the next tick. They then share one write and one message on every member.
+const GATHER_FROM_ENTRIES: u64 = 8;
+/// Entries that a snapshot covers stay in memory up to its own size, or up to this.
+const KEPT_BYTES_MIN: u64 = 1 << 20;
 /// Ticks between two attempts of a leader with a full disk to give leadership away.
 const HAND_OVER_TICKS: u64 = 20;
 
@@ -105,13 +110,14 @@ impl Driver {
         self.carry_out()?;
         self.greet();
         loop {
+            let gathers = self.gathers();
             let woken = tokio::select! {
                 biased;
                 _ = ticker.tick() => Woken::Tick,
                 Some(event) = inbox.events.recv() => Woken::Event(event),
                 Some(message) = inbox.messages.recv() => Woken::Message(message),
                 control = inbox.controls.recv() => control.map_or(Woken::Closed, Woken::Control),
-                Some(proposal) = inbox.proposals.recv() => Woken::Proposal(proposal),
+                Some(proposal) = inbox.proposals.recv(), if !gathers => Woken::Proposal(proposal),
                 Some(read) = inbox.reads.recv() => Woken::Read(read),
             };
             if self.take_in(woken, inbox)?.is_break() {
@@ -119,6 +125,11 @@ impl Driver {
             }
             self.carry_out()?;
         }
+    }
+
+    fn gathers(&self) -> bool {
+        let (last, committed) = (self.consensus.last_index(), self.consensus.commit_index());
+        last >= committed + GATHER_FROM_ENTRIES && self.consensus.status().role == Role::Leader
     }
 
     /// Opens the links before there is anything to say: a member that was removed while it was off
@@ -133,6 +144,7 @@ impl Driver {
     /// Takes in what woke the thread and whatever else is waiting.
     fn take_in(&mut self, woken: Woken, inbox: &mut Inbox) -> Result<ControlFlow<()>, Failure> {
         let mut readers = Vec::new();
+        let takes_proposals = matches!(woken, Woken::Tick | Woken::Proposal(_));
         match woken {
             Woken::Tick => self.tick(),
             Woken::Event(event) => self.event(event)?,
@@ -152,8 +164,8 @@ impl Driver {
         for message in take(&mut inbox.messages) {
             self.message(message);
         }
-        for proposal in take(&mut inbox.proposals) {
-            self.propose(proposal);
+        if takes_proposals || !self.gathers() {
+            take(&mut inbox.proposals).for_each(|proposal| self.propose(proposal));
         }
         readers.extend(take(&mut inbox.reads));
         if !readers.is_empty() {
@@ -226,6 +238,11 @@ impl Driver {
             Control::Retain(retention) => {
                 self.policy.set_entries_max(retention.snapshot_entries);
                 self.config.retention = retention;
+            }
+            Control::Snapshot => {
+                if self.newest.as_ref().map_or(0, |newest| newest.id.index) < self.applied {
+                    self.policy.want();
+                }
             }
             // When the log thread is gone, its failure is on its way here.
             Control::Reseal(reply) => drop(self.log.send(LogTask::Reseal(reply))),
@@ -317,7 +334,12 @@ impl Driver {
         if replaced || newest.is_some_and(|newest| newest.id.index >= meta.index) {
             return;
         }
-        let keep_entries = self.entries_to_keep(meta.index);
+        let on_disk = self.entries_to_keep(meta.index);
+        // A follower that lacks more gets less to read with the snapshot.
+        let worth_sending = self
+            .consensus
+            .entries_within(meta.index, info.id.file_bytes.max(KEPT_BYTES_MIN));
+        let keep_from = meta.index.saturating_sub(on_disk) + 1;
         self.newest = Some(info);
         let mark = SnapshotMark {
             index: meta.index,
@@ -325,9 +347,8 @@ impl Driver {
         };
         self.consensus.handle(Input::Compact {
             snapshot: meta,
-            keep_entries,
+            keep_entries: on_disk.min(worth_sending),
         });
-        let keep_from = self.consensus.first_index();
         // When the log thread is gone, its failure is on its way here.
         let _gone = self.log.send(LogTask::Truncate { mark, keep_from });
     }

@@ -49,6 +49,7 @@ pub(crate) enum Control {
     Change(MemberChange, oneshot::Sender<Result<u64, ChangeError>>),
     Transfer(Option<RaftId>, oneshot::Sender<Result<u64, ChangeError>>),
     Retain(Retention),
+    Snapshot,
     Reseal(oneshot::Sender<io::Result<()>>),
     Shutdown,
 }
@@ -274,6 +275,13 @@ impl Handle {
     pub async fn retain(&self, retention: Retention) {
         // A replica that has stopped keeps what it has.
         let _stopped = self.controls.send(Control::Retain(retention)).await;
+    }
+
+    /// Has a snapshot made now: the state has become much smaller than the log that led to it.
+    pub fn snapshot(&self) -> impl Future<Output = ()> + Send + use<> {
+        let controls = self.controls.clone();
+        // A replica that has stopped needs none.
+        async move { drop(controls.send(Control::Snapshot).await) }
     }
 
     /// Brings snapshots and log under the current key. Appends wait while the log is copied.

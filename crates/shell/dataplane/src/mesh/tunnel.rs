@@ -33,8 +33,8 @@ pub(crate) const RULE_PRIORITY: u32 = 5_377;
 /// Places of the rules that lead all other packets past those: there are two for each node.
 const SHORT_CUT_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
 
-/// The range of the far ends of tunnels, as large as that of the nodes' own addresses. It lies above
-/// those of clouds' metadata services.
+/// The range of the far ends of tunnels, as large as that of the nodes' own addresses. It lies
+/// above those of clouds' metadata services.
 const FAR_ENDS: Ipv4Addr = Ipv4Addr::new(169, 254, 192, 0);
 const FAR_ENDS_MASK: u32 = (1 << 14) - 1;
 

@@ -35,9 +35,13 @@ fn setup() -> (Arc<HeldLog>, Arc<Ledger>) {
     (log, ledger)
 }
 
+fn apply(ledger: &Ledger, term: u64, decode: impl FnOnce() -> Transaction) {
+    ledger.apply([(term, decode)]);
+}
+
 fn commit_one(log: &HeldLog, ledger: &Ledger) {
     let (term, done) = lock(&log.0).pop_front().expect("something was proposed");
-    ledger.apply(term, || {
+    apply(ledger, term, || {
         panic!("the leader does not decode its own entries")
     });
     done.send(Ok(())).expect("the writer waits");
@@ -260,7 +264,7 @@ async fn what_was_in_flight_at_deposition_is_applied_if_it_commits_later() {
     ledger.follow();
     assert!(ledger.head(FIRST, 0).is_none());
     lock(&log.0).clear();
-    ledger.apply(1, || tx.clone().unwrap());
+    apply(&ledger, 1, || tx.clone().unwrap());
     assert_eq!(ledger.state().extensions().len(), 1);
 }
 
@@ -273,7 +277,7 @@ async fn a_cursor_gets_every_commit_once_and_in_order() {
     let mut held = Vec::new();
     for _ in 0..3 {
         let (term, done) = lock(&log.0).pop_front().unwrap();
-        ledger.apply(term, || unreachable!());
+        apply(&ledger, term, || unreachable!());
         held.push(done);
     }
     let Some(FeedItem::Commits(commits, state)) = cursor.next().await else {
@@ -299,7 +303,7 @@ fn an_entry_that_does_not_fit_stops_the_manager() {
         at: Timestamp::ZERO,
         actions: Vec::new(),
     };
-    ledger.apply(1, || tx.clone());
+    apply(&ledger, 1, || tx.clone());
 }
 
 #[tokio::test]
@@ -323,13 +327,13 @@ async fn tables_that_differ_from_the_leaders_are_told_until_they_are_replaced() 
     let mut leader = State::default();
     let first = transaction(1, &[0], store::Digest::default());
     leader.apply(&first).unwrap();
-    follower.apply(1, || transaction(1, &[0], leader.digest()));
+    apply(&follower, 1, || transaction(1, &[0], leader.digest()));
     assert_eq!(follower.differ_since(), None);
     let second = transaction(2, &[1], store::Digest::default());
     leader.apply(&second).unwrap();
-    follower.apply(1, || transaction(2, &[], leader.digest()));
+    apply(&follower, 1, || transaction(2, &[], leader.digest()));
     assert_eq!(follower.differ_since(), Some(2));
-    follower.apply(1, || transaction(3, &[], leader.digest()));
+    apply(&follower, 1, || transaction(3, &[], leader.digest()));
     assert_eq!(follower.differ_since(), Some(2), "the first one is told");
     follower.restore(leader);
     assert_eq!(follower.differ_since(), None);
@@ -353,7 +357,7 @@ fn a_reader_that_keeps_up_is_never_told_that_it_fell_behind() {
             threads.spawn(reader);
         }
         for version in 1..=VERSIONS {
-            ledger.apply(1, || Transaction {
+            apply(&ledger, 1, || Transaction {
                 digest: None,
                 version,
                 at: Timestamp(version),
@@ -399,19 +403,21 @@ async fn a_clock_that_is_set_wrong_for_a_moment_is_not_followed() {
 fn make_and_remove(ledger: &Ledger, count: usize) {
     let mut made = Draft::new(&ledger.state(), Timestamp::ZERO);
     (0..count).for_each(|_| create(&mut made, "").unwrap());
-    ledger.apply(1, || made.finish().0);
+    apply(ledger, 1, || made.finish().0);
     let state = ledger.state();
     let remove = |e: &Arc<Extension>| Action::Remove(store::Key::Extension(e.id));
     let mut gone = Draft::new(&state, Timestamp::ZERO);
     let all = Step::together(state.extensions().iter().map(remove));
     gone.add(all).unwrap();
-    ledger.apply(1, || gone.finish().0);
+    apply(ledger, 1, || gone.finish().0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_mass_removal_leaves_the_feed_when_its_readers_have_had_time_and_a_small_one_stays() {
     let (_, ledger) = setup();
-    tokio::spawn(crate::load::shed_removals(ledger.clone()));
+    let (shrunk, mut times) = tokio::sync::mpsc::unbounded_channel();
+    let compact = move || std::future::ready(shrunk.send(()).unwrap());
+    tokio::spawn(crate::load::shed_removals(ledger.clone(), compact));
     let is_kept = |after| matches!(ledger.history(after, u64::MAX), Resume::Commits(_));
     let pass = |secs| tokio::time::sleep(Duration::from_secs(secs));
     make_and_remove(&ledger, 1_000);
@@ -426,6 +432,25 @@ async fn a_mass_removal_leaves_the_feed_when_its_readers_have_had_time_and_a_sma
     make_and_remove(&ledger, 1_000);
     pass(600).await;
     assert!(is_kept(4));
+    assert!(times.try_recv().is_ok() && times.is_empty());
+}
+
+#[test]
+fn a_long_run_of_entries_reaches_readers_in_few_pieces_and_whole() {
+    let (_, ledger) = setup();
+    let (mut state, mut seen) = (State::default(), std::collections::BTreeSet::new());
+    let entries = (0..3_000).map(|_| {
+        seen.insert(ledger.state().version());
+        let mut draft = Draft::new(&state, Timestamp::ZERO);
+        create(&mut draft, "").unwrap();
+        let tx;
+        (tx, _, state) = draft.finish();
+        (1, || tx)
+    });
+    ledger.apply(entries);
+    assert_eq!(*ledger.state(), state);
+    assert_eq!(Vec::from_iter(seen), [0, 1_024, 2_048]);
+    assert!(matches!(ledger.history(0, u64::MAX), Resume::Commits(all) if all.len() == 3_000));
 }
 
 #[tokio::test]
