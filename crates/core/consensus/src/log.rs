@@ -210,3 +210,23 @@ impl Storage for MemLog {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_counted_backwards_as_long_as_they_fit() {
+        let entry = |index| Entry {
+            index,
+            term: 1,
+            data: vec![0; 10_000].into(),
+            ..Entry::default()
+        };
+        let entries = (11..=20).map(entry).collect();
+        let log = MemLog::new(HardState::default(), None, (10, 1), entries);
+        assert_eq!(log.entries_within(18, 35_000), 3);
+        assert_eq!(log.entries_within(12, 35_000), 2);
+        assert_eq!(log.entries_within(20, 5_000), 0);
+    }
+}

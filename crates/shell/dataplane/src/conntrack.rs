@@ -62,26 +62,12 @@ pub(crate) struct Flow {
 }
 
 /// Deletes stale UDP flows of the thread's namespace. Rules choose a task for the first packet of a
-/// flow only, and the flow of a sender that is never silent never expires.
+/// flow only, and the flow of a sender that is never silent never expires. Everything else works on
+/// a kernel that refuses.
 pub(crate) fn forget(is_stale: impl Fn(&Flow) -> bool) {
-    let is_stale = |entry: &[u8]| flow(entry).is_some_and(|flow| is_stale(&flow));
-    warn_once(delete(&only_udp(), is_stale, CTA_TUPLE_ORIG));
-}
-
-/// Deletes the TCP connections to a container that have ended. It must get no new ones.
-///
-/// The engine does so when the container stops: it lists them, and then deletes each by its
-/// client's address and port. A client that has used the port again meanwhile loses its connection
-/// to another task. Here they are named by the container's end, which no new one has.
-pub(crate) fn forget_closed(container: Ipv4Addr) {
-    let is_stale = |entry: &[u8]| is_closed_at(entry, container);
-    warn_once(delete(&only_from(container), is_stale, CTA_TUPLE_REPLY));
-}
-
-/// Everything else works on a kernel that refuses.
-fn warn_once(deleted: io::Result<()>) {
     static TOLD: std::sync::Once = std::sync::Once::new();
-    if let Err(error) = deleted {
+    let is_stale = |entry: &[u8]| flow(entry).is_some_and(|flow| is_stale(&flow));
+    if let Err(error) = delete(&only_udp(), is_stale, CTA_TUPLE_ORIG) {
         TOLD.call_once(|| {
             tracing::warn!(
                 %error,
@@ -89,6 +75,16 @@ fn warn_once(deleted: io::Result<()>) {
             );
         });
     }
+}
+
+/// Deletes the TCP connections to a container that have ended. It must get no new ones.
+///
+/// The engine does so when the container stops: it lists them, and then deletes each by its
+/// client's address and port. A client that has used the port again meanwhile loses its connection
+/// to another task. Here they are named by the container's end, which no new one has.
+pub(crate) fn forget_closed(container: Ipv4Addr) -> io::Result<()> {
+    let is_stale = |entry: &[u8]| is_closed_at(entry, container);
+    delete(&only_from(container), is_stale, CTA_TUPLE_REPLY)
 }
 
 /// Deletes the stale ones of the entries that pass a filter, each by one of its two tuples.

@@ -166,12 +166,11 @@ fn forget_flows(ways: &Ways) -> Result<(), CommandError> {
 
 /// Leaves nothing of a container's ended connections for its engine to clear away.
 pub(crate) async fn forget_connections(pid: i32) {
-    if let Some(address) = address_of(pid).await {
-        let forget = move || {
-            conntrack::forget_closed(address);
-            Ok(())
-        };
-        let _said_there = on_own_thread(forget).await;
+    if let Some(address) = address_of(pid).await
+        && let Err(error) = on_own_thread(move || Ok(conntrack::forget_closed(address)?)).await
+    {
+        // A kernel that refuses this refuses the engine too.
+        tracing::debug!(%error, "ended connections of a task stay in connection tracking");
     }
 }
 

@@ -172,6 +172,8 @@ impl Lifecycle {
             .args(arguments)
             .arg(dir.path())
             .env_clear()
+            // The daemon's allocator has a thread, which would count against the task's `nproc`.
+            .env("_RJEM_MALLOC_CONF", "background_thread:false,narenas:1")
             .current_dir("/")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -109,6 +109,10 @@ async fn watch_service(
         let phase = message.phase();
         let settled = matches!(phase, Phase::Converged | Phase::Failed | Phase::Paused);
         let is_last = phase == Phase::Removed || (settled && until_settled);
+        if out.capacity() == 0 {
+            // A client that does not read must not keep these tables in memory.
+            (progress, state) = (Progress::new(id), Arc::default());
+        }
         if out.send(Ok(message)).await.is_err() || is_last {
             return;
         }

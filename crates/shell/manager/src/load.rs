@@ -43,7 +43,7 @@ pub(crate) fn aside<R>(rows: usize, work: impl FnOnce() -> R) -> R {
 /// Takes the changes of mass removals out of the feed, for ever. In a quiet cluster nothing would
 /// push them out, and they keep objects alive that lie scattered over all the memory that was used.
 ///
-/// When one is over, `compact` rids the log of the entries that made and removed those objects.
+/// When one is over, `compact` frees the log entries that made and removed those objects.
 pub(crate) async fn shed_removals<F: Future>(ledger: Arc<Ledger>, compact: impl Fn() -> F) {
     let mut limit = REMOVALS_MANY;
     loop {

@@ -417,7 +417,7 @@ impl Manager {
         let standing = follow_standings(ledger.clone(), changed, stop.clone());
         let retain = follow_retention(ledger.clone(), handle.clone(), stop.clone());
         let replica = handle.clone();
-        let shed = crate::load::shed_removals(ledger.clone(), move || replica.snapshot());
+        let shed = crate::load::shed_removals(ledger.clone(), move || replica.shrunk());
         let shed = stop.clone().run_until_cancelled_owned(shed);
         let tasks = vec![
             tokio::spawn(async { _ = shed.await }),

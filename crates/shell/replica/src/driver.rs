@@ -48,7 +48,7 @@ const APPLY_LAG_ENTRIES_MAX: u64 = 65_536;
 /// With so many entries on their way to a majority, a leader lets proposals gather until those are
 /// committed, or until the next tick. They then share one write and one message on every member.
 const GATHER_FROM_ENTRIES: u64 = 8;
-/// Entries that a snapshot covers stay in memory up to its own size, or up to this.
+/// Entries that a shrunken state's snapshot covers stay in memory up to its size, or up to this.
 const KEPT_BYTES_MIN: u64 = 1 << 20;
 /// Ticks between two attempts of a leader with a full disk to give leadership away.
 const HAND_OVER_TICKS: u64 = 20;
@@ -78,6 +78,8 @@ pub(crate) struct Driver {
     pub(crate) policy: SnapshotPolicy,
     /// The newest snapshot that is durable.
     pub(crate) newest: Option<SnapshotInfo>,
+    /// Whether the state has become much smaller since.
+    pub(crate) has_shrunk: bool,
     pub(crate) applied: u64,
     pub(crate) handed_out: u64,
     pub(crate) ticks: u64,
@@ -239,8 +241,9 @@ impl Driver {
                 self.policy.set_entries_max(retention.snapshot_entries);
                 self.config.retention = retention;
             }
-            Control::Snapshot => {
+            Control::Shrunk => {
                 if self.newest.as_ref().map_or(0, |newest| newest.id.index) < self.applied {
+                    self.has_shrunk = true;
                     self.policy.want();
                 }
             }
@@ -334,12 +337,13 @@ impl Driver {
         if replaced || newest.is_some_and(|newest| newest.id.index >= meta.index) {
             return;
         }
-        let on_disk = self.entries_to_keep(meta.index);
-        // A follower that lacks more gets less to read with the snapshot.
-        let worth_sending = self
-            .consensus
-            .entries_within(meta.index, info.id.file_bytes.max(KEPT_BYTES_MIN));
-        let keep_from = meta.index.saturating_sub(on_disk) + 1;
+        let mut keep_entries = self.entries_to_keep(meta.index);
+        let keep_from = meta.index.saturating_sub(keep_entries) + 1;
+        if std::mem::take(&mut self.has_shrunk) {
+            // A follower that lacks more gets less to read with the snapshot.
+            let bytes = info.id.file_bytes.max(KEPT_BYTES_MIN);
+            keep_entries = keep_entries.min(self.consensus.entries_within(meta.index, bytes));
+        }
         self.newest = Some(info);
         let mark = SnapshotMark {
             index: meta.index,
@@ -347,7 +351,7 @@ impl Driver {
         };
         self.consensus.handle(Input::Compact {
             snapshot: meta,
-            keep_entries: on_disk.min(worth_sending),
+            keep_entries,
         });
         // When the log thread is gone, its failure is on its way here.
         let _gone = self.log.send(LogTask::Truncate { mark, keep_from });

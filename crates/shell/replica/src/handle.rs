@@ -49,7 +49,7 @@ pub(crate) enum Control {
     Change(MemberChange, oneshot::Sender<Result<u64, ChangeError>>),
     Transfer(Option<RaftId>, oneshot::Sender<Result<u64, ChangeError>>),
     Retain(Retention),
-    Snapshot,
+    Shrunk,
     Reseal(oneshot::Sender<io::Result<()>>),
     Shutdown,
 }
@@ -277,11 +277,12 @@ impl Handle {
         let _stopped = self.controls.send(Control::Retain(retention)).await;
     }
 
-    /// Has a snapshot made now: the state has become much smaller than the log that led to it.
-    pub fn snapshot(&self) -> impl Future<Output = ()> + Send + use<> {
+    /// Says that the state has become much smaller than the log that led to it. A snapshot is made,
+    /// and no more of that log stays in memory than the snapshot is long. The disk keeps as ever.
+    pub fn shrunk(&self) -> impl Future<Output = ()> + Send + use<> {
         let controls = self.controls.clone();
         // A replica that has stopped needs none.
-        async move { drop(controls.send(Control::Snapshot).await) }
+        async move { drop(controls.send(Control::Shrunk).await) }
     }
 
     /// Brings snapshots and log under the current key. Appends wait while the log is copied.

@@ -359,6 +359,7 @@ fn run<S: StateMachine>(
         apply: apply_tasks,
         handed_out: applied,
         ticks: 0,
+        has_shrunk: false,
         refusals: Default::default(),
         config,
         consensus,

@@ -144,6 +144,26 @@ async fn a_member_that_lags_behind_the_log_receives_a_snapshot() {
     assert_eq!(cluster.agree_on(last).await.len(), 101 + more);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_has_shrunk_gets_a_snapshot_and_the_log_on_disk_stays_whole() {
+    let mut cluster = Cluster::of(1, plain).await;
+    for n in 0..4 {
+        cluster.propose(vec![n; 600_000]).await;
+    }
+    let handle = cluster.handle(1);
+    handle.shrunk().await;
+    wait_for_snapshots(&handle, |all| all.len() == 1).await;
+    cluster.propose("after").await;
+    cluster.stop(1).await;
+    // As if it had turned out damaged.
+    for snapshot in handle.snapshots().list().unwrap() {
+        std::fs::write(snapshot.path, "damaged").unwrap();
+    }
+    cluster.begin(1, Begin::Start);
+    let last = cluster.propose("again").await;
+    assert_eq!(cluster.agree_on(last).await.len(), 6);
+}
+
 /// Where a thread waits until the test goes on.
 #[derive(Default)]
 struct Stop {
