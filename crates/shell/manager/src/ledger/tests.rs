@@ -416,7 +416,7 @@ fn make_and_remove(ledger: &Ledger, count: usize) {
 async fn a_mass_removal_leaves_the_feed_when_its_readers_have_had_time_and_a_small_one_stays() {
     let (_, ledger) = setup();
     let (shrunk, mut times) = tokio::sync::mpsc::unbounded_channel();
-    let compact = move || std::future::ready(shrunk.send(()).unwrap());
+    let compact = move || std::future::ready(shrunk.send(()));
     tokio::spawn(crate::load::shed_removals(ledger.clone(), compact));
     let is_kept = |after| matches!(ledger.history(after, u64::MAX), Resume::Commits(_));
     let pass = |secs| tokio::time::sleep(Duration::from_secs(secs));
