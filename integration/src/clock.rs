@@ -36,6 +36,8 @@ impl Faketime {
             own("FAKETIME_TIMESTAMP_FILE", file),
             own("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
             own("FAKETIME_CACHE_DURATION", "1".into()),
+            // Under this library the timed waits of the allocator's thread end at once: it spins.
+            own("_RJEM_MALLOC_CONF", "background_thread:false".into()),
         ];
         cluster.turn_clock(node, by)
     }
