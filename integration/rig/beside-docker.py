@@ -5,17 +5,18 @@
 
 Four hosts of the rig: two are our cluster, two are in Docker's swarm mode. The machine's own
 iperf3 and Python run in the containers' network namespaces. Each figure is the median of its
-ratios to Docker's in the same turn.
+ratios to Docker's in the same turn; turns are short and many, since a shared machine's speed drifts.
 """
 import json
 import os
+import random
 import statistics
 import subprocess
 import sys
 import time
 
 HOSTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "hosts.sh")
-SECONDS = 1.5
+SECONDS = 0.3
 IDLE = "busybox:latest sleep 3600"
 NODE = "--state-dir /run/swarmd/state --executor docker --detach --advertise-addr"
 
@@ -49,15 +50,19 @@ def on(host, line):
     return run(HOSTS, "exec", str(host), *line.split())
 
 
-def inside(host):
-    """What runs a program in the network namespace of a host's only container."""
-    pid = on(host, "docker inspect -f {{.State.Pid}} " + on(host, "docker ps -q"))
+def container(host, name):
+    return on(host, f"docker ps -q --filter name={name}")
+
+
+def inside(host, name):
+    """What runs a program in the network namespace of a host's container."""
+    pid = on(host, "docker inspect -f {{.State.Pid}} " + container(host, name))
     return [HOSTS, "exec", str(host), "nsenter", "-n", "-t", pid]
 
 
 def serve(host):
     """Starts both servers in a host's container, and returns its address. They end with the host."""
-    there = inside(host)
+    there = inside(host, "server")
     for server in (["iperf3", "-s"], ["python3", "-c", SERVER]):
         subprocess.Popen(there + server, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     return run(*there, "ip", "-4", "-o", "addr", "show", "to", "10.0.0.0/8").split()[3].split("/")[0]
@@ -71,12 +76,14 @@ def ours(programs):
     on(1, f"{programs}/swarmctl network create front")
     create = f"{programs}/swarmctl service create -q --no-resolve-image --update-monitor 100ms"
     create += " --network front --constraint"
-    on(1, f"{create} node.role==manager --name client {IDLE}")
+    # Two, since all that a client sends to a task is routed once it has met it by virtual address.
+    for client in ("direct", "virtual"):
+        on(1, f"{create} node.role==manager --name {client} {IDLE}")
     on(1, f"{create} node.role==worker --name server -p 5201:5201 -p 5202:5202 {IDLE}")
-    answer = on(1, f"docker exec {on(1, 'docker ps -q')} nslookup -type=a server")
+    answer = on(1, f"docker exec {container(1, 'virtual')} nslookup -type=a server")
     return {
-        "to a task": (inside(1), serve(2)),
-        "by virtual address": (inside(1), answer.split()[-1]),
+        "to a task": (inside(1, "direct"), serve(2)),
+        "by virtual address": (inside(1, "virtual"), answer.split()[-1]),
         "by a published port": ([HOSTS, "client"], first),
     }
 
@@ -86,22 +93,28 @@ def dockers():
     on(3, f"docker swarm init --advertise-addr {first}")
     on(4, f"docker swarm join --token {on(3, 'docker swarm join-token worker -q')} {first}:2377")
     on(3, "docker network create -d overlay --attachable front")
-    for host in (3, 4):
-        on(host, f"docker run -d --network front {IDLE}")
-    return inside(3), serve(4)
+    for host, name in ((3, "direct"), (4, "server")):
+        on(host, f"docker run -d --network front --name {name} {IDLE}")
+    return inside(3, "direct"), serve(4)
 
 
 def measure(client, server):
     """Gigabits and connections a second."""
-    said = json.loads(run(*client, "iperf3", "-J", "-n", "1G", "-c", server))
+    said = json.loads(run(*client, "iperf3", "-J", "-n", "500M", "-c", server))
     connections = run(*client, "python3", "-c", CLIENT, server, str(SECONDS))
     return said["end"]["sum_received"]["bits_per_second"] / 1e9, float(connections)
 
 
-def main(programs, turns="9"):
+def turn(ways):
+    """Measures each way once. Which comes first must not matter."""
+    figures = {name: measure(*ways[name]) for name in random.sample(list(ways), len(ways))}
+    return [figures[name] for name in ways]
+
+
+def main(programs, turns="31"):
     ways = {"Docker's overlay": dockers(), **ours(os.path.abspath(programs))}
     time.sleep(3)
-    turns = [[measure(*way) for way in ways.values()] for _ in range(int(turns))]
+    turns = [turn(ways) for _ in range(int(turns))]
     print(f"{'':20}{'Gb/s':>8}{'ratio':>7}{'connections/s':>15}{'ratio':>7}")
     for at, name in enumerate(ways):
         figure = [statistics.median(turn[at][k] for turn in turns) for k in (0, 1)]

@@ -150,17 +150,17 @@ fn answering_outside(
     (0..QUESTIONS).map(ask).collect()
 }
 
-/// Opens connections to the addresses that it is given, all from one port, and then uses them.
+/// Opens connections to a port of several addresses, all from one port, and then uses them.
 const FROM_ONE_PORT: &str = "
 import socket, sys
 port, held = 0, []
-for host in sys.argv[1:]:
+for host in sys.argv[2:]:
     held.append(s := socket.socket())
     s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     s.bind(('', port))
     port = s.getsockname()[1]
     s.settimeout(20)
-    s.connect((host, 9090))
+    s.connect((host, int(sys.argv[1])))
 for s in held:
     s.send(b'GET /cgi-bin/who HTTP/1.0\\r\\n\\r\\n')
     print(s.makefile().read())
@@ -170,11 +170,50 @@ for s in held:
 /// address. All end at one task.
 fn one_port_of_a_client_asks_all_hosts(cluster: &Cluster) -> anyhow::Result<()> {
     let rig = cluster.rig()?;
-    let mut line = vec!["python3", "-c", FROM_ONE_PORT];
+    let mut line = vec!["python3", "-c", FROM_ONE_PORT, "9090"];
     line.extend(cluster.nodes().iter().map(|node| node.address.as_str()));
     let said = rig.client(&line)?;
     ensure!(said.matches(&rig.client_address()).count() == 3, "{said}");
     Ok(())
+}
+
+/// From the host of the one task of `api`, and from the others.
+fn only_what_meets_by_virtual_address_is_tracked(cluster: &Cluster) -> anyhow::Result<()> {
+    let rig = cluster.rig()?;
+    let global = ["--mode=global", "--network=back"];
+    create(cluster, "client", &global, "exec sleep 900")?;
+    let meaning = |name: &str| {
+        let ask = format!("nslookup -type=a {name} | awk '/^Address: / {{print $2}}'");
+        anyhow::Ok(within(cluster, 0, "client", &ask)?.trim().to_owned())
+    };
+    let (virtual_ip, task) = (meaning("api")?, meaning("tasks.api")?);
+    for node in 0..3 {
+        let own = address(cluster, node, "client")?.replace("/24", "");
+        let container = rig.containers(node + 1, "client")?.remove(0);
+        let pid = rig.docker(node + 1, &["inspect", "-f", "{{.State.Pid}}", &container])?;
+        let pid = pid.ok()?;
+        let ask = |addresses: &[&str]| {
+            let python = ["nsenter", "-n", "-t", pid.trim(), "python3", "-c"];
+            let line = [&python[..], &[FROM_ONE_PORT, "80"], addresses].concat();
+            let said = rig.on(node + 1, &line)?;
+            let seen = said.matches(&format!(":{own}]")).count();
+            ensure!(seen == addresses.len(), "{said}");
+            let list = format!("ip -all netns exec conntrack -L -p tcp -s {own} --dport 80");
+            let tracked = |host| rig.on(host, &["sh", "-c", &list]);
+            let tracked = (1..=3).map(tracked).collect::<anyhow::Result<String>>()?;
+            Ok(tracked.matches("dport=80 ").count())
+        };
+        assert_eq!(ask(&[&task])?, 0);
+        // Both are tracked, and by the client's node alone.
+        assert_eq!(ask(&[&virtual_ip, &task])?, 2);
+        ask(&[&task, &virtual_ip])?;
+    }
+    let has_it = |node: &usize| {
+        rig.containers(node + 1, "api")
+            .is_ok_and(|all| all.len() == 1)
+    };
+    let node = (0..3).find(has_it).context("no task of api")?;
+    within(cluster, node, "api", "wget -T2 -qO- http://api/cgi-bin/who").map(drop)
 }
 
 #[test]
@@ -202,6 +241,7 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
         assert_eq!(answering_outside(&cluster, node, 9090)?.len(), 1);
     }
     one_port_of_a_client_asks_all_hosts(&cluster)?;
+    only_what_meets_by_virtual_address_is_tracked(&cluster)?;
 
     // Hosts ask as well, themselves and each other, whoever has the task.
     let at = |node: usize| cluster.node(node).address.clone();

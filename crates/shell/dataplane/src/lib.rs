@@ -22,6 +22,7 @@
 //! Nothing here chooses addresses or knows what a task runs. What it made stays when the process
 //! ends: tasks go on talking to each other, and the next process takes it over.
 
+mod answers;
 mod conntrack;
 mod drain;
 mod host;

@@ -4,7 +4,6 @@
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
-use std::path::Path;
 use std::sync::Arc;
 
 use overlay::Directory;
@@ -12,9 +11,9 @@ use socket2::{Domain, Socket, Type};
 use types::network::IpamConfig;
 use types::{Network, NodeId, Subnet};
 
-use crate::conntrack;
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::script::{BRIDGE, Changes, Reach, mac, rules};
+use crate::{answers, conntrack};
 
 /// Begins the names of all namespaces of ours.
 const PREFIX: &str = "swarmd-";
@@ -33,9 +32,6 @@ const NAME_PORT: u16 = 53;
 
 /// Streams with questions that may wait to be accepted; the standard library's number.
 const NAME_BACKLOG: i32 = 128;
-
-/// Answers pass the bridge, and the rules have to see them.
-const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
 /// What a namespace is to do with packets.
 const SETTINGS: [(&str, &str); 5] = [
@@ -103,15 +99,17 @@ impl Segment {
             reach: None,
             rules: String::new(),
         };
-        let own = format!("{gateway}/{prefix_len}");
         if segment.namespace.exists() {
-            if segment.is_complete(own.clone()).await? {
+            if segment
+                .is_complete(format!("{gateway}/{prefix_len}"))
+                .await?
+            {
                 return Ok(segment);
             }
             segment.namespace.remove(segment.device.clone()).await;
         }
         let (mtu, port) = (network.mtu(), directory.vxlan_port);
-        if let Err(error) = segment.make(vni, &own, mtu, port).await {
+        if let Err(error) = segment.make(vni, prefix_len, mtu, port).await {
             segment.close().await;
             return Err(error);
         }
@@ -128,7 +126,13 @@ impl Segment {
         }
     }
 
-    async fn make(&self, vni: u32, own: &str, mtu: u16, port: u16) -> Result<(), CommandError> {
+    async fn make(
+        &self,
+        vni: u32,
+        prefix_len: u8,
+        mtu: u16,
+        port: u16,
+    ) -> Result<(), CommandError> {
         let (name, device) = (self.namespace.name().to_owned(), self.device.clone());
         let add = name.clone();
         on_own_thread(move || Tool::Ip.run(&["netns", "add", &add])).await?;
@@ -138,9 +142,9 @@ impl Segment {
              link set {BRIDGE} mtu {mtu} up\n",
             mac(self.gateway)
         );
-        let of_machine = fs::read_to_string(BRIDGE_FILTER).ok();
+        let (gateway, of_machine) = (self.gateway, answers::bridge_filter());
         let prepare = move || {
-            filter_bridges(Path::new(BRIDGE_FILTER), of_machine.as_deref())?;
+            answers::lead_back((gateway, prefix_len), of_machine.as_deref())?;
             for (setting, value) in SETTINGS {
                 set(setting, value)?;
             }
@@ -153,11 +157,10 @@ impl Segment {
              type vxlan id {vni} dstport {port} nolearning proxy\n"
         );
         on_own_thread(move || Tool::Ip.script(&vxlan)).await?;
-        let own = own.to_owned();
         let connect = move || {
             Tool::Ip.script(&format!("link set {device} master {BRIDGE} up\n"))?;
             Tool::Bridge.script(&format!("link set dev {device} learning off\n"))?;
-            Tool::Ip.script(&format!("addr add {own} dev {BRIDGE}\n"))
+            Tool::Ip.script(&format!("addr add {gateway}/{prefix_len} dev {BRIDGE}\n"))
         };
         self.namespace.within(connect).await
     }
@@ -265,21 +268,6 @@ pub(crate) fn change(gone: &Changes, new: &Changes) -> Result<(), CommandError> 
     Tool::Ip.try_script(&gone.ip);
     Tool::Ip.script(&new.ip)?;
     Tool::Bridge.script(&new.bridge)
-}
-
-/// Has rules see what passes bridges, given the setting's file in the namespace and the machine's
-/// own value. Kernels before 5.3 have only that, for all namespaces.
-fn filter_bridges(file: &Path, of_machine: Option<&str>) -> io::Result<()> {
-    if file.exists() {
-        return fs::write(file, "1");
-    }
-    let remedy = match of_machine.map(str::trim) {
-        Some("1") => return Ok(()),
-        Some(_) => "sysctl -w net.bridge.bridge-nf-call-iptables=1",
-        None => "modprobe br_netfilter",
-    };
-    let why = format!("the kernel does not filter what passes bridges; run `{remedy}`");
-    Err(io::Error::other(why))
 }
 
 /// Whether a file that should be a namespace is a plain one: whoever made it was cut off.
@@ -425,22 +413,4 @@ pub(crate) async fn probe(directory: &Arc<Directory>, node: NodeId) -> Result<()
     let followed = segment.follow(directory, node).await;
     segment.close().await;
     followed
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_kernel_with_one_bridge_setting_for_all_namespaces_will_do() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("setting");
-        filter_bridges(&file, Some("1\n")).unwrap();
-        let advice = |value| filter_bridges(&file, value).unwrap_err().to_string();
-        assert!(advice(Some("0\n")).contains("sysctl -w"));
-        assert!(advice(None).contains("modprobe"));
-        fs::write(&file, "0").unwrap();
-        filter_bridges(&file, Some("0\n")).unwrap();
-        assert_eq!(fs::read_to_string(&file).unwrap(), "1");
-    }
 }
