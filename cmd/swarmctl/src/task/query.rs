@@ -124,7 +124,7 @@ impl Query {
             note_down_nodes(&mut tasks, &nodes);
             view.nodes = nodes.into_iter().map(named).collect();
         }
-        out::print_rendered(&rows::render(tasks, &view, &args.list)?)
+        out::print_rendered(&rows::render(&tasks, &view, &args.list)?)
     }
 }
 

@@ -9,6 +9,14 @@ pub fn line(text: &str) -> String {
     escaped(text, |_| false)
 }
 
+/// Appends [`line`] of a text.
+pub(super) fn push_line(to: &mut String, text: &str) {
+    match text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        true => to.push_str(text),
+        false => to.push_str(&line(text)),
+    }
+}
+
 /// A text that keeps its lines and tabs.
 pub fn lines(text: &str) -> String {
     escaped(text, |rest| {

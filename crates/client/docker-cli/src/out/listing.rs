@@ -24,6 +24,14 @@ pub struct ListArgs {
     pub no_trunc: bool,
 }
 
+impl ListArgs {
+    /// The format, unless it is the default table.
+    pub(crate) fn other_format(&self) -> Option<&str> {
+        let format = self.format.as_deref();
+        format.filter(|format| !matches!(*format, "" | "table"))
+    }
+}
+
 /// One object of a list: field names as templates have them, in order.
 pub type Row = Map<String, Value>;
 
@@ -57,12 +65,10 @@ impl Listing {
     /// As [`Self::render`].
     pub fn render_rows(&self, rows: impl Iterator<Item = Row>, args: &ListArgs) -> Result<String> {
         if args.quiet {
-            return Ok(lines(
-                rows.map(|row| escape::line(&cell(&row, QUIET_FIELD))),
-            ));
+            return Ok(ids(rows.map(|row| cell(&row, QUIET_FIELD))));
         }
-        match args.format.as_deref() {
-            None | Some("" | "table") => match self.table {
+        match args.other_format() {
+            None => match self.table {
                 Some(template) => self.template_table(rows, template),
                 None => Ok(self.table(rows)),
             },
@@ -112,6 +118,16 @@ impl Listing {
             .collect();
         template.render_headers(&Value::from(headers))
     }
+}
+
+/// What `--quiet` shows.
+pub(crate) fn ids(ids: impl Iterator<Item = impl AsRef<str>>) -> String {
+    let mut text = String::new();
+    for id in ids {
+        escape::push_line(&mut text, id.as_ref());
+        text.push('\n');
+    }
+    text
 }
 
 fn cell(row: &Row, field: &str) -> String {

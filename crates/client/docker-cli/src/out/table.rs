@@ -14,15 +14,17 @@ pub fn align(lines: &[Vec<String>]) -> String {
 }
 
 /// Cells as one line for [`align_tabbed`].
-pub(super) fn tabbed(cells: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let cells = cells
-        .into_iter()
-        .map(|cell| super::escape::line(cell.as_ref()));
-    cells.collect::<Vec<_>>().join("\t")
+pub(crate) fn tabbed(cells: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let mut line = String::new();
+    for (column, cell) in cells.into_iter().enumerate() {
+        line.extend((column > 0).then_some('\t'));
+        super::escape::push_line(&mut line, cell.as_ref());
+    }
+    line
 }
 
 /// Aligns lines whose cells have tabs between them.
-pub(super) fn align_tabbed(lines: &[String]) -> String {
+pub(crate) fn align_tabbed(lines: &[String]) -> String {
     let mut widths = Vec::new();
     for (column, cell) in lines.iter().flat_map(|line| line.split('\t').enumerate()) {
         widths.resize(widths.len().max(column + 1), 0);
@@ -33,11 +35,13 @@ pub(super) fn align_tabbed(lines: &[String]) -> String {
     }
     let mut text = String::new();
     for line in lines {
-        let cells = line.split('\t').zip(&widths);
-        let shown: String = cells
-            .map(|(cell, width)| format!("{cell:<width$}{:GAP$}", ""))
-            .collect();
-        text.push_str(shown.trim_end());
+        let begin = text.len();
+        for (cell, width) in line.split('\t').zip(&widths) {
+            text.push_str(cell);
+            let spaces = width.saturating_sub(cell.chars().count()) + GAP;
+            text.extend(std::iter::repeat_n(' ', spaces));
+        }
+        text.truncate(begin + text[begin..].trim_end().len());
         text.push('\n');
     }
     text

@@ -1,5 +1,6 @@
 //! Tasks as rows of a table, with Docker's columns. Pure.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use wire::api::task_spec::Runtime;
 use wire::api::{Service, Task, TaskState};
 
 use super::options;
-use crate::out::listing::{ListArgs, Listing, Row};
-use crate::out::table::truncate;
+use crate::out::listing::{self, ListArgs, Listing, Row};
+use crate::out::table::{self, truncate};
 use crate::out::{FormatError, human};
 use crate::parse::port;
 
@@ -20,9 +21,20 @@ const ERROR_CHARS_MAX: usize = 60;
 /// Characters of a shortened id, as Docker shows them.
 const ID_CHARS: usize = 12;
 
-/// The default table: what a slot had before is set in below its newest task.
-const TABLE: &str = "{{.ID}}\t{{if eq .Past true}} \\_ {{end}}{{.Name}}\t{{.Image}}\t{{.Node}}\t\
-    {{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}";
+/// Field and header of each column.
+const COLUMNS: [(&str, &str); 8] = [
+    ("ID", "ID"),
+    ("Name", "NAME"),
+    ("Image", "IMAGE"),
+    ("Node", "NODE"),
+    ("DesiredState", "DESIRED STATE"),
+    ("CurrentState", "CURRENT STATE"),
+    ("Error", "ERROR"),
+    ("Ports", "PORTS"),
+];
+
+/// Sets in what a slot had before, below its newest task.
+const PAST: &str = " \\_ ";
 
 /// How rows are shown.
 pub struct View {
@@ -64,7 +76,13 @@ impl Served {
 
 /// The beginning of an id.
 pub fn short(id: &str) -> String {
-    id.chars().take(ID_CHARS).collect()
+    beginning(id).to_owned()
+}
+
+fn beginning(id: &str) -> &str {
+    id.char_indices()
+        .nth(ID_CHARS)
+        .map_or(id, |(end, _)| &id[..end])
 }
 
 /// What a list shows of a task. All are held for sorting, and whole ones are large.
@@ -127,36 +145,47 @@ impl From<Task> for Listed {
 ///
 /// # Errors
 /// If the format makes no sense.
-pub fn render(mut tasks: Vec<Listed>, view: &View, args: &ListArgs) -> Result<String, FormatError> {
-    tasks.sort_by_cached_key(|t| (view.service(t), t.slot, view.name(t), Reverse(t.created)));
+pub fn render(tasks: &[Listed], view: &View, args: &ListArgs) -> Result<String, FormatError> {
+    let mut sorted: Vec<_> = tasks.iter().map(|task| (view.place(task), task)).collect();
+    sorted.sort_by_key(|(place, task)| (*place, Reverse(task.created)));
     let mut above = None;
-    let rows = tasks.into_iter().map(|task| {
-        let before = above.replace(view.name(&task));
-        view.row(&task, before != above)
-    });
+    let tasks = sorted.into_iter();
+    let tasks = tasks.map(|(place, task)| (task, above.replace(place) == Some(place)));
+    // Lists of tasks are the longest, and these two forms need no fields by name.
+    if args.quiet {
+        return Ok(listing::ids(tasks.map(|(task, _)| view.id(task))));
+    }
+    if args.other_format().is_none() {
+        let mut lines = vec![table::tabbed(COLUMNS.map(|(_, header)| header))];
+        lines.extend(tasks.map(|(task, is_past)| {
+            table::tabbed(view.cells(task, if is_past { PAST } else { "" }))
+        }));
+        return Ok(table::align_tabbed(&lines));
+    }
     let listing = Listing {
-        columns: &[
-            ("ID", "ID"),
-            ("Name", "NAME"),
-            ("Image", "IMAGE"),
-            ("Node", "NODE"),
-            ("DesiredState", "DESIRED STATE"),
-            ("CurrentState", "CURRENT STATE"),
-            ("Error", "ERROR"),
-            ("Ports", "PORTS"),
-        ],
+        columns: &COLUMNS,
         extra: &[("Past", "PAST")],
-        table: Some(TABLE),
+        table: None,
         rows: Vec::new(),
     };
-    listing.render_rows(rows, args)
+    listing.render_rows(tasks.map(|(task, is_past)| view.row(task, is_past)), args)
 }
 
 impl View {
-    fn service(&self, task: &Listed) -> String {
+    fn service<'a>(&'a self, task: &'a Listed) -> &'a str {
         let id = &task.service_id;
         let known = self.services.get(id);
-        known.map_or_else(|| short(id), |service| service.name.clone())
+        known.map_or_else(|| beginning(id), |service| &service.name)
+    }
+
+    /// What tasks of one name have in common, in the order of the list.
+    fn place<'a>(&'a self, task: &'a Listed) -> (&'a str, u64, &'a str) {
+        let rest = match task.service_id.as_str() {
+            "" => &task.own_name,
+            _ if self.by_node(task) => &task.node_id,
+            _ => "",
+        };
+        (self.service(task), task.slot, rest)
     }
 
     /// Slots of jobs are counted from 0; without its service a task does not say what its 0 is.
@@ -174,34 +203,43 @@ impl View {
         }
     }
 
-    fn row(&self, task: &Listed, first: bool) -> Row {
-        let node = self.nodes.get(&task.node_id).cloned();
-        let mut row = Row::new();
-        let id = if self.no_trunc {
-            task.id.clone()
-        } else {
-            short(&task.id)
-        };
-        row.insert("ID".into(), id.into());
-        row.insert("Name".into(), self.name(task).into());
-        row.insert("Image".into(), self.image(task).into());
-        row.insert(
-            "Node".into(),
-            node.unwrap_or_else(|| short(&task.node_id)).into(),
-        );
-        row.insert("DesiredState".into(), state(task.desired).into());
-        row.insert("CurrentState".into(), self.current(task).into());
-        row.insert("Error".into(), self.error(task).into());
-        row.insert("Ports".into(), task.ports.as_str().into());
-        row.insert("Past".into(), (!first).into());
-        row
+    fn id<'a>(&self, task: &'a Listed) -> &'a str {
+        match self.no_trunc {
+            true => &task.id,
+            false => beginning(&task.id),
+        }
+    }
+
+    /// What the [`COLUMNS`] have.
+    fn cells<'a>(&'a self, task: &'a Listed, indent: &str) -> [Cow<'a, str>; COLUMNS.len()] {
+        let node = self.nodes.get(&task.node_id).map(String::as_str);
+        let mut name = self.name(task);
+        name.insert_str(0, indent);
+        [
+            self.id(task).into(),
+            name.into(),
+            self.image(task).into(),
+            node.unwrap_or_else(|| beginning(&task.node_id)).into(),
+            state(task.desired).into(),
+            self.current(task).into(),
+            self.error(task).into(),
+            task.ports.as_str().into(),
+        ]
+    }
+
+    fn row(&self, task: &Listed, is_past: bool) -> Row {
+        let cells = COLUMNS.iter().zip(self.cells(task, ""));
+        let fields = cells.map(|((field, _), cell)| ((*field).to_owned(), cell.into()));
+        fields
+            .chain([("Past".to_owned(), is_past.into())])
+            .collect()
     }
 
     fn current(&self, task: &Listed) -> String {
-        let since = human::ago(task.since, self.now);
-        format!("{} {}", state(task.state), since.to_lowercase())
-            .trim_end()
-            .to_owned()
+        match human::ago(task.since, self.now) {
+            since if since.is_empty() => state(task.state),
+            since => state(task.state) + " " + &since.to_ascii_lowercase(),
+        }
     }
 
     fn image<'a>(&self, task: &'a Listed) -> &'a str {
@@ -238,9 +276,9 @@ impl View {
 }
 
 fn state(state: TaskState) -> String {
-    let lower = state.as_str_name().to_lowercase();
-    let (first, rest) = lower.split_at(1);
-    first.to_uppercase() + rest
+    let mut name = state.as_str_name().to_owned();
+    name[1..].make_ascii_lowercase();
+    name
 }
 
 #[cfg(test)]
@@ -339,7 +377,7 @@ mod tests {
             no_trunc: true,
             now: Timestamp::from_secs(300),
         };
-        let errors = tasks.map(|t| view.row(&t.into(), true)["Error"].clone());
+        let errors = tasks.map(|t| view.row(&t.into(), false)["Error"].clone());
         let left_out = "\"left out: 2 runs, last due 1970-01-01T00:03:00Z: this run was not over\"";
         assert_eq!(errors, [left_out, "", ""]);
     }
@@ -357,7 +395,7 @@ mod tests {
             task("two", 2, TaskState::Running, 180),
             task("new", 1, TaskState::Running, 120),
         ];
-        let render = |args: &ListArgs| render(tasks.clone().map(Listed::from).into(), &view, args);
+        let render = |args: &ListArgs| render(&tasks.clone().map(Listed::from), &view, args);
         let names = ListArgs {
             format: Some("{{.Name}}".into()),
             ..ListArgs::default()
