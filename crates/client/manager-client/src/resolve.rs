@@ -261,6 +261,8 @@ mod tests {
             error.to_string(),
             "service abc is ambiguous (2 matches): abc1 (web), abc2 (db); use an id"
         );
+        let error = choose("abc", services(&[("abc1", ""), ("abc2", "")])).unwrap_err();
+        assert!(error.to_string().contains(": abc1, abc2; use"), "{error}");
         let error = choose("x", services(&[])).unwrap_err();
         assert_eq!(error.to_string(), "no such service: x");
     }

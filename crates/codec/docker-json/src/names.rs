@@ -39,7 +39,11 @@ pub fn choose<T>(
         return Ok(found.pop());
     }
     let shown = found.iter().take(CANDIDATES_SHOWN_MAX).map(&id_and_name);
-    let shown: Vec<_> = shown.map(|(id, name)| format!("{id} ({name})")).collect();
+    let shown = shown.map(|(id, name)| match name {
+        "" => id.to_owned(),
+        name => format!("{id} ({name})"),
+    });
+    let shown: Vec<_> = shown.collect();
     let more = if count > shown.len() { ", …" } else { "" };
     Err(Ambiguous(format!(
         "{kind} {wanted} is ambiguous ({count} matches): {}{more}; use an id",
