@@ -33,7 +33,7 @@ pub(crate) struct UpdateArgs {
     /// Time between two heartbeats of a node
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     dispatcher_heartbeat: Option<Duration>,
-    /// Log entries between two snapshots
+    /// Log entries between two snapshots; from 10000 on, more where the state is large
     #[arg(long, value_name = "N")]
     snapshot_interval: Option<u64>,
     /// Snapshots kept beside the newest

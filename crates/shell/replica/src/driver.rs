@@ -309,7 +309,8 @@ impl Driver {
     }
 
     fn maybe_snapshot(&mut self) {
-        if self.policy.begin(Instant::now()) {
+        let last_bytes = self.newest.as_ref().map_or(0, |last| last.id.file_bytes);
+        if self.policy.begin(Instant::now(), last_bytes) {
             // When the apply thread is gone, its failure is on its way here.
             let _gone = self.apply.send(ApplyTask::Capture);
         }

@@ -22,6 +22,15 @@ const RETRY_MAX: Duration = Duration::from_secs(180);
 /// The source may write in small portions.
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// From this interval on, which is the default, a large state waits for a longer log. Who asks for
+/// a shorter one gets it.
+const STRETCHED_FROM_ENTRIES: u64 = 10_000;
+/// The log is then this many times as long as the last snapshot, so that what snapshots cost each
+/// entry does not grow with the state (Ongaro's dissertation, 5.1.2).
+const EXPANSION: u64 = 2;
+/// What an entry takes in memory beside its data.
+const ENTRY_BYTES: u64 = 128;
+
 /// Decides when.
 #[derive(Debug)]
 pub(crate) struct SnapshotPolicy {
@@ -66,10 +75,13 @@ impl SnapshotPolicy {
         self.wanted = true;
     }
 
-    /// Whether to capture the state now. If so, the answer must be followed by
-    /// [`finished`](Self::finished).
-    pub(crate) fn begin(&mut self, now: Instant) -> bool {
-        let due = self.wanted || self.entries >= self.entries_max || self.bytes >= self.bytes_max;
+    /// Whether to capture the state now, when the last snapshot has so many bytes. If so, the answer
+    /// must be followed by [`finished`](Self::finished).
+    pub(crate) fn begin(&mut self, now: Instant, last_bytes: u64) -> bool {
+        let pays = self.entries_max < STRETCHED_FROM_ENTRIES
+            || self.bytes + self.entries * ENTRY_BYTES >= last_bytes * EXPANSION;
+        let is_long = (self.entries >= self.entries_max && pays) || self.bytes >= self.bytes_max;
+        let due = self.wanted || is_long;
         if !due || self.busy || self.not_before.is_some_and(|t| now < t) {
             return false;
         }
@@ -185,6 +197,9 @@ mod tests {
     use super::*;
     use crate::api::Retention;
 
+    /// Bytes of the last snapshot.
+    const LARGE: u64 = 20 << 20;
+
     fn policy() -> SnapshotPolicy {
         let config = Config::new(RaftId::new(1).unwrap(), 0);
         SnapshotPolicy::new(&Config {
@@ -202,20 +217,38 @@ mod tests {
         let now = Instant::now();
         let mut policy = policy();
         policy.applied(9, 999);
-        assert!(!policy.begin(now));
+        assert!(!policy.begin(now, LARGE));
         policy.applied(1, 0);
-        assert!(policy.begin(now));
+        assert!(policy.begin(now, LARGE));
         policy.applied(10, 0);
-        assert!(!policy.begin(now), "one is being written");
+        assert!(!policy.begin(now, LARGE), "one is being written");
         policy.finished();
-        assert!(policy.begin(now));
+        assert!(policy.begin(now, LARGE));
         policy.finished();
         policy.applied(1, 1000);
-        assert!(policy.begin(now));
+        assert!(policy.begin(now, LARGE));
         policy.finished();
-        assert!(!policy.begin(now));
+        assert!(!policy.begin(now, LARGE));
         policy.want();
-        assert!(policy.begin(now));
+        assert!(policy.begin(now, LARGE));
+    }
+
+    #[test]
+    fn what_snapshots_cost_an_entry_does_not_grow_with_the_state() {
+        let mut policy = SnapshotPolicy::new(&Config::new(RaftId::new(1).unwrap(), 0));
+        let (mut last, mut written, mut at) = (0, 0, Vec::new());
+        // Each entry adds 200 bytes to the state.
+        for entry in 1..=300_000 {
+            policy.applied(1, 200);
+            if policy.begin(Instant::now(), last) {
+                policy.finished();
+                last = entry * 200;
+                written += last;
+                at.push(entry);
+            }
+        }
+        assert!(at[0] == 10_000 && at.len() > 3, "{at:?}");
+        assert!(written < 2 * 300_000 * 200, "{at:?}");
     }
 
     #[test]
@@ -223,10 +256,10 @@ mod tests {
         let now = Instant::now();
         let mut policy = policy();
         policy.want();
-        assert!(policy.begin(now));
+        assert!(policy.begin(now, LARGE));
         assert!(policy.failed(now));
-        assert!(!policy.begin(now));
-        assert!(policy.begin(now + RETRY));
+        assert!(!policy.begin(now, LARGE));
+        assert!(policy.begin(now + RETRY, LARGE));
     }
 
     #[test]
@@ -235,16 +268,16 @@ mod tests {
         let mut policy = policy();
         policy.want();
         for secs in [5, 10, 20, 40, 80, 160, 180, 180] {
-            assert!(policy.begin(now));
+            assert!(policy.begin(now, LARGE));
             assert_eq!(policy.failed(now), secs == 5, "only the first is news");
             now += Duration::from_secs(secs);
-            assert!(!policy.begin(now - Duration::from_millis(1)));
+            assert!(!policy.begin(now - Duration::from_millis(1), LARGE));
         }
-        assert!(policy.begin(now));
+        assert!(policy.begin(now, LARGE));
         policy.finished();
         policy.want();
-        assert!(policy.begin(now));
+        assert!(policy.begin(now, LARGE));
         assert!(policy.failed(now));
-        assert!(policy.begin(now + RETRY));
+        assert!(policy.begin(now + RETRY, LARGE));
     }
 }
