@@ -109,18 +109,19 @@ async fn of_others(
     if !cx.is_cluster_view {
         return Ok(());
     }
-    let (mut state, mut cursor) = cx.manager().map_err(|_| Broken)?.ledger.subscribe();
+    let ledger = cx.manager().map_err(|_| Broken)?.ledger.clone();
+    let (_, mut cursor) = ledger.subscribe();
     let (mut asked, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
     let is_news =
         |change: &Change| matches!(change, Change::Task(diff) if diff.latest().is_standalone());
     loop {
         let new = selection
-            .others(&state)
+            .others(&ledger.state())
             .into_iter()
             .filter(|node| asked.insert(*node));
         streams.extend(new.map(|node| of_node(cx, node, start, selection, out)));
         tokio::select! {
-            news = cursor.next_where(is_news) => state = news.ok_or(Broken)?,
+            news = cursor.next_where(is_news) => drop(news.ok_or(Broken)?),
             Some(()) = streams.next() => {}
             () = over(selection) => break,
         }

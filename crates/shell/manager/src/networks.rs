@@ -73,6 +73,8 @@ impl NetworksApi {
 pub async fn follow(ledger: Arc<Ledger>, out: watch::Sender<Registry>, stop: CancellationToken) {
     let (state, mut cursor) = ledger.subscribe();
     let mut registry = Registry::new(&state);
+    // Old tables must not be kept alive.
+    drop(state);
     out.send_replace(registry.clone());
     loop {
         let news = tokio::select! {
@@ -196,5 +198,32 @@ impl pb::networks_server::Networks for NetworksApi {
         let detach = |draft: &mut _| attachment::detach(draft, node, &endpoint);
         self.control.edit(detach).await?;
         Ok(Response::new(pb::DetachContainerResponse {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::State;
+
+    use super::*;
+    use crate::ledger::{Leadership, Log, Proposal};
+
+    struct Unused;
+
+    impl Log for Unused {
+        fn propose(&self, _: Leadership, _: bytes::Bytes) -> Proposal {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn the_tables_that_a_manager_starts_with_are_not_kept() {
+        let ledger = Ledger::new(State::default(), Box::new(Unused), |_| bytes::Bytes::new());
+        let first = Arc::downgrade(&ledger.state());
+        let (out, mut told) = watch::channel(Registry::new(&State::default()));
+        tokio::spawn(follow(ledger.clone(), out, CancellationToken::new()));
+        told.changed().await.unwrap();
+        ledger.restore(State::default());
+        assert_eq!(first.strong_count(), 0);
     }
 }

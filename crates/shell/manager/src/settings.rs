@@ -33,9 +33,9 @@ fn wanted(state: &State) -> Option<Retention> {
 
 /// Tells the replica what to keep, and every change of it, until told to stop.
 pub(crate) async fn follow_retention(ledger: Arc<Ledger>, handle: Handle, stop: CancellationToken) {
-    let (state, mut cursor) = ledger.subscribe();
+    let (_, mut cursor) = ledger.subscribe();
     let mut told = None;
-    let mut newest = wanted(&state);
+    let mut newest = wanted(&ledger.state());
     loop {
         if let Some(retention) = newest.filter(|_| newest != told) {
             handle.retain(retention).await;
