@@ -7,6 +7,15 @@ use store::{Action, Draft, Key, Object, Record, State, Step, Table};
 
 use crate::error::ControlError;
 
+/// From so many objects of a kind on, two characters name none of them anyway.
+const NEIGHBOURS_FROM_ROWS: usize = 4_096;
+
+/// Transactions after which new ids begin otherwise.
+const NEIGHBOURS_VERSIONS: u64 = 512;
+
+/// The bits that they share: the ten below the top one, which all ids have.
+const NEIGHBOURS_MASK: u128 = 0x3ff << 117;
+
 /// Reads an id that a caller gave.
 ///
 /// # Errors
@@ -45,6 +54,21 @@ where
 /// If it does not fit.
 pub fn run(draft: &mut Draft, action: Action) -> Result<(), ControlError> {
     Ok(draft.add(Step::unguarded(action))?)
+}
+
+/// What a large table takes in place of a random id: one that begins as its newest do. A scattered
+/// one costs every manager a way down the tree that no cache holds, and a copy of that way.
+pub fn neighbouring_id<T: Record>(
+    draft: &Draft,
+    table: fn(&State) -> &Table<T>,
+    random: u128,
+) -> Option<T::Id> {
+    let state = draft.state();
+    // By the golden ratio, which spreads consecutive numbers evenly.
+    let scattered = (state.version() / NEIGHBOURS_VERSIONS).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let shared = (u128::from(scattered) << 63) & NEIGHBOURS_MASK;
+    let id = T::id_from_u128(shared | (random & !NEIGHBOURS_MASK));
+    id.filter(|_| table(state).len() >= NEIGHBOURS_FROM_ROWS)
 }
 
 /// Creates an object and returns it as stored.
@@ -132,5 +156,41 @@ pub(crate) fn require_level(state: &State, needed: u32, what: &str) -> Result<()
              `swarmctl cluster status` for what the level waits for"
         ))),
         false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use types::entropy::SeededEntropy;
+    use types::{Annotations, ConfigSpec, Timestamp};
+
+    use super::*;
+    use crate::objects::create_config;
+
+    #[test]
+    fn new_objects_of_a_large_table_get_neighbouring_ids_and_those_of_a_small_one_do_not() {
+        let (mut state, mut entropy) = (State::default(), SeededEntropy::new(1));
+        let create = |number| {
+            let spec = ConfigSpec {
+                annotations: Annotations::named(format!("c{number}")),
+                data: [1].into(),
+                templating: None,
+            };
+            let mut draft = Draft::new(&state, Timestamp::ZERO);
+            let id = create_config(&mut draft, spec, &mut entropy).unwrap().id;
+            state = draft.finish().2;
+            id.to_string()
+        };
+        let ids: Vec<_> = (0..NEIGHBOURS_FROM_ROWS + 2_000).map(create).collect();
+        let beginnings = |ids: &[String], length| {
+            let all: BTreeSet<_> = ids.iter().map(|id| &id[..length]).collect();
+            all.len()
+        };
+        let (small, large) = ids.split_at(NEIGHBOURS_FROM_ROWS);
+        assert!(beginnings(small, 2) > 200);
+        assert!((4..=8).contains(&beginnings(large, 2)));
+        assert_eq!(beginnings(&ids, 12), ids.len());
     }
 }

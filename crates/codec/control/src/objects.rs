@@ -27,6 +27,7 @@ pub fn create_secret(
     validate::counts(&spec, None)?;
     validate::secret(&spec)?;
     let id = SecretId::random(entropy);
+    let id = crud::neighbouring_id(draft, State::secrets, id.get()).unwrap_or(id);
     let secret = Secret {
         id,
         meta: Meta::default(),
@@ -82,6 +83,7 @@ pub fn create_config(
     validate::counts(&spec, None)?;
     validate::config(&spec)?;
     let id = ConfigId::random(entropy);
+    let id = crud::neighbouring_id(draft, State::configs, id.get()).unwrap_or(id);
     crud::create(
         draft,
         Config {

@@ -55,9 +55,11 @@ pub fn create(
         iteration: 0,
         last_execution: now,
     };
+    let id = ServiceId::random(entropy);
+    let id = crud::neighbouring_id(draft, State::services, id.get()).unwrap_or(id);
     let service = Service {
         job_status: spec.mode.is_job().then_some(job),
-        ..Service::new(ServiceId::random(entropy), spec)
+        ..Service::new(id, spec)
     };
     crud::create(draft, service, State::services)
 }

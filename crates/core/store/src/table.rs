@@ -153,9 +153,8 @@ impl<T: Record> Table<T> {
 
     /// Removes an object.
     pub(crate) fn remove(&mut self, id: T::Id) -> Result<Arc<T>, ApplyError> {
-        let old = self.expect(id)?.clone();
+        let old = self.rows.remove(&id).ok_or_else(|| not_found::<T>(id))?;
         self.unindex(&old);
-        self.rows.remove(&id);
         Ok(old)
     }
 
@@ -175,16 +174,16 @@ impl<T: Record> Table<T> {
         if !T::UNIQUE_NAME || row.name().is_empty() {
             return Ok(());
         }
-        match self
-            .by_name(row.name())
-            .find(|other| other.id() != row.id())
-        {
-            None => Ok(()),
-            Some(other) => Err(ApplyError::NameTaken {
+        // Not by `by_name`: a range costs twice as much as this, and an allocation.
+        let from = T::id_from_u128(1).map(|min| (fold(row.name()), min));
+        let holder = from.and_then(|from| self.names.get_next(&from).filter(|n| n.0 == from.0));
+        match holder {
+            Some((_, other)) if *other != row.id() => Err(ApplyError::NameTaken {
                 kind: T::KIND,
                 name: row.name().to_owned(),
-                by: other.id().to_string(),
+                by: other.to_string(),
             }),
+            _ => Ok(()),
         }
     }
 
