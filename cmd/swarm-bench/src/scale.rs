@@ -39,7 +39,10 @@ pub(crate) struct Args {
     /// Agents that run the tasks.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=200))]
     agents: u8,
-    /// Seconds between the last removal and the last look at the managers' memory.
+    /// Clusters of each size, in turns with the other sizes; costs are their medians.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=15))]
+    turns: u8,
+    /// Seconds between the last removal and the last look at the managers' memory, in the last turn.
     #[arg(long, default_value_t = report::REST_SECS, value_name = "SECONDS")]
     rest: u64,
     /// Longest time for one command, in seconds.
@@ -56,20 +59,31 @@ pub(crate) struct Args {
 /// If a command fails or is late, a cost grows faster than the size, or the leader changes.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let (tasks, services) = (sizes(&args.tasks)?, sizes(&args.services)?);
-    let mut report = Report {
+    let report = Report {
         rest_secs: args.rest,
-        ..Report::default()
+        tasks: in_turns(args, &tasks, one_service).await?,
+        services: in_turns(args, &services, many_services).await?,
     };
-    for size in tasks {
-        report.tasks.push(one_service(args, size).await?);
-    }
-    for size in services {
-        report.services.push(many_services(args, size).await?);
-    }
     figures::print(&report, format, Report::print_table)?;
     let faults = report.faults();
     ensure!(faults.is_empty(), "{}", faults.join("; "));
     Ok(())
+}
+
+/// A small size is over in a moment, and a shared machine's speed differs by a third between two.
+async fn in_turns(
+    args: &Args,
+    sizes: &[u64],
+    measure: impl AsyncFn(&Args, u64) -> anyhow::Result<Meter>,
+) -> anyhow::Result<Vec<Run>> {
+    let mut runs: Vec<Vec<Run>> = sizes.iter().map(|_| Vec::new()).collect();
+    for turn in 1..=args.turns {
+        let rest = Duration::from_secs(if turn == args.turns { args.rest } else { 0 });
+        for (size, runs) in sizes.iter().zip(&mut runs) {
+            runs.push(measure(args, *size).await?.finish(rest).await?);
+        }
+    }
+    Ok(runs.into_iter().map(Run::median).collect())
 }
 
 fn sizes(given: &[u64]) -> anyhow::Result<Vec<u64>> {
@@ -80,7 +94,7 @@ fn sizes(given: &[u64]) -> anyhow::Result<Vec<u64>> {
     Ok(given.iter().copied().filter(|size| *size > 0).collect())
 }
 
-async fn one_service(args: &Args, size: u64) -> anyhow::Result<Run> {
+async fn one_service(args: &Args, size: u64) -> anyhow::Result<Meter> {
     let mut meter = Meter::new(args, size).await?;
     let create = format!(
         "service create -q --name big --replicas {size} --no-resolve-image --update-monitor 1ms \
@@ -100,10 +114,10 @@ async fn one_service(args: &Args, size: u64) -> anyhow::Result<Run> {
     let update = format!("service update -q --force --update-parallelism {at_once} big");
     meter.command("service update --force", &update).await?;
     remove(&mut meter, args, &["big".to_owned()]).await?;
-    meter.finish(Duration::from_secs(args.rest)).await
+    Ok(meter)
 }
 
-async fn many_services(args: &Args, size: u64) -> anyhow::Result<Run> {
+async fn many_services(args: &Args, size: u64) -> anyhow::Result<Meter> {
     let mut meter = Meter::new(args, size).await?;
     let names: Vec<_> = (0..size).map(|number| format!("s{number}")).collect();
     // Through the API: a process for each would cost more than what is measured.
@@ -129,7 +143,7 @@ async fn many_services(args: &Args, size: u64) -> anyhow::Result<Run> {
     meter.command("service ps of one", &ps).await?;
     meter.command("task ls", "task ls").await?;
     remove(&mut meter, args, &names).await?;
-    meter.finish(Duration::from_secs(args.rest)).await
+    Ok(meter)
 }
 
 /// Removes services, and waits until the last record of their tasks is gone.

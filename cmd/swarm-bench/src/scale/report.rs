@@ -60,6 +60,31 @@ impl Cost {
     }
 }
 
+impl Run {
+    /// The median costs of runs of one size, all their elections, and the memory of the last.
+    pub(super) fn median(mut runs: Vec<Self>) -> Self {
+        let median = |at: usize, figure: fn(&Cost) -> f64| {
+            let mut all: Vec<_> = runs.iter().map(|run| figure(&run.costs[at])).collect();
+            all.sort_by(f64::total_cmp);
+            all[all.len() / 2]
+        };
+        let commands = runs.iter().take(1).flat_map(|run| &run.costs).enumerate();
+        let costs = commands.map(|(at, first)| Cost {
+            command: first.command,
+            secs: median(at, |c| c.secs),
+            client_cpu_secs: median(at, |c| c.client_cpu_secs),
+            client_mib: median(at, |c| c.client_mib),
+            leader_cpu_secs: median(at, |c| c.leader_cpu_secs),
+            leader_mib: median(at, |c| c.leader_mib),
+        });
+        Self {
+            costs: costs.collect(),
+            elections: runs.iter().map(|run| run.elections).sum(),
+            ..runs.pop().unwrap_or_default()
+        }
+    }
+}
+
 /// How the figures of a command grow from the run before, as if the size had grown by ten.
 fn growth(runs: &[Run], run: usize, command: usize) -> Option<[(&'static str, f64); 4]> {
     let (small, large) = (runs.get(run.checked_sub(1)?)?, runs.get(run)?);
@@ -166,6 +191,23 @@ mod tests {
         assert_eq!(
             faults(&[(100, 1.0), (200, 2.0), (400, 8.0)], 0),
             ["service rm: the client's CPU grows by 100.0 towards 400 tasks"]
+        );
+    }
+
+    #[test]
+    fn of_several_turns_the_middle_cost_counts_and_every_election() {
+        let run = |(leader_cpu_secs, elections)| Run {
+            costs: vec![Cost {
+                leader_cpu_secs,
+                ..Cost::default()
+            }],
+            elections,
+            ..Run::default()
+        };
+        let median = Run::median([(2.0, 1), (9.0, 0), (1.0, 0)].map(run).into());
+        assert_eq!(
+            (median.costs[0].leader_cpu_secs, median.elections),
+            (2.0, 1)
         );
     }
 
