@@ -20,6 +20,22 @@ const PAYLOAD_FIELDS: &[&str] = &[
     ".swarm.v1",
 ];
 
+/// Large parts of records in log and snapshots. Inline, each would make every action and every item
+/// as large as itself, and those come by the thousand.
+const BOXED_FIELDS: &[&str] = &[
+    ".swarm.v1.Action.action.create",
+    ".swarm.v1.Action.action.update",
+    ".swarm.v1.ObjectRecord.object.cluster",
+    ".swarm.v1.ObjectRecord.object.node",
+    ".swarm.v1.ObjectRecord.object.node_record",
+    ".swarm.v1.ObjectRecord.object.service",
+    ".swarm.v1.ObjectRecord.object.task",
+    ".swarm.v1.ObjectRecord.object.network",
+    ".swarm.v1.ObjectRecord.object.volume",
+    ".swarm.v1.RevisionRecord.spec",
+    ".swarm.v1.TaskRecord.service_spec",
+];
+
 /// Writes the generated code, or with `--check` fails where it is not what `proto/` gives.
 pub(crate) fn run(args: &[String]) -> ExitCode {
     let check = match args {
@@ -59,5 +75,8 @@ fn generate(into: &Path) -> anyhow::Result<()> {
     let builder = PAYLOAD_FIELDS
         .iter()
         .fold(builder, |builder, path| builder.bytes(path));
+    let builder = BOXED_FIELDS
+        .iter()
+        .fold(builder, |builder, path| builder.boxed(path));
     Ok(builder.compile_fds(descriptors)?)
 }

@@ -224,16 +224,18 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     }
     let node = update(client, args).await?;
     if args.wait {
-        let filters = api::list_tasks_request::Filters {
-            node_ids: vec![node.id],
-            ..<_>::default()
-        };
         let wait = WaitArgs {
             timeout: args.timeout,
             ..WaitArgs::default()
         };
         let what = format!("node {}", args.node);
-        removed::gone(client, filters, &what, &wait).await?;
+        removed::gone(
+            client,
+            &removed::Tasks::OnNodes(vec![node.id]),
+            &what,
+            &wait,
+        )
+        .await?;
     }
     Ok(())
 }
@@ -243,10 +245,10 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
 /// # Errors
 /// If the cluster refuses, or tasks do not stop in time.
 pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
-    let mut filters = api::list_tasks_request::Filters::default();
+    let mut ids = Vec::new();
     // A name that is mistyped drains none.
     for name in &args.nodes {
-        filters.node_ids.push(resolve::node(client, name).await?.id);
+        ids.push(resolve::node(client, name).await?.id);
     }
     for name in &args.nodes {
         let drained = UpdateArgs {
@@ -257,7 +259,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
         update(client, &drained).await?;
     }
     let what = format!("node {}", args.nodes.join(", "));
-    removed::gone(client, filters, &what, &args.wait).await
+    removed::gone(client, &removed::Tasks::OnNodes(ids), &what, &args.wait).await
 }
 
 async fn update(client: &Client, args: &UpdateArgs) -> Result<Node> {

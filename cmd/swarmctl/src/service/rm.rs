@@ -25,19 +25,25 @@ pub(crate) struct RmArgs {
 /// # Errors
 /// If one could not be removed or its tasks did not stop in time.
 pub(crate) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
-    let mut filters = api::list_tasks_request::Filters::default();
+    let mut ids = Vec::new();
     let mut errors = Vec::new();
     for name in &args.services {
         match remove(client, name).await {
             Ok(id) => {
                 out::print(name)?;
-                filters.service_ids.push(id);
+                ids.push(id);
             }
             Err(error) => errors.push(error),
         }
     }
-    if !filters.service_ids.is_empty()
-        && let Err(error) = removed::gone(client, filters, "removed", &args.wait).await
+    if !ids.is_empty()
+        && let Err(error) = removed::gone(
+            client,
+            &removed::Tasks::OfServices(ids),
+            "removed",
+            &args.wait,
+        )
+        .await
     {
         errors.push(error);
     }

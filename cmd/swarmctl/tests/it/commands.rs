@@ -661,6 +661,7 @@ async fn removing_follows_what_the_leader_counts_also_when_another_takes_over() 
         tasks_running,
         tasks_unknown,
         down_hostnames: vec!["w1".into()],
+        ..<_>::default()
     };
     let script = with_web(Script::default()).unary(REMOVE, |_: RemoveServiceRequest| {
         Ok(RemoveServiceResponse {})
@@ -683,6 +684,44 @@ async fn removing_follows_what_the_leader_counts_also_when_another_takes_over() 
         "removed: 2 tasks may still run on w1, which is down",
     ];
     assert_eq!(told[1..], counted);
+}
+
+#[tokio::test]
+async fn a_drain_follows_what_the_leader_counts_and_counts_itself_if_that_knows_no_nodes() {
+    use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
+    let kept = "node w1id: 2 tasks still run, its replacement web.3 waits: no room\n";
+    for (counts_nodes, told) in [(true, kept), (false, "")] {
+        let nodes = |_: ListNodesRequest| {
+            let node = Node {
+                id: "w1id".into(),
+                ..<_>::default()
+            };
+            Ok(ListNodesResponse { nodes: vec![node] })
+        };
+        let news = move |request: WatchRemovalRequest, _| {
+            assert_eq!(request.node_ids, ["w1id"]);
+            let left = |tasks_running| RemovalProgress {
+                tasks_running,
+                counts_nodes,
+                replacement: Some(WaitingReplacement {
+                    service_name: "web".into(),
+                    slot: 3,
+                    reason: "no room".into(),
+                }),
+                ..<_>::default()
+            };
+            open(vec![left(2), left(0)])
+        };
+        let script = with_tasks(Script::default(), Vec::new())
+            .unary(NODES, nodes)
+            .unary(
+                "/docker.swarmkit.v1.Control/UpdateNode",
+                |_: UpdateNodeRequest| Ok(UpdateNodeResponse::default()),
+            )
+            .stream("/swarm.v1.Cluster/WatchRemoval", news);
+        let outcome = run(script, &["node", "drain", "w1id"]).await;
+        assert_eq!((outcome.code, outcome.stderr.as_str()), (0, told));
+    }
 }
 
 #[tokio::test]

@@ -1,28 +1,38 @@
-//! How many tasks of some services may still run: counted once, then kept up by the changes.
+//! How many tasks of some services or nodes may still run: counted once, then kept up by the
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+use std::sync::Arc;
 
 use store::{Change, State};
-use types::{NodeId, NodeState, ServiceId, Task};
+use types::{NodeId, NodeState, ServiceId, Task, TaskId, TaskState};
 use wire::swarm::v1 as pb;
 
 /// Most host names in a message.
 const HOSTNAMES_MAX: usize = 1_000;
 
-/// The tasks that a removal waits for.
-#[derive(Debug, PartialEq, Eq)]
+/// Most slots in which a replacement that waits is looked for at a time. The others have their turn
+/// when these are done.
+const SLOTS_MAX: usize = 1_000;
+
+/// The tasks that a removal or a drain waits for.
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Removal {
     services: BTreeSet<ServiceId>,
+    nodes: BTreeSet<NodeId>,
     on_nodes: BTreeMap<NodeId, u64>,
+    /// Tasks of the nodes that nobody told to stop yet: they go on until their replacements run.
+    kept: BTreeSet<(ServiceId, u64, TaskId)>,
 }
 
 impl Removal {
-    /// Counts. An id that no service can have has no tasks, as an unknown one.
-    pub fn new(state: &State, service_ids: &[String]) -> Self {
-        let ids = service_ids.iter().filter_map(|id| id.parse().ok());
+    /// Counts. An id that nothing can have has no tasks, as an unknown one.
+    pub fn new(state: &State, request: &pb::WatchRemovalRequest) -> Self {
         let mut removal = Self {
-            services: ids.collect(),
-            on_nodes: BTreeMap::new(),
+            services: ids(&request.service_ids),
+            nodes: ids(&request.node_ids),
+            ..Self::default()
         };
         removal.count(state);
         removal
@@ -31,25 +41,43 @@ impl Removal {
     /// Counts anew, where changes were missed.
     pub fn count(&mut self, state: &State) {
         self.on_nodes.clear();
-        let tasks = self.services.iter();
-        for task in tasks.flat_map(|id| state.tasks().of_service(*id)) {
-            if let Some(node) = self.node_of(task) {
-                *self.on_nodes.entry(node).or_default() += 1;
-            }
+        self.kept.clear();
+        let (services, nodes) = (self.services.clone(), self.nodes.clone());
+        let is_elsewhere = |task: &&Arc<Task>| task.node_id.is_none_or(|id| !nodes.contains(&id));
+        let of_services = services.iter().flat_map(|id| state.tasks().of_service(*id));
+        let of_nodes = nodes.iter().flat_map(|id| state.tasks().on_node(*id));
+        for task in of_services.filter(is_elsewhere).chain(of_nodes) {
+            self.add(task);
         }
     }
 
     /// Follows a change. All since the count must be shown, in order.
     pub fn observe(&mut self, change: &Change) {
         let Change::Task(diff) = change else { return };
-        if let Some(node) = diff.new.as_ref().and_then(|task| self.node_of(task)) {
-            *self.on_nodes.entry(node).or_default() += 1;
+        diff.old.iter().for_each(|task| self.remove(task));
+        diff.new.iter().for_each(|task| self.add(task));
+    }
+
+    fn add(&mut self, task: &Task) {
+        let Some(node) = self.node_of(task) else {
+            return;
+        };
+        *self.on_nodes.entry(node).or_default() += 1;
+        if self.nodes.contains(&node) && task.desired_state <= TaskState::Complete {
+            self.kept.extend(place(task));
         }
-        if let Some(node) = diff.old.as_ref().and_then(|task| self.node_of(task)) {
-            let before = self.on_nodes.remove(&node);
-            debug_assert!(before.is_some(), "what goes was counted");
-            let left = before.filter(|count| *count > 1);
-            self.on_nodes.extend(left.map(|count| (node, count - 1)));
+    }
+
+    fn remove(&mut self, task: &Task) {
+        let Some(node) = self.node_of(task) else {
+            return;
+        };
+        let before = self.on_nodes.remove(&node);
+        debug_assert!(before.is_some(), "what goes was counted");
+        let left = before.filter(|count| *count > 1);
+        self.on_nodes.extend(left.map(|count| (node, count - 1)));
+        if let Some(place) = place(task) {
+            self.kept.remove(&place);
         }
     }
 
@@ -60,7 +88,11 @@ impl Removal {
 
     /// What is left, with the nodes as they are in these tables.
     pub fn progress(&self, state: &State) -> pb::RemovalProgress {
-        let mut progress = pb::RemovalProgress::default();
+        let mut progress = pb::RemovalProgress {
+            counts_nodes: !self.nodes.is_empty(),
+            replacement: self.waiting_replacement(state),
+            ..<_>::default()
+        };
         for (id, count) in &self.on_nodes {
             match state.nodes().get(*id) {
                 Some(node)
@@ -76,20 +108,42 @@ impl Removal {
         progress
     }
 
+    fn waiting_replacement(&self, state: &State) -> Option<pb::WaitingReplacement> {
+        let kept = self.kept.iter().take(SLOTS_MAX);
+        let slots: BTreeSet<_> = kept.map(|(service, slot, _)| (*service, *slot)).collect();
+        let slots = slots.into_iter();
+        let mut tasks = slots.flat_map(|(service, slot)| state.tasks().of_slot(service, slot));
+        let task = tasks.find(|t| t.is_runnable() && !t.is_active() && !t.status.err.is_empty())?;
+        Some(pb::WaitingReplacement {
+            service_name: task.service_spec.annotations.name.clone(),
+            slot: task.slot,
+            reason: task.status.err.to_string(),
+        })
+    }
+
     /// Where a task may run, if it is one that is waited for.
     fn node_of(&self, task: &Task) -> Option<NodeId> {
-        let counts = task.is_active() && self.services.contains(&task.service_id?);
-        task.node_id.filter(|_| counts)
+        let of_service = task
+            .service_id
+            .is_some_and(|id| self.services.contains(&id));
+        let counts = |node: &NodeId| task.is_active() && (of_service || self.nodes.contains(node));
+        task.node_id.filter(counts)
     }
+}
+
+fn ids<T: FromStr + Ord>(texts: &[String]) -> BTreeSet<T> {
+    texts.iter().filter_map(|id| id.parse().ok()).collect()
+}
+
+fn place(task: &Task) -> Option<(ServiceId, u64, TaskId)> {
+    Some((task.service_id?, task.slot, task.id))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use store::{Action, Draft, Key, Step};
     use types::entropy::SeededEntropy;
-    use types::{Node, NodeSpec, TaskId, TaskState, TaskStatus, Timestamp};
+    use types::{Node, NodeSpec, TaskStatus, Timestamp};
 
     use super::*;
     use crate::testing::tables;
@@ -102,6 +156,51 @@ mod tests {
     #[test]
     fn a_node_whose_daemon_is_stopped_is_not_waited_for() {
         follow_beside(NodeState::Disconnected);
+    }
+
+    #[test]
+    fn a_drain_names_the_replacement_that_a_task_is_kept_for() {
+        let entropy = &mut SeededEntropy::new(1);
+        let (node, service) = (NodeId::random(entropy), ServiceId::random(entropy));
+        let mut task = |slot, node_id, state, err: &str| Task {
+            service_id: Some(service),
+            slot,
+            node_id,
+            desired_state: TaskState::Running,
+            status: TaskStatus {
+                state,
+                err: err.into(),
+                ..TaskStatus::default()
+            },
+            ..Task::new(TaskId::random(entropy), Arc::default())
+        };
+        let tasks = [
+            task(1, None, TaskState::Pending, "of another node"),
+            task(2, Some(node), TaskState::Running, ""),
+            task(2, None, TaskState::Pending, "no room"),
+        ];
+        let stop = Action::Desire {
+            task: tasks[1].id,
+            state: TaskState::Shutdown,
+        };
+        let state = tables(Timestamp::ZERO, tasks.map(Into::into));
+        let asked = pb::WatchRemovalRequest {
+            service_ids: Vec::new(),
+            node_ids: vec![node.to_string()],
+        };
+        let mut drain = Removal::new(&state, &asked);
+        let told = drain.progress(&state);
+        assert!(told.counts_nodes && told.tasks_running == 1);
+        let waiting = told.replacement.unwrap();
+        assert_eq!((waiting.slot, waiting.reason.as_str()), (2, "no room"));
+
+        let mut draft = Draft::new(&state, Timestamp::ZERO);
+        draft.add(Step::unguarded(stop)).unwrap();
+        let (_, commit, state) = draft.finish();
+        commit.changes.iter().for_each(|c| drain.observe(c));
+        assert_eq!(drain, Removal::new(&state, &asked));
+        let told = drain.progress(&state);
+        assert_eq!((told.tasks_running, told.replacement), (1, None));
     }
 
     /// Follows a removal from a node that is ready and one that says nothing of its tasks.
@@ -133,7 +232,10 @@ mod tests {
         let ids = tasks.each_ref().map(|task| task.id);
         let objects = tasks.map(Into::into).into_iter();
         let mut state = tables(Timestamp::ZERO, objects.chain([up.into(), down.into()]));
-        let asked = [ours.to_string(), "no id".to_owned()];
+        let asked = pb::WatchRemovalRequest {
+            service_ids: vec![ours.to_string(), "no id".to_owned()],
+            node_ids: Vec::new(),
+        };
         let mut removal = Removal::new(&state, &asked);
         let report = |at: usize, state| Action::Report {
             task: ids[at],

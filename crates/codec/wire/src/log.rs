@@ -3,7 +3,7 @@
 //! Runs of equal actions share one message with columns of ids, so that ten thousand new tasks are
 //! some 170 KB and not megabytes. The order of actions is kept.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
 use store::{Action, Digest, NewTask, Transaction};
 use types::task::TaskStatus;
@@ -57,10 +57,10 @@ pub fn encode_transaction(transaction: &Transaction) -> Bytes {
         actions: runs(&transaction.actions).map(encode_run).collect(),
         digest: transaction.digest.map(Digest::get),
     };
-    let mut entry = BytesMut::with_capacity(1 + message.encoded_len());
-    entry.put_u8(FORMAT);
+    let mut entry = Vec::with_capacity(1 + message.encoded_len());
+    entry.push(FORMAT);
     message.encode_raw(&mut entry);
-    entry.freeze()
+    entry.into()
 }
 
 /// Reads a log entry.
@@ -129,8 +129,8 @@ fn encode_run(run: &[Action]) -> v1::Action {
     use action::Action as Wire;
 
     let action = match &run[0] {
-        Action::Create(object) => Wire::Create(record::object(object)),
-        Action::Update(object) => Wire::Update(record::object(object)),
+        Action::Create(object) => Wire::Create(record::object(object).into()),
+        Action::Update(object) => Wire::Update(record::object(object).into()),
         Action::Remove(key) => Wire::Remove(record::key(*key)),
         Action::NewTask(first) => Wire::NewTasks(new_tasks(first, run)),
         Action::Attach { task, addresses } => Wire::Attach(v1::Attach {
@@ -260,10 +260,16 @@ fn decode_run(action: action::Action, out: &mut Vec<Action>) -> Result<(), Recor
     let nothing_shared = &mut record::NothingShared;
     match action {
         Wire::Create(object) => {
-            out.push(Action::Create(record::read_object(object, nothing_shared)?));
+            out.push(Action::Create(record::read_object(
+                *object,
+                nothing_shared,
+            )?));
         }
         Wire::Update(object) => {
-            out.push(Action::Update(record::read_object(object, nothing_shared)?));
+            out.push(Action::Update(record::read_object(
+                *object,
+                nothing_shared,
+            )?));
         }
         Wire::Remove(key) => out.push(Action::Remove(record::read_key(&key)?)),
         Wire::Attach(attach) => out.push(read_attach(attach)?),

@@ -100,14 +100,14 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
     use object_record::Object as Record;
 
     let record = match object {
-        Object::Cluster(row) => Record::Cluster(cluster(row)),
+        Object::Cluster(row) => Record::Cluster(cluster(row).into()),
         Object::Node(row) => node(row),
-        Object::Service(row) => Record::Service((&**row).into()),
-        Object::Task(row) => Record::Task(task(row, known(row))),
-        Object::Network(row) => Record::Network((&**row).into()),
+        Object::Service(row) => Record::Service(Box::new((&**row).into())),
+        Object::Task(row) => Record::Task(task(row, known(row)).into()),
+        Object::Network(row) => Record::Network(Box::new((&**row).into())),
         Object::Secret(row) => Record::Secret((&**row).into()),
         Object::Config(row) => Record::Config((&**row).into()),
-        Object::Volume(row) => Record::Volume((&**row).into()),
+        Object::Volume(row) => Record::Volume(Box::new((&**row).into())),
         Object::Extension(row) => Record::Extension((&**row).into()),
         Object::Resource(row) => Record::Resource((&**row).into()),
     };
@@ -151,16 +151,16 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         reason::origin_of_number,
     )?;
     Ok(match record.object.ok_or(RecordError::Unknown("object"))? {
-        Record::Service(row) => read_service(row, origin)?.into(),
+        Record::Service(row) => read_service(*row, origin)?.into(),
         _ if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
-        Record::Cluster(row) => read_cluster(row)?.into(),
-        Record::Node(row) => types::Node::try_from(row)?.into(),
-        Record::NodeRecord(row) => read_node(row)?.into(),
-        Record::Task(row) => read_task(row, shared)?.into(),
-        Record::Network(row) => types::Network::try_from(row)?.into(),
+        Record::Cluster(row) => read_cluster(*row)?.into(),
+        Record::Node(row) => types::Node::try_from(*row)?.into(),
+        Record::NodeRecord(row) => read_node(*row)?.into(),
+        Record::Task(row) => read_task(*row, shared)?.into(),
+        Record::Network(row) => types::Network::try_from(*row)?.into(),
         Record::Secret(row) => types::Secret::try_from(row)?.into(),
         Record::Config(row) => types::Config::try_from(row)?.into(),
-        Record::Volume(row) => types::Volume::try_from(row)?.into(),
+        Record::Volume(row) => types::Volume::try_from(*row)?.into(),
         Record::Extension(row) => types::Extension::try_from(row)?.into(),
         Record::Resource(row) => types::Resource::try_from(row)?.into(),
     })
@@ -199,11 +199,11 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
 
 fn node(node: &types::Node) -> object_record::Object {
     match &node.certificate.previous_key[..] {
-        [] => object_record::Object::Node(node.into()),
-        key => object_record::Object::NodeRecord(v1::NodeRecord {
+        [] => object_record::Object::Node(Box::new(node.into())),
+        key => object_record::Object::NodeRecord(Box::new(v1::NodeRecord {
             node: Some(node.into()),
             previous_key: Bytes::copy_from_slice(key),
-        }),
+        })),
     }
 }
 
@@ -271,7 +271,7 @@ fn task(task: &Task, spec_known: bool) -> v1::TaskRecord {
         assigned_generic_resources: generic(&task.assigned_generic_resources),
         job_iteration: task.job_iteration,
         volumes: task.volumes.iter().map(Into::into).collect(),
-        service_spec: (!spec_known).then(|| (&*task.service_spec).into()),
+        service_spec: (!spec_known).then(|| Box::new((&*task.service_spec).into())),
         eviction: task.eviction.as_deref().map(eviction),
     }
 }
@@ -306,7 +306,7 @@ where
 fn read_task(mut record: v1::TaskRecord, shared: &mut dyn Shared) -> Result<Task> {
     let id = id("id", &record.id, TaskId::from_bytes)?;
     let service_spec = match record.service_spec.take() {
-        Some(spec) => Arc::new(ServiceSpec::try_from(spec)?),
+        Some(spec) => Arc::new(ServiceSpec::try_from(*spec)?),
         None => shared.spec(&record).ok_or(RecordError::NoSpec(id))?,
     };
     let endpoint = record.endpoint.map(Endpoint::try_from).transpose()?;

@@ -31,8 +31,9 @@ const fn magic(format: u8) -> [u8; 8] {
 /// Bytes of a frame's length.
 const LENGTH_BYTES: usize = 4;
 
-/// Bytes of the tag before each item of a frame.
-const TAG_BYTES: usize = 1;
+/// The keys of `SnapshotFrame.items` and `SnapshotItems.items`: number and wire type.
+const ITEMS_KEY: u8 = 2 << 3 | 2;
+const ITEM_KEY: u8 = 1 << 3 | 2;
 
 /// Bytes after which a frame is closed: small against a manager's memory, large against the cost
 /// of a message.
@@ -102,7 +103,8 @@ pub struct Writer<'a> {
     revisions: BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>,
     next: Next,
     written: u64,
-    pending: Option<v1::SnapshotItem>,
+    /// Items that are encoded and in no frame yet.
+    pending: Vec<u8>,
 }
 
 enum Next {
@@ -124,14 +126,11 @@ impl<'a> Writer<'a> {
                 cluster_id: cluster.map_or_else(Bytes::new, |c| record::id_bytes(c.id.to_bytes())),
             }),
             written: 0,
-            pending: None,
+            pending: Vec::new(),
         }
     }
 
     fn next_item(&mut self) -> Option<v1::SnapshotItem> {
-        if let Some(item) = self.pending.take() {
-            return Some(item);
-        }
         let item = match self.items.next()? {
             ImageItem::Object(object) => {
                 let revisions = &self.revisions;
@@ -147,7 +146,7 @@ impl<'a> Writer<'a> {
                 let record = Item::Revision(v1::RevisionRecord {
                     service_id: record::id_bytes(service.to_bytes()),
                     version,
-                    spec: Some((&*spec).into()),
+                    spec: Some(Box::new((&*spec).into())),
                 });
                 self.revisions.insert((service, version), spec);
                 record
@@ -156,22 +155,35 @@ impl<'a> Writer<'a> {
         Some(v1::SnapshotItem { item: Some(item) })
     }
 
-    /// Items up to the size of a frame; none when there are no more.
-    fn next_items(&mut self) -> Vec<v1::SnapshotItem> {
-        let mut items = Vec::new();
-        let mut bytes = 0;
-        while let Some(item) = self.next_item() {
-            let length = item.encoded_len();
-            bytes += TAG_BYTES + prost::length_delimiter_len(length) + length;
-            if bytes > FRAME_BYTES && !items.is_empty() {
-                self.pending = Some(item);
-                break;
+    /// A frame of items; none when there are no more. Each is encoded as soon as it is made, while
+    /// its parts are in the processor's cache.
+    fn next_items(&mut self) -> Option<Bytes> {
+        let mut length = self.pending.len();
+        while self.pending.len() <= FRAME_BYTES
+            && let Some(item) = self.next_item()
+        {
+            self.written += 1;
+            self.pending.push(ITEM_KEY);
+            put_length(item.encoded_len(), &mut self.pending);
+            item.encode_raw(&mut self.pending);
+            if self.pending.len() <= FRAME_BYTES || length == 0 {
+                length = self.pending.len();
             }
-            items.push(item);
         }
-        self.written += items.len() as u64;
-        items
+        (length > 0).then(|| {
+            let framed = 1 + prost::length_delimiter_len(length) + length;
+            let mut out = begin_frame(&[], framed);
+            out.push(ITEMS_KEY);
+            put_length(length, &mut out);
+            out.extend(self.pending.drain(..length));
+            out.into()
+        })
     }
+}
+
+fn put_length(length: usize, out: &mut Vec<u8>) {
+    // A vector has room.
+    let _written = prost::encode_length_delimiter(length, out);
 }
 
 fn is_kept(revisions: &BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>, task: &Task) -> bool {
@@ -196,9 +208,8 @@ impl Iterator for Writer<'_> {
                 Some(frame(&magic(format), Frame::Header(header)))
             }
             Next::Items => {
-                let items = self.next_items();
-                if !items.is_empty() {
-                    return Some(frame(&[], Frame::Items(v1::SnapshotItems { items })));
+                if let Some(items) = self.next_items() {
+                    return Some(items);
                 }
                 self.next = Next::Done;
                 Some(frame(
@@ -218,13 +229,17 @@ impl Iterator for Writer<'_> {
 
 fn frame(prefix: &[u8], frame: Frame) -> Bytes {
     let message = v1::SnapshotFrame { frame: Some(frame) };
-    let length = message.encoded_len();
-    let mut out = BytesMut::with_capacity(prefix.len() + LENGTH_BYTES + length);
+    let mut out = begin_frame(prefix, message.encoded_len());
+    message.encode_raw(&mut out);
+    out.into()
+}
+
+fn begin_frame(prefix: &[u8], length: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(prefix.len() + LENGTH_BYTES + length);
     out.put_slice(prefix);
     // An object is far smaller than 4 GiB; a frame that is too large is refused on reading.
     out.put_u32_le(u32::try_from(length).unwrap_or(u32::MAX));
-    message.encode_raw(&mut out);
-    out.freeze()
+    out
 }
 
 /// Reads a stream that is fed piece by piece.
@@ -411,7 +426,7 @@ impl SharedParts {
             ServiceId::from_bytes,
         )?;
         let spec = record.spec.ok_or(RecordError::Unknown("revision.spec"))?;
-        let spec = Arc::new(ServiceSpec::try_from(spec)?);
+        let spec = Arc::new(ServiceSpec::try_from(*spec)?);
         self.revisions
             .insert((service, record.version), Arc::clone(&spec));
         Ok(ImageItem::Revision {

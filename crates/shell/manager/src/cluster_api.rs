@@ -299,7 +299,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<Self::WatchRemovalStream>, Status> {
         self.control.read().await?;
         let (state, cursor) = self.ledger.subscribe();
-        let count = || Removal::new(&state, &request.get_ref().service_ids);
+        let count = || Removal::new(&state, request.get_ref());
         let removal = aside(state.tasks().len(), count);
         let (out, stream) = mpsc::channel(QUEUE);
         tokio::spawn(watch_removal(self.ledger.clone(), cursor, removal, out));

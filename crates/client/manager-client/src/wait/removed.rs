@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use wire::api::node_status::State as NodeState;
 use wire::api::{self, TaskState};
-use wire::swarm::v1::{RemovalProgress, WatchRemovalRequest};
+use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
 
 use super::WaitArgs;
 use super::drive::CONTACT_LOST_MAX;
@@ -29,6 +29,25 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Slots by the id of their service.
 type Slots = BTreeMap<String, BTreeSet<u64>>;
 
+/// The tasks that are to end.
+#[derive(Debug)]
+pub enum Tasks {
+    /// Those of the services with these ids.
+    OfServices(Vec<String>),
+    /// Those on the nodes with these ids.
+    OnNodes(Vec<String>),
+}
+
+impl Tasks {
+    /// Of services, and of nodes.
+    fn ids(&self) -> (Vec<String>, Vec<String>) {
+        match self {
+            Self::OfServices(ids) => (ids.clone(), Vec::new()),
+            Self::OnNodes(ids) => (Vec::new(), ids.clone()),
+        }
+    }
+}
+
 /// What is left of the tasks that are to end.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Left {
@@ -40,12 +59,23 @@ struct Left {
 
 impl Left {
     fn of(progress: &RemovalProgress) -> Self {
+        let count = match progress.tasks_running {
+            0 => None,
+            1 => Some("1 task still runs".to_owned()),
+            n => Some(format!("{n} tasks still run")),
+        };
+        let with_cause = |count| match &progress.replacement {
+            Some(WaitingReplacement {
+                service_name,
+                slot,
+                reason,
+            }) => {
+                format!("{count}, its replacement {service_name}.{slot} waits: {reason}")
+            }
+            None => count,
+        };
         Self {
-            waits: match progress.tasks_running {
-                0 => None,
-                1 => Some("1 task still runs".to_owned()),
-                n => Some(format!("{n} tasks still run")),
-            },
+            waits: count.map(with_cause),
             unknown: unknown(progress),
         }
     }
@@ -61,17 +91,12 @@ impl Left {
     }
 }
 
-/// Waits until no task that passes the filters may run anywhere, as far as anybody can know. `what`
-/// is the subject of the sentences shown.
+/// Waits until none of the tasks may run anywhere, as far as anybody can know. `what` is the subject
+/// of the sentences shown.
 ///
 /// # Errors
 /// If time is over, the user interrupts, or no manager can be asked.
-pub async fn gone(
-    client: &Client,
-    filters: api::list_tasks_request::Filters,
-    what: &str,
-    args: &WaitArgs,
-) -> Result<()> {
+pub async fn gone(client: &Client, tasks: &Tasks, what: &str, args: &WaitArgs) -> Result<()> {
     if args.detach {
         return Ok(());
     }
@@ -89,7 +114,7 @@ pub async fn gone(
         }
     };
     let stopped = tokio::select! {
-        ended = until_gone(client, &filters, show) => return ended,
+        ended = until_gone(client, tasks, show) => return ended,
         () = over => {
             let timeout = args.timeout.map_or_else(String::new, human::go_duration);
             format!("{what}: after {timeout} ")
@@ -102,34 +127,26 @@ pub async fn gone(
     )))
 }
 
-async fn until_gone(
-    client: &Client,
-    filters: &api::list_tasks_request::Filters,
-    show: impl Fn(String),
-) -> Result<()> {
+async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Result<()> {
     let mut contact = Instant::now();
-    // The leader counts the tasks of services, unless it is of 0.1.0.
-    let mut is_told = *filters
-        == api::list_tasks_request::Filters {
-            service_ids: filters.service_ids.clone(),
-            ..<_>::default()
-        };
+    // The leader counts, unless it is of 0.1.0.
+    let mut is_told = true;
     loop {
         let mut pause = POLL;
         let is_over = if is_told {
-            follow(client, &filters.service_ids, &show, &mut contact).await
+            follow(client, tasks, &show, &mut contact).await
         } else {
             let asked = Instant::now();
-            left(client, filters).await.map(|left| {
+            left(client, tasks).await.map(|left| {
                 contact = Instant::now();
                 pause = POLL.max(asked.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
-                left.tell(&show)
+                Some(left.tell(&show))
             })
         };
         match is_over {
-            Ok(true) => return Ok(()),
-            Ok(false) => {}
-            Err(error) if is_told && error.is_unimplemented() => {
+            Ok(Some(true)) => return Ok(()),
+            Ok(Some(false)) => {}
+            Ok(None) => {
                 is_told = false;
                 continue;
             }
@@ -143,30 +160,45 @@ async fn until_gone(
     }
 }
 
-/// Shows what the leader tells of the tasks of these services until it ends. Whether they are gone.
+/// Shows what the leader tells of the tasks until it ends. Whether they are gone; `None` if the
+/// leader cannot count them.
 async fn follow(
     client: &Client,
-    service_ids: &[String],
+    tasks: &Tasks,
     show: impl Fn(String),
     contact: &mut Instant,
-) -> Result<bool> {
+) -> Result<Option<bool>> {
     const ATTEMPT: &str = "wait for the tasks";
+    let (service_ids, node_ids) = tasks.ids();
     let request = WatchRemovalRequest {
-        service_ids: service_ids.to_vec(),
+        service_ids,
+        node_ids,
     };
-    let mut news = call(ATTEMPT, client.cluster().watch_removal(request)).await?;
+    let mut news = match call(ATTEMPT, client.cluster().watch_removal(request)).await {
+        Err(error) if error.is_unimplemented() => return Ok(None),
+        news => news?,
+    };
     let broke = |status| CliError::call(ATTEMPT, &lost(status));
     while let Some(progress) = news.message().await.map_err(broke)? {
         *contact = Instant::now();
+        if matches!(tasks, Tasks::OnNodes(_)) && !progress.counts_nodes {
+            return Ok(None);
+        }
         if Left::of(&progress).tell(&show) {
-            return Ok(true);
+            return Ok(Some(true));
         }
     }
-    Ok(false)
+    Ok(Some(false))
 }
 
-/// What may still run somewhere of the tasks that pass the filters, and what holds it up.
-async fn left(client: &Client, filters: &api::list_tasks_request::Filters) -> Result<Left> {
+/// What may still run somewhere of the tasks, and what holds it up.
+async fn left(client: &Client, tasks: &Tasks) -> Result<Left> {
+    let (service_ids, node_ids) = tasks.ids();
+    let filters = &api::list_tasks_request::Filters {
+        service_ids,
+        node_ids,
+        ..<_>::default()
+    };
     let mut on_nodes: BTreeMap<String, u64> = BTreeMap::new();
     // What nobody told to stop yet goes on until its replacement runs.
     let mut kept: Slots = BTreeMap::new();
@@ -184,19 +216,18 @@ async fn left(client: &Client, filters: &api::list_tasks_request::Filters) -> Re
     }
     let mut down = down_nodes(client, list::by_ids(on_nodes.keys())).await?;
     down.retain(|id, _| on_nodes.contains_key(id));
-    let mut left = Left::of(&RemovalProgress {
+    // Tasks are replaced when their node is drained, not when their service is removed.
+    let replacement = match tasks {
+        Tasks::OnNodes(_) if !kept.is_empty() => replaced_by(client, &kept).await?,
+        _ => None,
+    };
+    Ok(Left::of(&RemovalProgress {
         tasks_unknown: down.keys().filter_map(|id| on_nodes.remove(id)).sum(),
         tasks_running: on_nodes.values().sum(),
         down_hostnames: down.into_values().collect(),
-    });
-    // Tasks are replaced when their node is drained, not when their service is removed.
-    let are_replaced = !kept.is_empty() && !filters.node_ids.is_empty();
-    if let Some(count) = left.waits.as_mut().filter(|_| are_replaced)
-        && let Some(waiting) = replaced_by(client, &kept).await?
-    {
-        *count = format!("{count}, {waiting}");
-    }
-    Ok(left)
+        replacement,
+        ..<_>::default()
+    }))
 }
 
 /// Host names of nodes that do not answer, by id: they say nothing of their tasks until they are
@@ -228,7 +259,7 @@ fn unknown(progress: &RemovalProgress) -> Option<String> {
 }
 
 /// What one of the tasks waits for that are to take over in these slots.
-async fn replaced_by(client: &Client, slots: &Slots) -> Result<Option<String>> {
+async fn replaced_by(client: &Client, slots: &Slots) -> Result<Option<WaitingReplacement>> {
     let all_of_them = api::list_tasks_request::Filters {
         service_ids: slots.keys().cloned().collect(),
         ..<_>::default()
@@ -239,14 +270,18 @@ async fn replaced_by(client: &Client, slots: &Slots) -> Result<Option<String>> {
     Ok(found)
 }
 
-fn replacement(task: &api::Task, slots: &Slots) -> Option<String> {
+fn replacement(task: &api::Task, slots: &Slots) -> Option<WaitingReplacement> {
     let slot = slots.get(&task.service_id)?.get(&task.slot)?;
     let (service, why) = (
         &task.service_annotations.as_ref()?.name,
         &task.status.as_ref()?.err,
     );
     let waits = task.desired_state() <= TaskState::Complete && !may_run(task) && !why.is_empty();
-    waits.then(|| format!("its replacement {service}.{slot} waits: {why}"))
+    waits.then(|| WaitingReplacement {
+        service_name: service.clone(),
+        slot: *slot,
+        reason: why.clone(),
+    })
 }
 
 /// A node has the task and may run it.

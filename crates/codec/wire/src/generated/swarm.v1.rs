@@ -411,28 +411,40 @@ pub mod object_record {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Object {
         #[prost(message, tag = "1")]
-        Cluster(super::ClusterRecord),
+        Cluster(::prost::alloc::boxed::Box<super::ClusterRecord>),
         #[prost(message, tag = "2")]
-        Node(super::super::super::docker::swarmkit::v1::Node),
+        Node(
+            ::prost::alloc::boxed::Box<super::super::super::docker::swarmkit::v1::Node>,
+        ),
         #[prost(message, tag = "3")]
-        Service(super::super::super::docker::swarmkit::v1::Service),
+        Service(
+            ::prost::alloc::boxed::Box<
+                super::super::super::docker::swarmkit::v1::Service,
+            >,
+        ),
         #[prost(message, tag = "4")]
-        Task(super::TaskRecord),
+        Task(::prost::alloc::boxed::Box<super::TaskRecord>),
         #[prost(message, tag = "5")]
-        Network(super::super::super::docker::swarmkit::v1::Network),
+        Network(
+            ::prost::alloc::boxed::Box<
+                super::super::super::docker::swarmkit::v1::Network,
+            >,
+        ),
         #[prost(message, tag = "6")]
         Secret(super::super::super::docker::swarmkit::v1::Secret),
         #[prost(message, tag = "7")]
         Config(super::super::super::docker::swarmkit::v1::Config),
         #[prost(message, tag = "8")]
-        Volume(super::super::super::docker::swarmkit::v1::Volume),
+        Volume(
+            ::prost::alloc::boxed::Box<super::super::super::docker::swarmkit::v1::Volume>,
+        ),
         #[prost(message, tag = "9")]
         Extension(super::super::super::docker::swarmkit::v1::Extension),
         #[prost(message, tag = "10")]
         Resource(super::super::super::docker::swarmkit::v1::Resource),
         /// In place of `node`, where that cannot say it all.
         #[prost(message, tag = "40")]
-        NodeRecord(super::NodeRecord),
+        NodeRecord(::prost::alloc::boxed::Box<super::NodeRecord>),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -504,9 +516,9 @@ pub struct TaskRecord {
         super::super::docker::swarmkit::v1::VolumeAttachment,
     >,
     /// Absent when it is the revision that service_id and spec_version name.
-    #[prost(message, optional, tag = "18")]
+    #[prost(message, optional, boxed, tag = "18")]
     pub service_spec: ::core::option::Option<
-        super::super::docker::swarmkit::v1::ServiceSpec,
+        ::prost::alloc::boxed::Box<super::super::docker::swarmkit::v1::ServiceSpec>,
     >,
     #[prost(message, optional, tag = "19")]
     pub eviction: ::core::option::Option<EvictionRecord>,
@@ -1093,6 +1105,9 @@ pub struct WatchRemovalRequest {
     /// The services need not exist any more.
     #[prost(string, repeated, tag = "1")]
     pub service_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tasks of these nodes count too.
+    #[prost(string, repeated, tag = "2")]
+    pub node_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemovalProgress {
@@ -1105,6 +1120,22 @@ pub struct RemovalProgress {
     /// Host names of those nodes, at most 1,000.
     #[prost(string, repeated, tag = "3")]
     pub down_hostnames: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Nodes were asked for, and this manager knows that question.
+    #[prost(bool, tag = "4")]
+    pub counts_nodes: bool,
+    /// One of the tasks for whose start a task of those nodes is kept running.
+    #[prost(message, optional, tag = "5")]
+    pub replacement: ::core::option::Option<WaitingReplacement>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitingReplacement {
+    #[prost(string, tag = "1")]
+    pub service_name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
+    /// The error of its status.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// An object that is to exist: it is created, or the one of that name is updated. A network that
 /// exists stays as it is.
@@ -1982,8 +2013,8 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("swarm.v1.Cluster", "StreamServices"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// How many tasks of some services may still run. The first message is the present state; the
-        /// last says that none is waited for.
+        /// How many tasks of some services or nodes may still run. The first message is the present state;
+        /// the last says that none is waited for.
         pub async fn watch_removal(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRemovalRequest>,
@@ -2236,8 +2267,8 @@ pub mod cluster_server {
             >
             + std::marker::Send
             + 'static;
-        /// How many tasks of some services may still run. The first message is the present state; the
-        /// last says that none is waited for.
+        /// How many tasks of some services or nodes may still run. The first message is the present state;
+        /// the last says that none is waited for.
         async fn watch_removal(
             &self,
             request: tonic::Request<super::WatchRemovalRequest>,
@@ -4357,9 +4388,9 @@ pub mod action {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Action {
         #[prost(message, tag = "1")]
-        Create(super::ObjectRecord),
+        Create(::prost::alloc::boxed::Box<super::ObjectRecord>),
         #[prost(message, tag = "2")]
-        Update(super::ObjectRecord),
+        Update(::prost::alloc::boxed::Box<super::ObjectRecord>),
         #[prost(message, tag = "3")]
         Remove(super::ObjectKey),
         #[prost(message, tag = "4")]
@@ -6004,8 +6035,10 @@ pub struct RevisionRecord {
     pub service_id: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "2")]
     pub version: u64,
-    #[prost(message, optional, tag = "3")]
-    pub spec: ::core::option::Option<super::super::docker::swarmkit::v1::ServiceSpec>,
+    #[prost(message, optional, boxed, tag = "3")]
+    pub spec: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::docker::swarmkit::v1::ServiceSpec>,
+    >,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotEnd {
