@@ -126,8 +126,10 @@ impl Removal {
         let of_service = task
             .service_id
             .is_some_and(|id| self.services.contains(&id));
-        let counts = |node: &NodeId| task.is_active() && (of_service || self.nodes.contains(node));
-        task.node_id.filter(counts)
+        // A drain leaves the containers of `docker run` alone.
+        let of_node = |node: &NodeId| self.nodes.contains(node) && !task.is_unmanaged();
+        task.node_id
+            .filter(|node| task.is_active() && (of_service || of_node(node)))
     }
 }
 
@@ -174,10 +176,17 @@ mod tests {
             },
             ..Task::new(TaskId::random(entropy), Arc::default())
         };
+        // Of `docker run`: it stays, and is not waited for.
+        let mut attached = task(0, Some(node), TaskState::Running, "");
+        attached.service_id = None;
+        Arc::make_mut(&mut attached.service_spec).task.runtime = types::task::Runtime::Attachment {
+            container_id: "c1".into(),
+        };
         let tasks = [
             task(1, None, TaskState::Pending, "of another node"),
             task(2, Some(node), TaskState::Running, ""),
             task(2, None, TaskState::Pending, "no room"),
+            attached,
         ];
         let stop = Action::Desire {
             task: tasks[1].id,

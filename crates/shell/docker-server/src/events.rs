@@ -142,22 +142,25 @@ async fn of_node(
         let (cx, state) = (cx.clone(), manager.ledger.state());
         let engines = Engines { cx, state };
         let followed = async {
+            let name = engines.name(node);
             let request =
                 engines::request(Method::GET, &selection.engine_path(since), &Value::Null)?;
             let answer = engines::success(engines.send(node, request).await?).await?;
+            // Old tables must not be kept alive.
+            drop(engines);
             let mut events = pin!(body::answered_lines(answer));
             while let Some(mut event) = events.next().await.transpose()? {
                 since = event["timeNano"]
                     .as_u64()
                     .map_or(since, |at| Timestamp(at.saturating_add(1)));
-                containers::add_to_event(&engines.name(node), &mut event);
+                containers::add_to_event(&name, &mut event);
                 out.line(&event).await;
             }
             Result::Ok(())
         };
         let _broke = Box::pin(followed).await;
         let is_over = selection.until.is_some_and(|until| until <= clock::now());
-        if is_over || !engines.state.nodes().contains(node) {
+        if is_over || !manager.ledger.state().nodes().contains(node) {
             return;
         }
         tokio::time::sleep(ASK_AGAIN_PAUSE).await;
