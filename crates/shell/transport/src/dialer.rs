@@ -19,6 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 use types::NodeId;
 
 use crate::clock;
+use crate::coalescing_io::CoalescingIo;
 use crate::credentials::{ALPN_H2, Credentials, ReplaceError, joining_config, trusting_config};
 use crate::dial_error::{DialError, explain};
 use crate::network::{self, Network, NetworkChoice};
@@ -59,7 +60,7 @@ enum Trust {
 }
 
 type Stream = PrefixedIo<TlsStream<network::Stream>>;
-type Io = TokioIo<Stream>;
+type Io = TokioIo<CoalescingIo<Stream>>;
 type Opening = Pin<Box<dyn Future<Output = Result<Io, DialError>> + Send>>;
 
 // === impl Dialer ===
@@ -159,7 +160,7 @@ impl Dialer {
             let (dialer, addr) = (dialer.clone(), addr.clone());
             let opened = async move {
                 let stream = dialer.open(&addr, node_id).await?;
-                Ok(TokioIo::new(stream))
+                Ok(TokioIo::new(CoalescingIo::new(stream)))
             };
             Box::pin(opened) as Opening
         })

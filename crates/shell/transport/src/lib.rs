@@ -13,6 +13,7 @@
 mod anonymous;
 mod capacity;
 mod clock;
+mod coalescing_io;
 mod connection;
 mod credentials;
 mod dial_error;

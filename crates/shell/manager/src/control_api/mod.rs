@@ -93,17 +93,18 @@ impl ControlApi {
         edit: impl FnOnce(&mut Draft) -> Result<R, ControlError>,
     ) -> Result<Response<R>, Status> {
         let written = tokio::select! {
+            biased;
             written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,
             trouble = self.stuck() => return Err(stuck_status(&trouble)),
-            problems = self.held_up() => return Err(stuck_status(&problems)),
         };
-        match (written, self.quorum.standing().disk_trouble) {
-            (Ok(done), _) => Ok(Response::new(done)),
-            (Err(WriteError::NotLeader), Some(why)) => {
-                Err(write_status(WriteError::Log(ProposeFailure::Refused(why))))
-            }
-            (Err(error), _) => Err(write_status(error)),
-        }
+        let failed = |error| match (error, self.quorum.standing().disk_trouble) {
+            (WriteError::NotLeader, Some(why)) => WriteError::Log(ProposeFailure::Refused(why)),
+            (error, _) => error,
+        };
+        written
+            .map(Response::new)
+            .map_err(failed)
+            .map_err(write_status)
     }
 
     /// The roots that go with new settings of the cluster, if those concern them.
@@ -138,16 +139,21 @@ impl ControlApi {
         }
     }
 
-    /// Waits until the disk has had no room for a while: what is under way then waits for room.
+    /// The same for a write, or until the disk has had no room for a while: what is under way then
+    /// waits for room. One timer does for both, since every write sets it.
     async fn stuck(&self) -> String {
+        let (mut waited, mut was_full) = (Duration::ZERO, false);
         loop {
             tokio::time::sleep(STUCK_AFTER / 2).await;
-            if self.quorum.standing().disk_trouble.is_none() {
-                continue;
+            waited += STUCK_AFTER / 2;
+            match self.quorum.standing().disk_trouble {
+                Some(trouble) if was_full => return trouble,
+                trouble => was_full = trouble.is_some(),
             }
-            tokio::time::sleep(STUCK_AFTER / 2).await;
-            if let Some(trouble) = self.quorum.standing().disk_trouble {
-                return trouble;
+            if waited >= HELD_UP_AFTER
+                && let Some(problems) = crate::survey::problems(&self.ledger.state(), &*self.quorum)
+            {
+                return problems;
             }
         }
     }
