@@ -77,7 +77,12 @@ impl Orchestrator {
                 if task_matters(diff) || self.planned.tasks.contains(&diff.latest().id) =>
             {
                 let task = diff.latest();
-                if let Some(service) = task.service_id {
+                // A service without an index is gone, or is going to be looked at whole.
+                let needs_nothing = |service: &ServiceId| {
+                    task.desired_state == TaskState::Remove
+                        && !self.slot_indexes.contains_key(service)
+                };
+                if let Some(service) = task.service_id.filter(|id| !needs_nothing(id)) {
                     self.mark(service, SlotKey::of(task));
                 }
             }

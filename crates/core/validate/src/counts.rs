@@ -67,7 +67,9 @@ pub struct Counts(BTreeMap<&'static str, usize>);
 
 impl Counts {
     pub(crate) fn add(&mut self, path: &'static str, entries: usize) {
-        *self.0.entry(path).or_default() += entries;
+        if entries > 0 {
+            *self.0.entry(path).or_default() += entries;
+        }
     }
 
     pub(crate) fn options(&mut self, path: &'static str, driver: &Option<Driver>) {
