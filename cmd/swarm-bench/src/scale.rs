@@ -42,7 +42,7 @@ pub(crate) struct Args {
     /// Clusters of each size, in turns with the other sizes; costs are their medians.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=15))]
     turns: u8,
-    /// Seconds between the last removal and the last look at the managers' memory, in the last turn.
+    /// Seconds between the last turn's removal and the last look at the managers' memory.
     #[arg(long, default_value_t = report::REST_SECS, value_name = "SECONDS")]
     rest: u64,
     /// Longest time for one command, in seconds.

@@ -1,8 +1,9 @@
 //! How the answers of a service's tasks get back to the rules that translated the question.
 //!
 //! A task sees who asks, so it answers straight to the client's port on the bridge, past the rules.
-//! The bridge of the client's node notes the pairs of addresses that it has routed between, and hands
-//! all that passes between them to its own address. Other packets are only bridged, and not tracked.
+//! The bridge of the client's node notes the pairs of addresses that it has routed between, and
+//! hands all that passes between them to its own address. Other packets are only bridged, and not
+//! tracked.
 
 use std::net::Ipv4Addr;
 use std::path::Path;

@@ -75,8 +75,8 @@ impl SnapshotPolicy {
         self.wanted = true;
     }
 
-    /// Whether to capture the state now, when the last snapshot has so many bytes. If so, the answer
-    /// must be followed by [`finished`](Self::finished).
+    /// Whether to capture the state now, when the last snapshot has so many bytes. If so, the
+    /// answer must be followed by [`finished`](Self::finished).
     pub(crate) fn begin(&mut self, now: Instant, last_bytes: u64) -> bool {
         let pays = self.entries_max < STRETCHED_FROM_ENTRIES
             || self.bytes + self.entries * ENTRY_BYTES >= last_bytes * EXPANSION;

@@ -91,8 +91,8 @@ impl Left {
     }
 }
 
-/// Waits until none of the tasks may run anywhere, as far as anybody can know. `what` is the subject
-/// of the sentences shown.
+/// Waits until none of the tasks may run anywhere, as far as anybody can know. `what` is the
+/// subject of the sentences shown.
 ///
 /// # Errors
 /// If time is over, the user interrupts, or no manager can be asked.

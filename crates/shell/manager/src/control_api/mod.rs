@@ -33,6 +33,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(2);
 /// How long a call waits before it is told of the managers' problems: `swarmctl` gives up at 10 s.
 const HELD_UP_AFTER: Duration = Duration::from_secs(8);
 
+const DOUBT: &str = "the change was under way and may take effect then: look before trying again";
+
 /// Refuses an answer that no client would take.
 fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
     if answer.encoded_len() <= ANSWER_BYTES_MAX {
@@ -95,16 +97,14 @@ impl ControlApi {
         let written = tokio::select! {
             biased;
             written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,
-            trouble = self.stuck() => return Err(stuck_status(&trouble)),
+            trouble = self.stuck() => return Err(Status::unknown(format!("{trouble}; {DOUBT}"))),
         };
         let failed = |error| match (error, self.quorum.standing().disk_trouble) {
             (WriteError::NotLeader, Some(why)) => WriteError::Log(ProposeFailure::Refused(why)),
             (error, _) => error,
         };
-        written
-            .map(Response::new)
-            .map_err(failed)
-            .map_err(write_status)
+        let written = written.map_err(|error| write_status(failed(error)));
+        written.map(Response::new)
     }
 
     /// The roots that go with new settings of the cluster, if those concern them.
@@ -157,10 +157,4 @@ impl ControlApi {
             }
         }
     }
-}
-
-fn stuck_status(trouble: &str) -> Status {
-    Status::unknown(format!(
-        "{trouble}; the change was under way and may take effect then: look before trying again"
-    ))
 }
