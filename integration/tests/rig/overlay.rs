@@ -213,7 +213,10 @@ fn only_what_meets_by_virtual_address_is_tracked(cluster: &Cluster) -> anyhow::R
             .is_ok_and(|all| all.len() == 1)
     };
     let node = (0..3).find(has_it).context("no task of api")?;
-    within(cluster, node, "api", "wget -T2 -qO- http://api/cgi-bin/who").map(drop)
+    let itself = "printf 'GET /cgi-bin/who HTTP/1.0\\r\\n\\r\\n' | nc -w 10 api 80";
+    let said = within(cluster, node, "api", itself)?;
+    ensure!(said.contains("[::ffff:"), "{said}");
+    Ok(())
 }
 
 #[test]
