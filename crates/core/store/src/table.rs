@@ -174,7 +174,7 @@ impl<T: Record> Table<T> {
         if !T::UNIQUE_NAME || row.name().is_empty() {
             return Ok(());
         }
-        // Not by `by_name`: a range costs twice as much as this, and an allocation.
+        // Not by `by_name`, which would also look up the object of the next name.
         let from = T::id_from_u128(1).map(|min| (fold(row.name()), min));
         let holder = from.and_then(|from| self.names.get_next(&from).filter(|n| n.0 == from.0));
         match holder {

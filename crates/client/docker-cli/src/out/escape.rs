@@ -9,7 +9,7 @@ pub fn line(text: &str) -> String {
     escaped(text, |_| false)
 }
 
-/// Appends [`line`] of a text.
+/// Appends a text so that it stays on one line and in one column.
 pub(super) fn push_line(to: &mut String, text: &str) {
     match text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         true => to.push_str(text),
