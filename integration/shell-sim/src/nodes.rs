@@ -185,8 +185,8 @@ pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
     let server = server_builder()
         .layer(spoil.outside())
         .layer(gate)
-        .layer(spoil.inside())
-        .add_routes(manager.routes());
+        .layer(spoil.inside());
+    let routes = manager.routes();
     let tokens = tell_tokens(stage.clone(), manager.ledger().clone());
     let leader = tell_leader(stage.clone(), number, manager.leader());
     let addresses = tell_addresses(stage.clone(), manager.quorum().clone());
@@ -196,7 +196,7 @@ pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
         tokio::spawn(addresses),
     ];
     tokio::select! {
-        served = server.serve_with_incoming(incoming) => {
+        served = server.serve_with_incoming(routes, incoming) => {
             served?;
             return Err("the server ended by itself".into());
         }

@@ -14,9 +14,8 @@ use store::State;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tonic::service::{Routes, RoutesBuilder};
 use tonic::transport::Channel;
-use transport::{Caller, Credentials, Dialer, Leader as LeaderAt};
+use transport::{Caller, Credentials, Dialer, Leader as LeaderAt, Routes};
 use types::{ClusterId, Entropy, NodeId};
 use wire::{api, swarm::v1 as pb};
 
@@ -444,14 +443,11 @@ impl Manager {
     /// All services, to be served behind a gate over [`Manager::view`].
     pub fn routes(&self) -> Routes {
         let s = self.services.clone();
-        let mut routes = RoutesBuilder::default();
-        macro_rules! add {
+        macro_rules! server {
             ($module:ident :: $server:ident, $service:expr, $limit:expr) => {
-                routes.add_service(
-                    $module::$server::new($service)
-                        .max_decoding_message_size($limit)
-                        .max_encoding_message_size(BULK_BYTES_MAX),
-                )
+                $module::$server::new($service)
+                    .max_decoding_message_size($limit)
+                    .max_encoding_message_size(BULK_BYTES_MAX)
             };
         }
         use api::ca_server as ca;
@@ -468,33 +464,32 @@ impl Manager {
         use pb::networks_server as networks;
         use pb::raft_transport_server as raft_transport;
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
-        routes.add_service(authority.max_decoding_message_size(CERTIFICATE_BYTES_MAX));
-        add!(ca::CaServer, s.ca.clone(), CERTIFICATE_BYTES_MAX);
-        add!(node_ca::NodeCaServer, s.ca, CERTIFICATE_BYTES_MAX);
-        add!(control::ControlServer, s.control, MESSAGE_BYTES_MAX);
-        add!(cluster::ClusterServer, s.cluster, MESSAGE_BYTES_MAX);
-        routes.add_service(
-            dispatcher::DispatcherServer::new(s.dispatch)
-                .max_decoding_message_size(BULK_BYTES_MAX)
-                .max_encoding_message_size(ASSIGNMENTS_BYTES_MAX),
-        );
-        add!(
-            log_broker::LogBrokerServer,
-            s.logs.clone(),
-            MESSAGE_BYTES_MAX
-        );
-        add!(logs::LogsServer, s.logs, MESSAGE_BYTES_MAX);
-        add!(
-            raft_membership::RaftMembershipServer,
-            s.membership.clone(),
-            MESSAGE_BYTES_MAX
-        );
-        add!(health::HealthServer, s.membership, MESSAGE_BYTES_MAX);
-        add!(watch::WatchServer, s.watch, MESSAGE_BYTES_MAX);
-        add!(exec::ExecServer, s.exec, MESSAGE_BYTES_MAX);
-        add!(networks::NetworksServer, s.networks, MESSAGE_BYTES_MAX);
-        add!(raft_transport::RaftTransportServer, s.raft, BULK_BYTES_MAX);
-        routes.routes()
+        let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
+        let (small, usual) = (CERTIFICATE_BYTES_MAX, MESSAGE_BYTES_MAX);
+        let membership = s.membership.clone();
+        Routes::default()
+            .with(server!(control::ControlServer, s.control, usual))
+            .with(server!(cluster::ClusterServer, s.cluster, usual))
+            .with(dispatcher.max_encoding_message_size(ASSIGNMENTS_BYTES_MAX))
+            .with(authority.max_decoding_message_size(small))
+            .with(server!(ca::CaServer, s.ca.clone(), small))
+            .with(server!(node_ca::NodeCaServer, s.ca, small))
+            .with(server!(log_broker::LogBrokerServer, s.logs.clone(), usual))
+            .with(server!(logs::LogsServer, s.logs, usual))
+            .with(server!(
+                raft_membership::RaftMembershipServer,
+                membership,
+                usual
+            ))
+            .with(server!(health::HealthServer, s.membership, usual))
+            .with(server!(watch::WatchServer, s.watch, usual))
+            .with(server!(exec::ExecServer, s.exec, usual))
+            .with(server!(networks::NetworksServer, s.networks, usual))
+            .with(server!(
+                raft_transport::RaftTransportServer,
+                s.raft,
+                BULK_BYTES_MAX
+            ))
     }
 
     /// What the gate in front of the services asks.

@@ -63,7 +63,7 @@ pub(crate) fn is_reachable(addr: &str) -> bool {
 }
 
 /// An address that others can dial, with the host that the call came from where none is given.
-fn reachable_addr(addr: &str, from: Option<&str>) -> Result<String, Status> {
+fn reachable_addr(addr: &str, from: Option<SocketAddr>) -> Result<String, Status> {
     let addr = with_host(addr, from);
     if !is_reachable(&addr) {
         let text = format!(
@@ -100,7 +100,7 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
     ) -> Result<Response<api::JoinResponse>, Status> {
         let caller = Caller::of(&request)?;
         let node = caller.node_id()?;
-        let addr = reachable_addr(&request.get_ref().addr, caller.remote_addr.as_deref())?;
+        let addr = reachable_addr(&request.get_ref().addr, caller.remote_addr)?;
         check_may_join(&self.ledger.state(), node)?;
         let known = crate::level::known_to(&request);
         self.check_level(known).await?;
@@ -154,11 +154,10 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
 }
 
 /// An address whose host is unspecified takes the host that the call came from.
-fn with_host(addr: &str, from: Option<&str>) -> String {
+fn with_host(addr: &str, from: Option<SocketAddr>) -> String {
     let Ok(parsed) = addr.parse::<SocketAddr>() else {
         return addr.to_owned();
     };
-    let from = from.and_then(|a| a.parse::<SocketAddr>().ok());
     match from {
         Some(from) if parsed.ip().is_unspecified() => {
             SocketAddr::new(from.ip(), parsed.port()).to_string()
@@ -196,10 +195,10 @@ mod tests {
 
     #[test]
     fn an_unspecified_host_takes_the_one_the_call_came_from() {
-        let from = Some("10.1.2.3:55");
+        let from = "10.1.2.3:55".parse().ok();
         assert_eq!(with_host("0.0.0.0:2377", from), "10.1.2.3:2377");
         assert_eq!(
-            with_host("[::]:2377", Some("[fd00::1]:9")),
+            with_host("[::]:2377", "[fd00::1]:9".parse().ok()),
             "[fd00::1]:2377"
         );
         assert_eq!(with_host("10.0.0.1:2377", from), "10.0.0.1:2377");

@@ -39,7 +39,7 @@ impl LocalManager {
         );
         Self {
             ledger: manager.ledger().clone(),
-            services: LocalChannel::new(gate.layer(manager.routes().prepare())),
+            services: LocalChannel::new(gate.layer(manager.routes())),
             leader: manager.leader(),
         }
     }

@@ -14,10 +14,9 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::service::Routes;
 use tonic::transport::Server;
 use tower::{Layer, Service, ServiceExt};
-use transport::{Closer, Credentials, GateLayer, Incoming, Listener, LocalListener};
+use transport::{Closer, Credentials, GateLayer, Incoming, Listener, LocalListener, Routes};
 use wire::swarm::v1::images_server::ImagesServer;
 use wire::swarm::v1::lock_server::LockServer;
 
@@ -50,9 +49,8 @@ impl Serving {
         let stop = CancellationToken::new();
         let closer = incoming.closer();
         let signal = stop.clone().cancelled_owned();
-        let mut server = server.layer(layer);
-        let server = server.add_routes(routes);
-        let served = server.serve_with_incoming_shutdown(incoming, signal);
+        let server = server.layer(layer);
+        let served = server.serve_with_incoming_shutdown(routes, incoming, signal);
         let task = tokio::spawn(async move {
             if let Err(error) = served.await {
                 tracing::error!(%error, "a server ended");
@@ -113,8 +111,8 @@ pub(crate) async fn control(
         AuditLayer::default(),
         GateLayer::new(credentials, manager.view()),
     );
-    let routes = manager.routes().add_service(ImagesServer::new(images));
-    let routes = routes.add_service(LockServer::new(LockApi::Running(vault)));
+    let routes = manager.routes().with(ImagesServer::new(images));
+    let routes = routes.with(LockServer::new(LockApi::Running(vault)));
     Ok(Serving::start(
         transport::local_server_builder(),
         listener.incoming(),
@@ -167,7 +165,7 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, N
         transport::local_server_builder(),
         listener.incoming(),
         (AuditLayer::default(), refuse),
-        Routes::new(LockServer::new(LockApi::Locked(unlocker))),
+        Routes::default().with(LockServer::new(LockApi::Locked(unlocker))),
     ))
 }
 

@@ -122,9 +122,7 @@ async fn start_on(storage: Storage, id: u64, addr: Option<&str>, bootstrap: bool
     let service = InterceptedService::new(service, certify);
     let server = tokio::spawn(async move {
         let incoming = TcpListenerStream::new(listener);
-        let serving = Server::builder()
-            .add_service(service)
-            .serve_with_incoming(incoming);
+        let serving = Server::builder().serve_with_incoming(service, incoming);
         serving.await.unwrap();
     });
     Node {

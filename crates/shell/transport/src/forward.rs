@@ -6,6 +6,7 @@
 //! connection is forgotten. A call that changes nothing is then sent to the next leader. One that
 //! does is not: it may have been carried out, and only its caller can know what to do.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,7 +116,7 @@ pub(crate) struct Passed {
     pub(crate) request: Request<Body>,
     /// Whose call it is; `None` if it is this node's own.
     pub(crate) caller: Option<Forwarded>,
-    pub(crate) remote_addr: Option<String>,
+    pub(crate) remote_addr: Option<SocketAddr>,
     /// Whether it changes nothing and may be sent to a second leader.
     pub(crate) repeatable: bool,
 }
@@ -213,7 +214,7 @@ impl Forwarder {
             };
             let (mut request, again) = outgoing.split();
             let hop = self.credentials.identity().node_id.to_string();
-            let remote_addr = passed.remote_addr.as_deref();
+            let remote_addr = passed.remote_addr;
             metadata::add(request.headers_mut(), passed.caller, remote_addr, &hop);
             request.extensions_mut().clear();
             let attempt = attempt(request, &to, channel, leader.clone(), again.is_some());

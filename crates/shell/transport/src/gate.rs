@@ -9,6 +9,7 @@
 //! them, when this manager has lost leadership: nothing may come on them any more.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -49,8 +50,8 @@ pub struct Caller {
     pub subject: Option<Subject>,
     /// The manager that passed the call on.
     pub forwarded_by: Option<NodeId>,
-    /// Where it called from, as `IP:PORT`; `None` on a local socket.
-    pub remote_addr: Option<String>,
+    /// Where it called from; `None` on a local socket.
+    pub remote_addr: Option<SocketAddr>,
 }
 
 /// Puts a [`Gate`] in front of a server's services.
@@ -81,7 +82,7 @@ struct Asked {
     peer: Peer,
     forwarded: Option<Forwarded>,
     hops: usize,
-    remote_addr: Option<String>,
+    remote_addr: Option<SocketAddr>,
 }
 
 /// A call that may go on.
@@ -361,7 +362,7 @@ impl Admitted {
             kind,
             subject,
             forwarded_by,
-            remote_addr: self.asked.remote_addr.clone(),
+            remote_addr: self.asked.remote_addr,
         }
     }
 }
@@ -382,11 +383,10 @@ impl<V: ClusterView> Shared<V> {
             Ok(forwarded) => forwarded,
             Err(unreadable) => return Err(Status::permission_denied(unreadable.to_string())),
         };
-        let direct = info.addr().map(|addr| addr.to_string());
         let remote_addr = if forwarded.is_some() {
             received.remote_addr
         } else {
-            direct
+            info.addr()
         };
         // A method without a row has no name of its own.
         let path = request.uri().path();

@@ -27,6 +27,7 @@ mod metadata;
 mod network;
 mod prefixed_io;
 mod replay_body;
+mod routes;
 mod server;
 mod until_over;
 mod verify;
@@ -42,6 +43,7 @@ pub use local::LocalListener;
 pub use metadata::{KEYS as FORWARDING_METADATA, is_forwarded};
 pub use network::{Accepts, Network, Soon, Wire};
 pub use policy::Standing;
+pub use routes::Routes;
 pub use server::{local_server_builder, server_builder};
 
 /// Metadata of a session: a number that tells two machines with one certificate apart.

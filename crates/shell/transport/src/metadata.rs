@@ -9,6 +9,7 @@
 //!
 //! Reading always removes all of it: services never see metadata that a caller could have forged.
 
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 use http::{HeaderMap, HeaderValue};
@@ -32,7 +33,7 @@ pub const KEYS: [&str; 6] = [CERT, NAME, ORGANISATION, UNIT, REMOTE_ADDR, REDIRE
 pub(crate) struct Received {
     /// The identity passed along; `Err` if it cannot be read.
     pub(crate) forwarded: Option<Result<Forwarded, Unreadable>>,
-    pub(crate) remote_addr: Option<String>,
+    pub(crate) remote_addr: Option<SocketAddr>,
     pub(crate) hops: usize,
 }
 
@@ -49,9 +50,13 @@ pub fn is_forwarded(headers: &HeaderMap) -> bool {
 
 /// Takes all forwarding metadata out of a call's headers.
 pub(crate) fn take(headers: &mut HeaderMap) -> Received {
+    // Most calls have none, and a look at their few names costs less than a search for each key.
+    if !headers.keys().any(|name| KEYS.contains(&name.as_str())) {
+        return Received::default();
+    }
     let received = Received {
         forwarded: headers.contains_key(CERT).then(|| identity(headers)),
-        remote_addr: text(headers, REMOTE_ADDR).map(str::to_owned),
+        remote_addr: parsed(headers, REMOTE_ADDR).ok(),
         hops: headers.get_all(REDIRECT).iter().count(),
     };
     for key in KEYS {
@@ -66,7 +71,7 @@ pub(crate) fn take(headers: &mut HeaderMap) -> Received {
 pub(crate) fn add(
     headers: &mut HeaderMap,
     caller: Option<Forwarded>,
-    remote_addr: Option<&str>,
+    remote_addr: Option<SocketAddr>,
     hop: &str,
 ) {
     let mut put = |key: &'static str, value: &str| {
@@ -83,7 +88,7 @@ pub(crate) fn add(
         put(UNIT, pki::ou_of(subject.role));
     }
     if let Some(remote_addr) = remote_addr {
-        put(REMOTE_ADDR, remote_addr);
+        put(REMOTE_ADDR, &remote_addr.to_string());
     }
 }
 
@@ -136,10 +141,11 @@ mod tests {
         for caller in [Forwarded::Anonymous, Forwarded::Node(subject())] {
             let mut headers = HeaderMap::new();
             headers.insert("te", HeaderValue::from_static("trailers"));
-            add(&mut headers, Some(caller), Some("10.0.0.9:400"), "hop");
+            let from = Some(SocketAddr::from(([10, 0, 0, 9], 400)));
+            add(&mut headers, Some(caller), from, "hop");
             let received = take(&mut headers);
             assert_eq!(received.forwarded, Some(Ok(caller)));
-            assert_eq!(received.remote_addr.as_deref(), Some("10.0.0.9:400"));
+            assert_eq!(received.remote_addr, from);
             assert_eq!(received.hops, 1);
             assert_eq!(headers.len(), 1);
         }

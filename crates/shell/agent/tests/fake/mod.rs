@@ -69,10 +69,11 @@ impl Manager {
             state: Arc::default(),
             changed: Arc::default(),
         };
-        let server = Server::builder()
-            .add_service(DispatcherServer::new(manager.clone()))
-            .add_service(LogBrokerServer::new(manager.clone()));
-        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        let routes = transport::Routes::default()
+            .with(DispatcherServer::new(manager.clone()))
+            .with(LogBrokerServer::new(manager.clone()));
+        let incoming = TcpListenerStream::new(listener);
+        tokio::spawn(Server::builder().serve_with_incoming(routes, incoming));
         manager
     }
 

@@ -20,10 +20,8 @@ use super::{Command, DispatchApi, Reply, convert};
 
 /// The host that the agent calls from, as the first manager saw it.
 fn host<T>(request: &Request<T>) -> Result<String, Status> {
-    let addr = Caller::of(request)?.remote_addr.clone().unwrap_or_default();
-    Ok(addr
-        .parse::<std::net::SocketAddr>()
-        .map_or(addr, |a| a.ip().to_string()))
+    let addr = Caller::of(request)?.remote_addr;
+    Ok(addr.map(|addr| addr.ip().to_string()).unwrap_or_default())
 }
 
 impl DispatchApi {

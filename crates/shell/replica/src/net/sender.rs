@@ -253,9 +253,10 @@ mod tests {
     async fn serve(peer: Fragile) -> String {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
-        let serving = Server::builder()
-            .add_service(RaftTransportServer::new(peer))
-            .serve_with_incoming(TcpListenerStream::new(listener));
+        let serving = Server::builder().serve_with_incoming(
+            RaftTransportServer::new(peer),
+            TcpListenerStream::new(listener),
+        );
         tokio::spawn(serving);
         addr
     }

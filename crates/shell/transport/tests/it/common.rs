@@ -309,7 +309,13 @@ pub(crate) fn echo(
                 .header("x-kind", format!("{:?}", caller.kind))
                 .header("x-node", subject.unwrap_or_default())
                 .header("x-forwarded-by", by.unwrap_or_default())
-                .header("x-remote", caller.remote_addr.unwrap_or_default())
+                .header(
+                    "x-remote",
+                    caller
+                        .remote_addr
+                        .map(|a| a.to_string())
+                        .unwrap_or_default(),
+                )
                 .header("x-leaked", leaked.to_string());
             Ok(response.body(body).expect("valid headers"))
         }
