@@ -13,9 +13,6 @@ const NEIGHBOURS_FROM_ROWS: usize = 4_096;
 /// Transactions after which new ids begin otherwise.
 const NEIGHBOURS_VERSIONS: u64 = 512;
 
-/// The bits that they share: the ten below the top one, which all ids have.
-const NEIGHBOURS_MASK: u128 = 0x3ff << 117;
-
 /// Reads an id that a caller gave.
 ///
 /// # Errors
@@ -56,19 +53,13 @@ pub fn run(draft: &mut Draft, action: Action) -> Result<(), ControlError> {
     Ok(draft.add(Step::unguarded(action))?)
 }
 
-/// What a large table takes in place of a random id: one that begins as its newest do. A scattered
-/// one costs every manager a way down the tree that no cache holds, and a copy of that way.
-pub fn neighbouring_id<T: Record>(
-    draft: &Draft,
-    table: fn(&State) -> &Table<T>,
-    random: u128,
-) -> Option<T::Id> {
+/// Where the new ids of a large table lie: near its newest. A scattered one costs every manager a
+/// way down the tree that no cache holds, and a copy of that way.
+pub fn place_of_ids<T: Record>(draft: &Draft, table: fn(&State) -> &Table<T>) -> Option<u128> {
     let state = draft.state();
     // By the golden ratio, which spreads consecutive numbers evenly.
     let scattered = (state.version() / NEIGHBOURS_VERSIONS).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let shared = (u128::from(scattered) << 63) & NEIGHBOURS_MASK;
-    let id = T::id_from_u128(shared | (random & !NEIGHBOURS_MASK));
-    id.filter(|_| table(state).len() >= NEIGHBOURS_FROM_ROWS)
+    (table(state).len() >= NEIGHBOURS_FROM_ROWS).then_some(u128::from(scattered) << 63)
 }
 
 /// Creates an object and returns it as stored.

@@ -56,7 +56,7 @@ pub fn create(
         last_execution: now,
     };
     let id = ServiceId::random(entropy);
-    let id = crud::neighbouring_id(draft, State::services, id.get()).unwrap_or(id);
+    let id = crud::place_of_ids(draft, State::services).map_or(id, |place| id.near(place));
     let service = Service {
         job_status: spec.mode.is_job().then_some(job),
         ..Service::new(id, spec)

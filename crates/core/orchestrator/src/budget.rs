@@ -12,9 +12,6 @@ pub const ACTIONS_PER_PLAN_MAX: usize = 5_000;
 /// From so many new tasks on, those of a plan get neighbouring ids.
 const NEIGHBOURS_MIN: usize = 256;
 
-/// The bits that such ids share: their first two characters, give or take.
-const NEIGHBOURS_MASK: u128 = !(u128::MAX >> 11);
-
 /// A plan under construction with the actions it may still take.
 #[derive(Debug)]
 pub(crate) struct Budget {
@@ -69,11 +66,10 @@ pub fn gather_ids<'a>(ids: impl IntoIterator<Item = &'a mut TaskId>) {
     if ids.len() < NEIGHBOURS_MIN {
         return;
     }
-    let shared = ids[0].get() & NEIGHBOURS_MASK;
-    let near = |id: &&mut TaskId| TaskId::from_u128(shared | (id.get() & !NEIGHBOURS_MASK));
-    let mut gathered: Vec<_> = ids.iter().filter_map(near).collect();
+    let place = ids[0].get();
+    let mut gathered: Vec<_> = ids.iter().map(|id| id.near(place)).collect();
     gathered.sort_unstable();
-    debug_assert_eq!(gathered.len(), ids.len(), "an id has its top bit");
+    debug_assert!(gathered.is_sorted_by(|a, b| a < b), "ids stay distinct");
     for (id, gathered) in ids.into_iter().zip(gathered) {
         *id = gathered;
     }

@@ -62,18 +62,14 @@ impl<T: Record> Table<T> {
 
     /// Objects of exactly this name, regardless of case; at most one where names are unique.
     pub fn by_name(&self, name: &str) -> impl Iterator<Item = &Arc<T>> {
-        let key = fold(name);
-        self.names_from(key.clone())
-            .take_while(move |(n, _)| **n == key)
-            .map(|(_, row)| row)
+        let ids = self.ids_named(name, |name, key| name == key);
+        ids.filter_map(|id| self.get(id))
     }
 
     /// Objects whose name begins so, regardless of case.
     pub fn by_name_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<T>> {
-        let key = fold(prefix);
-        self.names_from(key.clone())
-            .take_while(move |(n, _)| n.starts_with(key.as_str()))
-            .map(|(_, row)| row)
+        let ids = self.ids_named(prefix, |name, key| name.starts_with(key));
+        ids.filter_map(|id| self.get(id))
     }
 
     /// Objects whose written id begins so.
@@ -84,27 +80,36 @@ impl<T: Record> Table<T> {
             .flat_map(|(low, high)| self.rows.range(low..=high).map(|(_, row)| row))
     }
 
-    fn names_from(&self, key: SmolStr) -> impl Iterator<Item = (&SmolStr, &Arc<T>)> {
-        let low = T::id_from_u128(1).map(|min| (key, min));
+    /// The ids of the objects from a name on, for as long as theirs go with it.
+    fn ids_named(
+        &self,
+        from: &str,
+        goes_with: fn(&str, &str) -> bool,
+    ) -> impl Iterator<Item = T::Id> + use<'_, T> {
+        let key = fold(from);
+        let low = T::id_from_u128(1).map(|min| (key.clone(), min));
         low.into_iter()
             .flat_map(|low| self.names.range(low..))
-            .filter_map(|(name, id)| Some((name, self.rows.get(id)?)))
+            .take_while(move |(name, _)| goes_with(name, &key))
+            .map(|(_, id)| *id)
     }
 
-    /// Adds a new object and stamps it.
+    /// Adds a new object and stamps it. An error leaves the table half changed.
+    ///
+    /// It inserts first and checks then: that copies the way down each tree in one sweep, where a
+    /// search would wait for memory at every step.
     pub(crate) fn create(&mut self, mut row: T, stamp: Meta) -> Result<Arc<T>, ApplyError> {
         let id = row.id();
-        if self.rows.contains_key(&id) {
+        *row.meta_mut() = stamp;
+        let row = Arc::new(row);
+        if self.rows.insert(id, row.clone()).is_some() {
             return Err(ApplyError::Exists {
                 kind: T::KIND,
                 id: id.to_string(),
             });
         }
-        self.check_name(&row)?;
-        *row.meta_mut() = stamp;
-        let row = Arc::new(row);
         self.index(&row);
-        self.rows.insert(id, row.clone());
+        self.check_name(&row)?;
         Ok(row)
     }
 
@@ -174,16 +179,14 @@ impl<T: Record> Table<T> {
         if !T::UNIQUE_NAME || row.name().is_empty() {
             return Ok(());
         }
-        // Not by `by_name`, which would also look up the object of the next name.
-        let from = T::id_from_u128(1).map(|min| (fold(row.name()), min));
-        let holder = from.and_then(|from| self.names.get_next(&from).filter(|n| n.0 == from.0));
-        match holder {
-            Some((_, other)) if *other != row.id() => Err(ApplyError::NameTaken {
+        let mut holders = self.ids_named(row.name(), |name, key| name == key);
+        match holders.find(|id| *id != row.id()) {
+            Some(other) => Err(ApplyError::NameTaken {
                 kind: T::KIND,
                 name: row.name().to_owned(),
                 by: other.to_string(),
             }),
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 

@@ -5,6 +5,11 @@ pub trait Entropy {
     /// The next random word.
     fn next_u64(&mut self) -> u64;
 
+    /// The next two, for a source that draws them more cheaply together.
+    fn next_u128(&mut self) -> u128 {
+        (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64())
+    }
+
     /// A number in `0..bound`; 0 when the bound is 0.
     ///
     /// The modulo bias is below `bound / 2^64`, which no use here can notice.

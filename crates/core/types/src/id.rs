@@ -19,6 +19,8 @@ const WORD_DIGITS: usize = 12;
 const WORD: u128 = (BASE as u128).pow(WORD_DIGITS as u32);
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const TOP_BIT: u128 = 1 << 127;
+/// What neighbouring ids share: the ten bits below the top one, some two characters.
+const NEIGHBOURS_MASK: u128 = 0x3ff << 117;
 
 /// Why a text is not an id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,9 +77,7 @@ fn decode(text: &str) -> Result<NonZeroU128, ParseIdError> {
 }
 
 fn draw(entropy: &mut dyn Entropy) -> NonZeroU128 {
-    let high = u128::from(entropy.next_u64());
-    let low = u128::from(entropy.next_u64());
-    NonZeroU128::new((high << 64) | low | TOP_BIT).unwrap_or(NonZeroU128::MAX)
+    NonZeroU128::new(entropy.next_u128() | TOP_BIT).unwrap_or(NonZeroU128::MAX)
 }
 
 macro_rules! ids {
@@ -100,6 +100,13 @@ macro_rules! ids {
             /// The id of a number, unless it is zero.
             pub fn from_u128(value: u128) -> Option<Self> {
                 NonZeroU128::new(value).map(Self)
+            }
+
+            /// This id, moved to where those lie that begin as `place` does.
+            #[must_use]
+            pub fn near(self, place: u128) -> Self {
+                let moved = (place & NEIGHBOURS_MASK) | (self.get() & !NEIGHBOURS_MASK);
+                Self::from_u128(moved).unwrap_or(self)
             }
 
             /// The smallest id, for range scans.

@@ -4,8 +4,7 @@ use types::Entropy;
 
 /// A name that nobody can guess.
 pub(crate) fn fresh_id() -> String {
-    let mut entropy = SystemEntropy;
-    format!("{:016x}{:016x}", entropy.next_u64(), entropy.next_u64())
+    format!("{:032x}", SystemEntropy.next_u128())
 }
 
 /// Randomness of the operating system.
@@ -13,11 +12,15 @@ pub(crate) fn fresh_id() -> String {
 pub struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
+    fn next_u64(&mut self) -> u64 {
+        self.next_u128() as u64
+    }
+
     /// # Panics
     /// If the operating system has no randomness: ids and secrets cannot be made then.
-    fn next_u64(&mut self) -> u64 {
-        let mut bytes = [0; 8];
+    fn next_u128(&mut self) -> u128 {
+        let mut bytes = [0; 16];
         getrandom::fill(&mut bytes).expect("the operating system has randomness");
-        u64::from_ne_bytes(bytes)
+        u128::from_ne_bytes(bytes)
     }
 }
