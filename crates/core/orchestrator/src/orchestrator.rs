@@ -11,6 +11,7 @@ use types::{
 
 use crate::budget::{Budget, Guarded};
 use crate::mode::{self, Want};
+use crate::reaper;
 use crate::schedule;
 use crate::service_view::ServiceView;
 use crate::settle::{self, settle};
@@ -79,7 +80,7 @@ impl Orchestrator {
                 let task = diff.latest();
                 // A service without an index is gone, or is going to be looked at whole.
                 let needs_nothing = |service: &ServiceId| {
-                    task.desired_state == TaskState::Remove
+                    (diff.new.is_none() || task.desired_state == TaskState::Remove)
                         && !self.slot_indexes.contains_key(service)
                 };
                 if let Some(service) = task.service_id.filter(|id| !needs_nothing(id)) {
@@ -266,7 +267,7 @@ impl Orchestrator {
         !runs.is_empty()
     }
 
-    /// The service is gone: its tasks follow.
+    /// The service is gone: its tasks follow, and the records of those that were over go at once.
     fn forget(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
         let stays = |task: &&Arc<Task>| task.desired_state < TaskState::Remove;
         let mut slots = match dirty {
@@ -281,6 +282,11 @@ impl Orchestrator {
                 if work.budget.is_spent() {
                     self.dirty.insert(id, Dirty::Slots(slots));
                     return;
+                }
+                // Its node would be told the whole task once more, only to forget it.
+                if task.desired_state == TaskState::Shutdown && task.status.state.is_terminal() {
+                    reaper::delete(task, &mut work.budget);
+                    continue;
                 }
                 work.budget.push(Step::unguarded(Action::Desire {
                     task: task.id,

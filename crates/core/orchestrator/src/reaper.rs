@@ -219,7 +219,8 @@ impl Reaper {
     }
 }
 
-fn delete(task: &Task, budget: &mut Budget) {
+/// Deletes a record, unless it changes before.
+pub(crate) fn delete(task: &Task, budget: &mut Budget) {
     debug_assert!(
         !task.is_active() || task.desired_state == TaskState::Remove,
         "the record of a task that may run goes only if it was given up"

@@ -101,6 +101,25 @@ fn a_service_that_is_removed_leaves_no_task_and_no_record() {
 }
 
 #[test]
+fn the_past_of_a_removed_service_is_deleted_without_a_word_to_its_nodes() {
+    let mut c = Cluster::new(2, replicated(1));
+    c.settle();
+    let past = c.running()[0].id;
+    c.fail(past);
+    c.run(60 * SECOND);
+    let present = c.running()[0].id;
+    c.remove_service();
+    let plan = c.plan();
+    let actions: Vec<_> = plan.steps.iter().flat_map(|step| &step.actions).collect();
+    let stop = store::Action::Desire {
+        task: present,
+        state: TaskState::Remove,
+    };
+    let delete = store::Action::Remove(store::Key::Task(past));
+    assert!(actions.len() == 2 && actions.contains(&&stop) && actions.contains(&&delete));
+}
+
+#[test]
 fn tasks_of_a_node_that_is_down_move_at_once_and_stop_there_when_it_returns() {
     let mut c = Cluster::new(3, replicated(6));
     c.settle();
