@@ -5,6 +5,7 @@
 //! out: they would lie on the disk in clear. The environment of a task does while the task is
 //! here; soon after, the database is written anew without it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use storage::{Batch, LocalDb, LocalDbError, Tree};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
-use types::{Runtime, Task};
+use types::{Runtime, Task, TaskId};
 use wire::api;
 use worker::{StoredTask, Write};
 
@@ -27,6 +28,11 @@ const STATUSES: &str = "agent-statuses";
 
 /// How long what was forgotten may stay in the files. Tasks that go together cost one copy.
 const COMPACT_DELAY: Duration = Duration::from_secs(10);
+
+/// Where a copy takes long, the next waits so many times as long, up to the longest delay: else a
+/// node with very many tasks would do little but copy while they are replaced.
+const COPIES_APART: u32 = 30;
+const COMPACT_DELAY_MAX: Duration = Duration::from_secs(300);
 
 const ASSIGNED: u8 = 1;
 const INCOMPLETE: u8 = 2;
@@ -79,23 +85,22 @@ impl Database {
     }
 
     fn write(&self, writes: Vec<Write>) -> Result<(), LocalDbError> {
-        let (mut tasks, mut statuses) = (Batch::default(), Batch::default());
+        // Of several writes of one record only the last is encoded.
+        let (mut tasks, mut statuses) = (BTreeMap::new(), BTreeMap::new());
         for write in writes {
             match write {
-                Write::Task { task, assigned } => {
-                    tasks.put(task.id.to_bytes(), encode(&task, assigned));
-                }
-                Write::Status { task, status } => {
-                    statuses.put(task.to_bytes(), wire::reason::encode_status(&status));
-                }
+                Write::Task { task, assigned } => _ = tasks.insert(task.id, Some((task, assigned))),
+                Write::Status { task, status } => _ = statuses.insert(task, Some(status)),
                 Write::Forget(task) => {
-                    tasks.remove(task.to_bytes());
-                    statuses.remove(task.to_bytes());
+                    tasks.insert(task, None);
+                    statuses.insert(task, None);
                 }
             }
         }
         // A status without its task is never looked at, so tasks go first.
+        let tasks = batch(tasks, |(task, assigned)| encode(task, *assigned));
         self.tasks.apply(tasks)?;
+        let statuses = batch(statuses, wire::reason::encode_status);
         self.statuses.apply(statuses)?;
         self.db.sync()
     }
@@ -143,14 +148,17 @@ impl Database {
     async fn serve(mut self, mut inbox: mpsc::Receiver<Vec<Write>>) -> Result<(), JoinError> {
         // The process before may have ended with a compaction due.
         let mut compact_at = self.db.existed().then(|| Instant::now() + COMPACT_DELAY);
+        let mut delay = COMPACT_DELAY;
         loop {
             let mut groups = Vec::new();
             let due = sleep_until(compact_at.unwrap_or_else(Instant::now));
-            let work = tokio::select! {
+            let after = tokio::select! {
                 biased;
                 () = due, if compact_at.is_some() => {
-                    compact_at = None;
-                    spawn_blocking(move || self.compacted())
+                    let began = Instant::now();
+                    let compacted = spawn_blocking(move || self.compacted()).await;
+                    (compact_at, delay) = (None, compact_delay(began.elapsed()));
+                    compacted
                 }
                 received = inbox.recv_many(&mut groups, WRITE_QUEUE_MAX) => {
                     if received == 0 {
@@ -158,17 +166,34 @@ impl Database {
                     }
                     let writes: Vec<_> = groups.into_iter().flatten().collect();
                     if writes.iter().any(|write| matches!(write, Write::Forget(_))) {
-                        compact_at.get_or_insert_with(|| Instant::now() + COMPACT_DELAY);
+                        compact_at.get_or_insert_with(|| Instant::now() + delay);
                     }
-                    spawn_blocking(move || self.written(writes))
+                    spawn_blocking(move || self.written(writes)).await
                 }
             };
-            match work.await? {
+            match after? {
                 Some(database) => self = database,
                 None => return Ok(()),
             }
         }
     }
+}
+
+/// Puts the records that are there, and removes the others.
+fn batch<T>(records: BTreeMap<TaskId, Option<T>>, encode: impl Fn(&T) -> Vec<u8>) -> Batch {
+    let mut batch = Batch::default();
+    for (id, record) in records {
+        match record {
+            Some(record) => batch.put(id.to_bytes(), encode(&record)),
+            None => batch.remove(id.to_bytes()),
+        }
+    }
+    batch
+}
+
+/// How long what was forgotten may stay, after a copy that took so long.
+fn compact_delay(last_copy: Duration) -> Duration {
+    (last_copy * COPIES_APART).clamp(COMPACT_DELAY, COMPACT_DELAY_MAX)
 }
 
 fn say_lost(error: &LocalDbError) {
@@ -280,6 +305,34 @@ mod tests {
         assert_eq!(loaded[0].status, Some(status));
         assert!(loaded[0].assigned && !loaded[0].incomplete);
         assert!(!loaded[1].assigned && loaded[1].incomplete);
+    }
+
+    #[test]
+    fn of_the_writes_that_gathered_for_a_task_the_last_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(LocalDb::open(&dir.path().join("db")).unwrap().0).unwrap();
+        let task = Arc::new(executor::testing::task("again", |_| {}));
+        let write = |assigned| Write::Task {
+            task: task.clone(),
+            assigned,
+        };
+        let observed = Write::Status {
+            task: task.id,
+            status: TaskStatus::default(),
+        };
+        let writes = vec![write(false), observed, Write::Forget(task.id), write(true)];
+        database.write(writes).unwrap();
+        let loaded = database.load().unwrap();
+        assert!(matches!(&loaded[..], [only] if only.assigned && only.status.is_none()));
+        let writes = vec![write(false), Write::Forget(task.id)];
+        database.write(writes).unwrap();
+        assert!(database.load().unwrap().is_empty());
+    }
+
+    #[test]
+    fn copies_are_further_apart_where_they_take_long_but_not_without_end() {
+        let after = |ms| compact_delay(Duration::from_millis(ms)).as_secs();
+        assert_eq!([0, 300, 2_000, 60_000].map(after), [10, 10, 60, 300]);
     }
 
     #[tokio::test]
