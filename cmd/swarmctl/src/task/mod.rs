@@ -2,6 +2,7 @@
 
 mod explain;
 pub(crate) mod query;
+mod rows;
 
 use clap::Subcommand;
 use wire::api;

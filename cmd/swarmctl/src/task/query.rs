@@ -1,18 +1,19 @@
 //! Reading tasks page by page, with Docker's filters.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::Args;
-use wire::api::{self, Task, TaskState};
+use wire::api::{self, TaskState};
+use wire::swarm::v1::StreamTasksRequest;
 
+use super::rows::Rows;
 use crate::client::Client;
 use crate::error::Result;
-use crate::out::human;
+use crate::list::{self, TaskPages};
+use crate::out::Spool;
 use crate::out::listing::ListArgs;
 use crate::parse::filter::Filters;
-use crate::resolve::{self, Named};
-use crate::show::rows::{self, Listed, Served, View};
-use crate::{list, out};
+use crate::resolve;
 
 const FILTERS: [&str; 7] = [
     "id",
@@ -81,6 +82,12 @@ impl Query {
     /// # Errors
     /// If the cluster cannot be asked or the format makes no sense.
     pub(crate) async fn print(&self, client: &Client, args: &QueryArgs) -> Result<()> {
+        let spool = Spool::start();
+        let listed = self.list(client, args, &spool).await;
+        spool.finish().await.and(listed)
+    }
+
+    async fn list(&self, client: &Client, args: &QueryArgs, spool: &Spool) -> Result<()> {
         let mut current = BTreeSet::new();
         if self.outdated_only {
             let filters = api::list_tasks_request::Filters {
@@ -89,87 +96,23 @@ impl Query {
             };
             list::each_task(client, &filters, true, |task| _ = current.insert(task.id)).await?;
         }
-        let (mut tasks, mut firsts) = (Vec::new(), FirstOfRun::new());
-        let take = |task: Task| {
-            if !current.contains(&task.id) {
-                note_first(&mut firsts, &task);
-                tasks.push(Listed::from(task));
+        let mut rows = Rows::new(client, args, &self.names)?;
+        let request = StreamTasksRequest {
+            filters: Some(self.filters.clone()),
+            summary: args.list.quiet,
+            brief: !args.list.quiet,
+            order: rows.order().into(),
+            ..<_>::default()
+        };
+        let mut pages = TaskPages::open(client, request).await?;
+        while let Some(page) = pages.next().await? {
+            // Managers of 0.1.0 send tasks by id: the last may belong on the first line.
+            if page.order() == rows.order() {
+                spool.write(rows.whole_slots().await?)?;
             }
-        };
-        match args.list.quiet {
-            true => list::each_task(client, &self.filters, true, take).await?,
-            false => list::each_task_in_brief(client, &self.filters, take).await?,
+            let tasks = page.tasks.into_iter();
+            rows.extend(tasks.filter(|task| !current.contains(&task.id)));
         }
-        let mut view = View {
-            services: BTreeMap::new(),
-            nodes: BTreeMap::new(),
-            // Bare ids are for other commands, which may want them whole.
-            no_trunc: args.list.no_trunc || args.list.quiet,
-            now: human::now(),
-        };
-        let by_ids = args.list.quiet || args.no_resolve;
-        if !by_ids || !self.names.is_empty() {
-            view.services = services(client, &tasks, firsts).await?;
-        }
-        if !self.names.is_empty() {
-            let begins = |name: String| self.names.iter().any(|prefix| name.starts_with(prefix));
-            tasks.retain(|task| begins(view.name(task)));
-        }
-        if by_ids {
-            view.services.clear();
-        } else {
-            let named = |n: api::Node| (n.id.clone(), n.name().to_owned());
-            let ids = list::by_ids(tasks.iter().map(|task| &task.node_id));
-            let nodes = list::nodes(client, ids).await?;
-            note_down_nodes(&mut tasks, &nodes);
-            view.nodes = nodes.into_iter().map(named).collect();
-        }
-        out::print_rendered(&rows::render(&tasks, &view, &args.list)?)
+        spool.write(rows.finish().await?)
     }
-}
-
-/// Says of tasks on nodes that are down that their state is only the last one known.
-fn note_down_nodes(tasks: &mut [Listed], nodes: &[api::Node]) {
-    let is_down = |node: &&api::Node| {
-        let status = node.status.as_ref();
-        status.is_some_and(|s| s.state() == api::node_status::State::Down)
-    };
-    let down: BTreeSet<_> = nodes.iter().filter(is_down).map(|n| &n.id).collect();
-    for task in tasks.iter_mut().filter(|t| down.contains(&t.node_id)) {
-        task.note_node_down();
-    }
-}
-
-/// For each job, the first task of its newest run: it tells when that began.
-type FirstOfRun = BTreeMap<String, Task>;
-
-fn note_first(firsts: &mut FirstOfRun, task: &Task) {
-    let rank = |task: &Task| {
-        let created = human::moment(task.meta.as_ref()?.created_at.as_ref());
-        Some((task.job_iteration?.index, std::cmp::Reverse(created)))
-    };
-    if rank(task) > firsts.get(&task.service_id).and_then(rank) {
-        firsts.insert(task.service_id.clone(), task.clone());
-    }
-}
-
-async fn services(
-    client: &Client,
-    tasks: &[Listed],
-    mut firsts: FirstOfRun,
-) -> Result<BTreeMap<String, Served>> {
-    if tasks.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let filters = api::list_services_request::Filters {
-        id_prefixes: list::by_ids(tasks.iter().map(|task| &task.service_id)),
-        ..<_>::default()
-    };
-    let mut all = BTreeMap::new();
-    let take = |service: api::Service| {
-        let served = Served::of(&service, firsts.remove(&service.id).as_slice());
-        all.insert(service.id, served);
-    };
-    list::each_service(client, filters, take).await?;
-    Ok(all)
 }

@@ -10,7 +10,7 @@ use wire::api::*;
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{
     ResolveImageRequest, ResolveImageResponse, ServiceProgress, StatusRequest, StatusResponse,
-    StreamTasksRequest, StreamTasksResponse, WatchServiceRequest,
+    StreamTasksRequest, StreamTasksResponse, TaskOrder, WatchServiceRequest,
 };
 
 use crate::fake::{Outcome, Script, ended, open, run, run_at, run_unread};
@@ -584,9 +584,47 @@ pub(crate) fn with_tasks(script: Script, tasks: Vec<Task>) -> Script {
         let tasks = tasks.clone();
         Box::pin(futures_util::stream::iter([Ok(StreamTasksResponse {
             tasks,
-            version: None,
+            ..<_>::default()
         })]))
     })
+}
+
+/// Answers with pages of tasks in these slots, each newer than those before. Then the list ends, or
+/// breaks off.
+fn with_pages(pages: &'static [&[u64]], order: TaskOrder, breaks: bool) -> Script {
+    with_web(Script::default()).stream(TASKS, move |_: StreamTasksRequest, _| {
+        let mut seconds = 0;
+        let mut next = |slot: &u64| {
+            seconds += 1;
+            let mut task = task(&format!("{slot}-{seconds}"), *slot);
+            let created_at = Some(prost_types::Timestamp { seconds, nanos: 0 });
+            task.meta.get_or_insert_default().created_at = created_at;
+            task
+        };
+        let page = |slots: &&[u64]| StreamTasksResponse {
+            tasks: slots.iter().map(&mut next).collect(),
+            order: order.into(),
+            version: None,
+        };
+        let pages: Vec<_> = pages.iter().map(page).collect();
+        match breaks {
+            true => ended(pages, Status::unavailable("no manager leads the cluster")),
+            false => Box::pin(futures_util::stream::iter(pages.into_iter().map(Ok))),
+        }
+    })
+}
+
+#[tokio::test]
+async fn tasks_are_written_as_they_come_where_they_come_in_order() {
+    let line = ["service", "ps", "-q", "web"];
+    let in_order = |breaks| with_pages(&[&[1, 2], &[2, 3], &[4]], TaskOrder::ServiceId, breaks);
+    let whole = run(in_order(false), &line).await;
+    assert_eq!(whole.stdout, "1-1\n2-3\n2-2\n3-4\n4-5\n", "{whole:?}");
+    let broken = run(in_order(true), &line).await;
+    assert_eq!(broken.stdout, "1-1\n2-3\n2-2\n", "{broken:?}");
+    assert_ne!(broken.code, 0);
+    let by_id = run(with_pages(&[&[3, 2], &[1]], TaskOrder::Id, false), &line).await;
+    assert_eq!(by_id.stdout, "1-3\n2-2\n3-1\n", "{by_id:?}");
 }
 
 #[tokio::test]
@@ -758,7 +796,7 @@ async fn removing_does_not_compare_each_task_with_every_other() {
             let tasks = slots.map(|slot| task(&slot.to_string(), slot)).collect();
             let page = StreamTasksResponse {
                 tasks,
-                version: None,
+                ..<_>::default()
             };
             Box::pin(futures_util::stream::iter([Ok(page)]))
         });

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use tonic::Streaming;
 use wire::api::list_tasks_request::Filters;
 use wire::api::{self, Task};
-use wire::swarm::v1::StreamTasksRequest;
+use wire::swarm::v1::{StreamTasksRequest, StreamTasksResponse};
 
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
@@ -21,45 +22,43 @@ pub async fn each_task(
     client: &Client,
     filters: &Filters,
     summary: bool,
-    take: impl FnMut(Task),
+    mut take: impl FnMut(Task),
 ) -> Result<()> {
     let request = StreamTasksRequest {
         filters: Some(filters.clone()),
         summary,
         ..<_>::default()
     };
-    stream_tasks(client, request, take).await
-}
-
-/// As [`each_task`], with what a table shows of each.
-///
-/// # Errors
-/// If the cluster cannot be asked.
-pub async fn each_task_in_brief(
-    client: &Client,
-    filters: &Filters,
-    take: impl FnMut(Task),
-) -> Result<()> {
-    let request = StreamTasksRequest {
-        filters: Some(filters.clone()),
-        brief: true,
-        ..<_>::default()
-    };
-    stream_tasks(client, request, take).await
-}
-
-async fn stream_tasks(
-    client: &Client,
-    request: StreamTasksRequest,
-    mut take: impl FnMut(Task),
-) -> Result<()> {
-    const ATTEMPT: &str = "list the tasks";
-    let mut pages = call(ATTEMPT, client.cluster().stream_tasks(request)).await?;
-    let broke = |status| CliError::call(ATTEMPT, &lost(status));
-    while let Some(page) = pages.message().await.map_err(broke)? {
+    let mut pages = TaskPages::open(client, request).await?;
+    while let Some(page) = pages.next().await? {
         page.tasks.into_iter().for_each(&mut take);
     }
     Ok(())
+}
+
+/// A list of tasks that is being read.
+pub struct TaskPages(Streaming<StreamTasksResponse>);
+
+impl TaskPages {
+    const ATTEMPT: &str = "list the tasks";
+
+    /// Asks for the list.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked.
+    pub async fn open(client: &Client, request: StreamTasksRequest) -> Result<Self> {
+        let pages = call(Self::ATTEMPT, client.cluster().stream_tasks(request)).await?;
+        Ok(Self(pages))
+    }
+
+    /// The next page; `None` at the end.
+    ///
+    /// # Errors
+    /// If the list breaks off.
+    pub async fn next(&mut self) -> Result<Option<StreamTasksResponse>> {
+        let broke = |status| CliError::call(Self::ATTEMPT, &lost(status));
+        self.0.message().await.map_err(broke)
+    }
 }
 
 /// All tasks that pass the filters; a `summary` leaves their specs out.

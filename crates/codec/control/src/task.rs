@@ -163,14 +163,6 @@ impl TaskFilter {
         }
         Ok(api::ListTasksResponse { tasks })
     }
-
-    /// The tasks that pass and come after a task id, in the order of their ids.
-    pub fn after<'a>(&'a self, state: &'a State, after: Option<TaskId>) -> Vec<&'a Arc<Task>> {
-        let mut tasks = self.select(state);
-        tasks.retain(|task| Some(task.id) > after);
-        tasks.sort_by_cached_key(|task| task.id);
-        tasks
-    }
 }
 
 fn one_of<T: Ord>(asked: &[String], known: &BTreeSet<T>, have: Option<T>) -> bool {

@@ -64,50 +64,42 @@ impl Listing {
     /// # Errors
     /// As [`Self::render`].
     pub fn render_rows(&self, rows: impl Iterator<Item = Row>, args: &ListArgs) -> Result<String> {
-        if args.quiet {
-            return Ok(ids(rows.map(|row| cell(&row, QUIET_FIELD))));
-        }
-        match args.other_format() {
-            None => match self.table {
-                Some(template) => self.template_table(rows, template),
-                None => Ok(self.table(rows)),
-            },
-            Some("json") => {
-                let json = |row: Row| escape::line(&object::printed(&row.into()).to_string());
-                Ok(lines(rows.map(json)))
-            }
-            Some(format) => match format.strip_prefix("table ") {
-                Some(template) => self.template_table(rows, &unescape(template)),
-                None => self.template(rows, &unescape(format)),
-            },
-        }
-    }
-
-    fn table(&self, rows: impl Iterator<Item = Row>) -> String {
-        let columns = || self.columns.iter();
-        let mut lines = vec![table::tabbed(columns().map(|(_, header)| header))];
-        lines.extend(rows.map(|row| table::tabbed(columns().map(|(field, _)| cell(&row, field)))));
-        table::align_tabbed(&lines)
-    }
-
-    fn template(&self, rows: impl Iterator<Item = Row>, text: &str) -> Result<String> {
-        let template = Template::parse(text)?;
-        let mut rows = rows.peekable();
-        if rows.peek().is_none() {
-            // A wrong field is an error also when there is nothing to show.
-            self.headers(&template)?;
-        }
-        rows.map(|row| Ok(template.render(&row.into())? + "\n"))
-            .collect()
-    }
-
-    fn template_table(&self, rows: impl Iterator<Item = Row>, text: &str) -> Result<String> {
-        let template = Template::parse(text)?;
-        let mut lines = vec![self.headers(&template)?];
+        let mut printer = self.printer(args)?;
         for row in rows {
-            lines.push(template.render(&row.into())?);
+            printer.row(row)?;
         }
-        Ok(table::align_tabbed(&lines))
+        printer.finish()
+    }
+
+    /// For rows that are written as they come.
+    ///
+    /// # Errors
+    /// If the format is not a template, or a table of fields that the objects do not have.
+    pub fn printer(&self, args: &ListArgs) -> Result<Printer> {
+        let table = |text: &str| {
+            let template = Template::parse(text)?;
+            let lines = vec![self.headers(&template)?];
+            Ok(Form::TemplateTable(template, lines))
+        };
+        let form = match (args.other_format(), self.table) {
+            _ if args.quiet => Form::Ids,
+            (None, Some(template)) => table(template)?,
+            (None, None) => {
+                let headers = self.columns.iter().map(|(_, header)| header);
+                Form::Table(self.columns, vec![table::tabbed(headers)])
+            }
+            (Some("json"), _) => Form::Json,
+            (Some(format), _) => match format.strip_prefix("table ") {
+                Some(template) => table(&unescape(template))?,
+                None => {
+                    let template = Template::parse(&unescape(format))?;
+                    let wrong_field = self.headers(&template).err();
+                    Form::Template(template, wrong_field)
+                }
+            },
+        };
+        let text = String::new();
+        Ok(Printer { form, text })
     }
 
     /// The template over the names of the columns.
@@ -120,14 +112,87 @@ impl Listing {
     }
 }
 
-/// What `--quiet` shows.
-pub(crate) fn ids(ids: impl Iterator<Item = impl AsRef<str>>) -> String {
-    let mut text = String::new();
-    for id in ids {
-        escape::push_line(&mut text, id.as_ref());
-        text.push('\n');
+/// Turns rows into text, one after the other.
+pub struct Printer {
+    form: Form,
+    text: String,
+}
+
+/// Tables keep their lines to the end: the widths of the columns depend on all of them.
+enum Form {
+    Ids,
+    Json,
+    /// Until there is a row, with what is wrong with it also when there is nothing to show.
+    Template(Template, Option<FormatError>),
+    Table(&'static [(&'static str, &'static str)], Vec<String>),
+    TemplateTable(Template, Vec<String>),
+}
+
+impl Printer {
+    /// Takes the next row.
+    ///
+    /// # Errors
+    /// If the template does not fit it.
+    pub fn row(&mut self, row: Row) -> Result<()> {
+        match &mut self.form {
+            Form::Ids => self.line(&cell(&row, QUIET_FIELD)),
+            Form::Json => self.line(&object::printed(&row.into()).to_string()),
+            Form::Template(template, wrong_field) => {
+                *wrong_field = None;
+                self.text += &template.render(&row.into())?;
+                self.text.push('\n');
+            }
+            Form::Table(columns, lines) => {
+                let cells = columns.iter().map(|(field, _)| cell(&row, field));
+                lines.push(table::tabbed(cells));
+            }
+            Form::TemplateTable(template, lines) => lines.push(template.render(&row.into())?),
+        }
+        Ok(())
     }
-    text
+
+    /// The same for the longest lists: a row with fields by name is made only where neither its id
+    /// nor the cells of its columns do.
+    ///
+    /// # Errors
+    /// As [`Self::row`].
+    pub fn row_from<C: IntoIterator<Item: AsRef<str>>>(
+        &mut self,
+        id: &str,
+        cells: impl FnOnce() -> C,
+        row: impl FnOnce() -> Row,
+    ) -> Result<()> {
+        match &mut self.form {
+            Form::Ids => self.line(id),
+            Form::Table(_, lines) => lines.push(table::tabbed(cells())),
+            _ => self.row(row())?,
+        }
+        Ok(())
+    }
+
+    /// What can be written so far.
+    pub fn take(&mut self) -> String {
+        std::mem::take(&mut self.text)
+    }
+
+    /// The rest.
+    ///
+    /// # Errors
+    /// If there was no row, and the template names a field that the objects do not have.
+    pub fn finish(self) -> Result<String> {
+        match self.form {
+            Form::Template(_, Some(wrong_field)) => Err(wrong_field),
+            Form::Table(_, lines) | Form::TemplateTable(_, lines) => {
+                Ok(table::align_tabbed(&lines))
+            }
+            _ => Ok(self.text),
+        }
+    }
+
+    fn line(&mut self, text: &str) {
+        escape::push_line(&mut self.text, text);
+        self.text.push('\n');
+    }
 }
 
 fn cell(row: &Row, field: &str) -> String {
@@ -136,10 +201,6 @@ fn cell(row: &Row, field: &str) -> String {
         Some(Value::Null) | None => String::new(),
         Some(other) => other.to_string(),
     }
-}
-
-fn lines(texts: impl Iterator<Item = String>) -> String {
-    texts.map(|text| text + "\n").collect()
 }
 
 /// Shells pass `\t` and `\n` on as two characters each.

@@ -11,8 +11,8 @@ use wire::api::task_spec::Runtime;
 use wire::api::{Service, Task, TaskState};
 
 use super::options;
-use crate::out::listing::{self, ListArgs, Listing, Row};
-use crate::out::table::{self, truncate};
+use crate::out::listing::{ListArgs, Listing, Printer, Row};
+use crate::out::table::truncate;
 use crate::out::{FormatError, human};
 use crate::parse::port;
 
@@ -85,7 +85,7 @@ fn beginning(id: &str) -> &str {
         .map_or(id, |(end, _)| &id[..end])
 }
 
-/// What a list shows of a task. All are held for sorting, and whole ones are large.
+/// What a list shows of a task.
 #[derive(Debug)]
 pub struct Listed {
     /// Id.
@@ -107,6 +107,12 @@ pub struct Listed {
 }
 
 impl Listed {
+    /// Whether it has to be shown at one time with another. The tasks of a slot are sorted among
+    /// themselves; of a job, the first task of a run tells what was left out since.
+    pub fn goes_with(&self, other: &Self) -> bool {
+        self.service_id == other.service_id && (self.slot == other.slot || self.run.is_some())
+    }
+
     /// Says that its state is only the last one known, unless it has ended or has an error.
     pub fn note_node_down(&mut self) {
         if self.state <= TaskState::Running && self.err.is_empty() {
@@ -141,37 +147,37 @@ impl From<Task> for Listed {
     }
 }
 
-/// Tasks by service and slot, the newest of each slot first and the others marked as its past.
+/// What turns tasks into the text that a user asked for.
 ///
 /// # Errors
 /// If the format makes no sense.
-pub fn render(tasks: &[Listed], view: &View, args: &ListArgs) -> Result<String, FormatError> {
-    let mut sorted: Vec<_> = tasks.iter().map(|task| (view.place(task), task)).collect();
-    sorted.sort_by_key(|(place, task)| (*place, Reverse(task.created)));
-    let mut above = None;
-    let tasks = sorted.into_iter();
-    let tasks = tasks.map(|(place, task)| (task, above.replace(place) == Some(place)));
-    // Lists of tasks are the longest, and these two forms need no fields by name.
-    if args.quiet {
-        return Ok(listing::ids(tasks.map(|(task, _)| view.id(task))));
-    }
-    if args.other_format().is_none() {
-        let mut lines = vec![table::tabbed(COLUMNS.map(|(_, header)| header))];
-        lines.extend(tasks.map(|(task, is_past)| {
-            table::tabbed(view.cells(task, if is_past { PAST } else { "" }))
-        }));
-        return Ok(table::align_tabbed(&lines));
-    }
+pub fn printer(args: &ListArgs) -> Result<Printer, FormatError> {
     let listing = Listing {
         columns: &COLUMNS,
         extra: &[("Past", "PAST")],
         table: None,
         rows: Vec::new(),
     };
-    listing.render_rows(tasks.map(|(task, is_past)| view.row(task, is_past)), args)
+    listing.printer(args)
 }
 
 impl View {
+    /// Hands on tasks by service and slot, the newest of each slot first and the others marked as
+    /// its past.
+    ///
+    /// # Errors
+    /// If the format does not fit them.
+    pub fn show(&self, tasks: &[Listed], printer: &mut Printer) -> Result<(), FormatError> {
+        let mut sorted: Vec<_> = tasks.iter().map(|task| (self.place(task), task)).collect();
+        sorted.sort_by_key(|(place, task)| (*place, Reverse(task.created)));
+        let mut above = None;
+        sorted.into_iter().try_for_each(|(place, task)| {
+            let is_past = above.replace(place) == Some(place);
+            let cells = || self.cells(task, if is_past { PAST } else { "" });
+            printer.row_from(self.id(task), cells, || self.row(task, is_past))
+        })
+    }
+
     fn service<'a>(&'a self, task: &'a Listed) -> &'a str {
         let id = &task.service_id;
         let known = self.services.get(id);
@@ -395,7 +401,11 @@ mod tests {
             task("two", 2, TaskState::Running, 180),
             task("new", 1, TaskState::Running, 120),
         ];
-        let render = |args: &ListArgs| render(&tasks.clone().map(Listed::from), &view, args);
+        let render = |args: &ListArgs| {
+            let mut printer = printer(args)?;
+            view.show(&tasks.clone().map(Listed::from), &mut printer)?;
+            printer.finish()
+        };
         let names = ListArgs {
             format: Some("{{.Name}}".into()),
             ..ListArgs::default()

@@ -1,11 +1,13 @@
 //! How results are written to standard output.
 
 pub mod inspect;
+mod spool;
 
 use std::io::{IsTerminal, Write};
 
 use serde_json::Value;
 
+pub use self::spool::Spool;
 pub use docker_cli::out::{escape, human, listing, object, pretty, table, template};
 
 use self::listing::{ListArgs, Listing, unescape};

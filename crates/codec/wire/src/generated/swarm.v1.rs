@@ -1091,6 +1091,9 @@ pub struct StreamTasksRequest {
     /// alone for a spec. Managers of 0.1.0 do not know it and send more.
     #[prost(bool, tag = "60")]
     pub brief: bool,
+    /// Managers of 0.1.0 do not know it: see the answer.
+    #[prost(enumeration = "TaskOrder", tag = "61")]
+    pub order: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StreamTasksResponse {
@@ -1099,6 +1102,9 @@ pub struct StreamTasksResponse {
     /// Version of the snapshot that all pages come from.
     #[prost(message, optional, tag = "2")]
     pub version: ::core::option::Option<super::super::docker::swarmkit::v1::Version>,
+    /// The order that they come in.
+    #[prost(enumeration = "TaskOrder", tag = "60")]
+    pub order: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRemovalRequest {
@@ -1623,6 +1629,37 @@ pub struct SkippedService {
     pub service_name: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TaskOrder {
+    Id = 0,
+    /// By the id of the service, then by slot. Tasks without a service come first.
+    ServiceId = 1,
+    /// The same by the name of the service; one that is gone has its id for a name.
+    ServiceName = 2,
+}
+impl TaskOrder {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Id => "TASK_ORDER_ID",
+            Self::ServiceId => "TASK_ORDER_SERVICE_ID",
+            Self::ServiceName => "TASK_ORDER_SERVICE_NAME",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TASK_ORDER_ID" => Some(Self::Id),
+            "TASK_ORDER_SERVICE_ID" => Some(Self::ServiceId),
+            "TASK_ORDER_SERVICE_NAME" => Some(Self::ServiceName),
+            _ => None,
+        }
+    }
 }
 /// Part of the cluster that a task waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -1,0 +1,168 @@
+//! Turns tasks into text as they come, with the names of their services and nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wire::api::{self, Task};
+use wire::swarm::v1::TaskOrder;
+
+use super::query::QueryArgs;
+use crate::client::Client;
+use crate::error::Result;
+use crate::list;
+use crate::out::human;
+use crate::out::listing::Printer;
+use crate::resolve::Named;
+use crate::show::rows::{self, Listed, Served, View};
+
+/// A list of tasks that is being written.
+pub(super) struct Rows<'a> {
+    client: &'a Client,
+    /// Beginnings of the names that are wanted; all are if there is none.
+    names: &'a [String],
+    by_ids: bool,
+    view: View,
+    down_nodes: BTreeSet<String>,
+    /// For each job, the first task of its newest run: it tells when that began.
+    firsts: BTreeMap<String, Task>,
+    held: Vec<Listed>,
+    printer: Printer,
+}
+
+impl<'a> Rows<'a> {
+    /// # Errors
+    /// If the format makes no sense.
+    pub(super) fn new(client: &'a Client, args: &QueryArgs, names: &'a [String]) -> Result<Self> {
+        Ok(Self {
+            client,
+            names,
+            by_ids: args.list.quiet || args.no_resolve,
+            view: View {
+                services: BTreeMap::new(),
+                nodes: BTreeMap::new(),
+                // Bare ids are for other commands, which may want them whole.
+                no_trunc: args.list.no_trunc || args.list.quiet,
+                now: human::now(),
+            },
+            down_nodes: BTreeSet::new(),
+            firsts: BTreeMap::new(),
+            held: Vec::new(),
+            printer: rows::printer(&args.list)?,
+        })
+    }
+
+    /// The order in which tasks have to come if any is to be written before the last.
+    pub(super) fn order(&self) -> TaskOrder {
+        match self.by_ids {
+            true => TaskOrder::ServiceId,
+            false => TaskOrder::ServiceName,
+        }
+    }
+
+    /// Takes more tasks.
+    pub(super) fn extend(&mut self, tasks: impl Iterator<Item = Task>) {
+        let rank = |task: &Task| {
+            let created = human::moment(task.meta.as_ref()?.created_at.as_ref());
+            Some((task.job_iteration?.index, std::cmp::Reverse(created)))
+        };
+        for task in tasks {
+            if rank(&task) > self.firsts.get(&task.service_id).and_then(rank) {
+                self.firsts.insert(task.service_id.clone(), task.clone());
+            }
+            self.held.push(task.into());
+        }
+    }
+
+    /// The text of all tasks but those that the next may go with. They came in [`Self::order`].
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked or the format does not fit.
+    pub(super) async fn whole_slots(&mut self) -> Result<String> {
+        let Some(last) = self.held.last() else {
+            return Ok(String::new());
+        };
+        let whole = self.held.partition_point(|task| !last.goes_with(task));
+        let whole = self.held.drain(..whole).collect();
+        self.show(whole).await?;
+        Ok(self.printer.take())
+    }
+
+    /// The text of the rest.
+    ///
+    /// # Errors
+    /// As [`Self::whole_slots`].
+    pub(super) async fn finish(mut self) -> Result<String> {
+        let rest = std::mem::take(&mut self.held);
+        self.show(rest).await?;
+        Ok(self.printer.finish()?)
+    }
+
+    async fn show(&mut self, mut tasks: Vec<Listed>) -> Result<()> {
+        if !self.by_ids || !self.names.is_empty() {
+            self.learn_services(&tasks).await?;
+        }
+        if !self.names.is_empty() {
+            let begins = |name: String| self.names.iter().any(|prefix| name.starts_with(prefix));
+            tasks.retain(|task| begins(self.view.name(task)));
+        }
+        self.view.now = human::now();
+        if self.by_ids {
+            let nameless = View {
+                services: BTreeMap::new(),
+                nodes: BTreeMap::new(),
+                ..self.view
+            };
+            return Ok(nameless.show(&tasks, &mut self.printer)?);
+        }
+        self.learn_nodes(&tasks).await?;
+        let is_on_down_node = |task: &&mut Listed| self.down_nodes.contains(&task.node_id);
+        let unsure = tasks.iter_mut().filter(is_on_down_node);
+        unsure.for_each(Listed::note_node_down);
+        Ok(self.view.show(&tasks, &mut self.printer)?)
+    }
+
+    /// Reads the services of these tasks that are not known yet.
+    async fn learn_services(&mut self, tasks: &[Listed]) -> Result<()> {
+        let ids = tasks.iter().map(|task| &task.service_id);
+        let unknown = unknown(ids, &self.view.services);
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        let filters = api::list_services_request::Filters {
+            id_prefixes: list::by_ids(unknown.iter().copied()),
+            ..<_>::default()
+        };
+        let take = |service: api::Service| {
+            // Of the others, the first task of a run may be still to come.
+            if unknown.contains(&service.id) {
+                let served = Served::of(&service, self.firsts.remove(&service.id).as_slice());
+                self.view.services.insert(service.id, served);
+            }
+        };
+        list::each_service(self.client, filters, take).await
+    }
+
+    /// The same for nodes.
+    async fn learn_nodes(&mut self, tasks: &[Listed]) -> Result<()> {
+        let unknown = unknown(tasks.iter().map(|task| &task.node_id), &self.view.nodes);
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        for node in list::nodes(self.client, list::by_ids(unknown)).await? {
+            let state = node.status.as_ref().map(api::NodeStatus::state);
+            if state == Some(api::node_status::State::Down) {
+                self.down_nodes.insert(node.id.clone());
+            }
+            let name = node.name().to_owned();
+            self.view.nodes.insert(node.id, name);
+        }
+        Ok(())
+    }
+}
+
+fn unknown<'a, T>(
+    ids: impl Iterator<Item = &'a String>,
+    known: &BTreeMap<String, T>,
+) -> BTreeSet<&'a String> {
+    ids.filter(|id| !id.is_empty() && !known.contains_key(*id))
+        .collect()
+}
