@@ -36,6 +36,18 @@ impl Addresses {
     /// # Errors
     /// If a flag or the memory holds no address, or this machine's own cannot be told.
     pub fn settle(config: &NodeConfig, memory: &Memory) -> Result<Self, NodeError> {
+        let settled = Self::find(config, memory)?;
+        let port = settled.advertise.rsplit(':').next();
+        // Who joins may stay a worker, whom nobody calls.
+        let founds = matches!(config.start, Start::Init | Start::Restore { .. });
+        if founds && port.is_some_and(|port| port.parse() == Ok(0u16)) {
+            let why = "others cannot reach port 0; give a port here or with --listen-addr";
+            return Err(bad_address(&settled.advertise, why));
+        }
+        Ok(settled)
+    }
+
+    fn find(config: &NodeConfig, memory: &Memory) -> Result<Self, NodeError> {
         let default = SocketAddr::from(([0, 0, 0, 0], types::defaults::LISTEN_PORT));
         let remembered = memory.listen_addr.parse().ok();
         let listen = config.listen_addr.or(remembered).unwrap_or(default);
@@ -294,6 +306,9 @@ mod tests {
         config.listen_addr = Some(asked);
         let settled = Addresses::settle(&config, &Memory::default()).unwrap();
         assert_eq!(settled.listen, asked);
+        config.listen_addr = Some(SocketAddr::from(([0, 0, 0, 0], 0)));
+        let refusal = Addresses::settle(&config, &Memory::default()).unwrap_err();
+        assert!(refusal.to_string().contains("port 0"), "{refusal}");
     }
 
     #[test]
