@@ -132,7 +132,7 @@ async fn many_services(args: &Args, size: u64) -> anyhow::Result<Meter> {
     try_join_all(shares(&names).map(create)).await?;
     let last = names.last().map_or("", String::as_str);
     meter.until_all_run(size).await?;
-    meter.end("create all", begun, 0)?;
+    meter.end("create all", begun, 0).await?;
     meter.command("service ls", "service ls").await?;
     let some: Vec<_> = names.iter().cycle().take(NAMES).cloned().collect();
     let inspect = format!("service inspect {}", some.join(" "));
@@ -156,7 +156,8 @@ async fn remove(meter: &mut Meter, args: &Args, names: &[String]) -> anyhow::Res
     let lines: Vec<_> = shares(names).map(line).collect();
     let peaks = try_join_all(lines.iter().map(|line| meter.swarmctl(line))).await?;
     meter.until_no_task().await?;
-    meter.end("service rm", begun, peaks.into_iter().max().unwrap_or(0))
+    let peak = peaks.into_iter().max().unwrap_or(0);
+    meter.end("service rm", begun, peak).await
 }
 
 /// What each client has to do.

@@ -21,6 +21,10 @@ const LOOK: Duration = Duration::from_millis(5);
 /// How often the leader is asked how far it is, which costs it something too.
 const ASK: Duration = Duration::from_millis(250);
 
+/// The leader rests once it works for less than a tenth of this long; it is given so many tries.
+const REST: Duration = Duration::from_millis(200);
+const REST_TRIES: usize = 50;
+
 /// A cluster that is being measured.
 pub(super) struct Meter {
     testbed: Cluster,
@@ -67,7 +71,7 @@ impl Meter {
     pub(super) async fn command(&mut self, name: &'static str, line: &str) -> anyhow::Result<()> {
         let begun = self.begin()?;
         let peak = self.swarmctl(line).await?;
-        self.end(name, begun, peak)
+        self.end(name, begun, peak).await
     }
 
     /// Begins to measure.
@@ -82,23 +86,38 @@ impl Meter {
         })
     }
 
-    /// Notes what was spent since, with the most memory that a client had.
-    pub(super) fn end(
+    /// Notes what was spent since, with the most memory that a client had. What the leader still
+    /// does after the answer counts too: it would otherwise be charged to the next command.
+    pub(super) async fn end(
         &mut self,
         command: &'static str,
         begun: Begun,
         client_bytes: u64,
     ) -> anyhow::Result<()> {
         let now = self.begin()?;
+        let leader_cpu_secs = self.until_leader_rests(now.leader_cpu_secs).await?;
         self.run.costs.push(Cost {
             command,
             secs: (now.at - begun.at).as_secs_f64(),
             client_cpu_secs: now.clients_cpu_secs - begun.clients_cpu_secs,
             client_mib: mib(client_bytes),
-            leader_cpu_secs: now.leader_cpu_secs - begun.leader_cpu_secs,
+            leader_cpu_secs: leader_cpu_secs - begun.leader_cpu_secs,
             leader_mib: mib(resident_bytes(self.testbed.pid(self.leader)?)?),
         });
         Ok(())
+    }
+
+    /// Returns the leader's processor time at that moment, from what it is now.
+    async fn until_leader_rests(&self, mut cpu_secs_now: f64) -> anyhow::Result<f64> {
+        for _ in 0..REST_TRIES {
+            tokio::time::sleep(REST).await;
+            let before = cpu_secs_now;
+            cpu_secs_now = cpu_secs(self.testbed.pid(self.leader)?)?;
+            if cpu_secs_now - before < REST.as_secs_f64() / 10.0 {
+                break;
+            }
+        }
+        Ok(cpu_secs_now)
     }
 
     /// Runs a command to its end, and returns the most memory that it was seen to have.
