@@ -1,24 +1,22 @@
 //! The node's memory of its tasks: what was assigned and what was last observed.
 //!
-//! Writes gather while the disk is busy and are made durable together. Losing the last of them is
-//! harmless (the worker finds out again), so nobody waits for them. Registry credentials are left
-//! out: they would lie on the disk in clear. The environment of a task does while the task is
-//! here; soon after, the database is written anew without it.
+//! Writes gather while the disk is busy and are made durable together, of each record the last.
+//! Losing the newest is harmless (the worker finds out again), so nobody waits for them. Registry
+//! credentials are left out: they would lie on the disk in clear. The environment of a task does
+//! while the task is here; soon after, the database is written anew without it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prost::Message;
 use storage::{Batch, LocalDb, LocalDbError, Tree};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
-use tokio::time::{Instant, sleep_until};
-use types::{Runtime, Task, TaskId};
+use tokio::time::{Instant, sleep, sleep_until};
+use types::{Runtime, Task, TaskId, TaskStatus};
 use wire::api;
 use worker::{StoredTask, Write};
-
-use crate::limits::WRITE_QUEUE_MAX;
 
 /// Tasks as assigned: two flags, then the message.
 const TASKS: &str = "agent-tasks";
@@ -33,6 +31,11 @@ const COMPACT_DELAY: Duration = Duration::from_secs(10);
 /// node with very many tasks would do little but copy while they are replaced.
 const COPIES_APART: u32 = 30;
 const COMPACT_DELAY_MAX: Duration = Duration::from_secs(300);
+
+/// After a write the next waits so long for each of its records, up to the longest pause. While
+/// thousands of tasks change at once, most records then skip their states in between.
+const PAUSE_PER_RECORD: Duration = Duration::from_micros(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 const ASSIGNED: u8 = 1;
 const INCOMPLETE: u8 = 2;
@@ -53,8 +56,52 @@ pub(crate) struct Database {
 /// Where the owner of the worker puts its writes.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    queue: mpsc::Sender<Vec<Write>>,
+    pending: Arc<Mutex<Pending>>,
+    /// Says that something is pending.
+    wake: mpsc::Sender<()>,
     task: JoinHandle<Result<(), JoinError>>,
+}
+
+/// Records that wait for the disk; `None` for one that is to go.
+#[derive(Debug, Default)]
+struct Pending {
+    tasks: BTreeMap<TaskId, Option<(Arc<Task>, bool)>>,
+    statuses: BTreeMap<TaskId, Option<Box<TaskStatus>>>,
+}
+
+// === impl Pending ===
+
+impl Pending {
+    fn add(&mut self, writes: Vec<Write>) {
+        for write in writes {
+            match write {
+                Write::Task { task, assigned } => {
+                    self.tasks.insert(task.id, Some((task, assigned)));
+                }
+                Write::Status { task, status } => {
+                    self.statuses.insert(task, Some(Box::new(status)));
+                }
+                Write::Forget(task) => {
+                    self.tasks.insert(task, None);
+                    self.statuses.insert(task, None);
+                }
+            }
+        }
+    }
+
+    fn forgets(&self) -> bool {
+        self.tasks.values().any(Option::is_none)
+    }
+
+    fn pause(&self) -> Duration {
+        let records = self.tasks.len() + self.statuses.len();
+        let records = u32::try_from(records).unwrap_or(u32::MAX);
+        (PAUSE_PER_RECORD * records).min(PAUSE_MAX)
+    }
+}
+
+fn locked(pending: &Mutex<Pending>) -> MutexGuard<'_, Pending> {
+    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 // === impl Database ===
@@ -84,23 +131,11 @@ impl Database {
         Ok(loaded)
     }
 
-    fn write(&self, writes: Vec<Write>) -> Result<(), LocalDbError> {
-        // Of several writes of one record only the last is encoded.
-        let (mut tasks, mut statuses) = (BTreeMap::new(), BTreeMap::new());
-        for write in writes {
-            match write {
-                Write::Task { task, assigned } => _ = tasks.insert(task.id, Some((task, assigned))),
-                Write::Status { task, status } => _ = statuses.insert(task, Some(status)),
-                Write::Forget(task) => {
-                    tasks.insert(task, None);
-                    statuses.insert(task, None);
-                }
-            }
-        }
+    fn write(&self, writes: Pending) -> Result<(), LocalDbError> {
         // A status without its task is never looked at, so tasks go first.
-        let tasks = batch(tasks, |(task, assigned)| encode(task, *assigned));
+        let tasks = batch(writes.tasks, |(task, assigned)| encode(task, *assigned));
         self.tasks.apply(tasks)?;
-        let statuses = batch(statuses, wire::reason::encode_status);
+        let statuses = batch(writes.statuses, |s| wire::reason::encode_status(s));
         self.statuses.apply(statuses)?;
         self.db.sync()
     }
@@ -131,7 +166,7 @@ impl Database {
     }
 
     /// The database after these writes; `None` if it was given up.
-    fn written(self, writes: Vec<Write>) -> Option<Self> {
+    fn written(self, writes: Pending) -> Option<Self> {
         self.write(writes)
             .inspect_err(|error| self.give_up(error))
             .ok()?;
@@ -140,17 +175,25 @@ impl Database {
 
     /// Starts the task that writes.
     pub(crate) fn writer(self) -> Writer {
-        let (queue, inbox) = mpsc::channel(WRITE_QUEUE_MAX);
-        let task = tokio::spawn(self.serve(inbox));
-        Writer { queue, task }
+        let pending = Arc::<Mutex<Pending>>::default();
+        let (wake, woken) = mpsc::channel(1);
+        let task = tokio::spawn(self.serve(pending.clone(), woken));
+        Writer {
+            pending,
+            wake,
+            task,
+        }
     }
 
-    async fn serve(mut self, mut inbox: mpsc::Receiver<Vec<Write>>) -> Result<(), JoinError> {
+    async fn serve(
+        mut self,
+        pending: Arc<Mutex<Pending>>,
+        mut woken: mpsc::Receiver<()>,
+    ) -> Result<(), JoinError> {
         // The process before may have ended with a compaction due.
         let mut compact_at = self.db.existed().then(|| Instant::now() + COMPACT_DELAY);
         let mut delay = COMPACT_DELAY;
         loop {
-            let mut groups = Vec::new();
             let due = sleep_until(compact_at.unwrap_or_else(Instant::now));
             let after = tokio::select! {
                 biased;
@@ -160,15 +203,20 @@ impl Database {
                     (compact_at, delay) = (None, compact_delay(began.elapsed()));
                     compacted
                 }
-                received = inbox.recv_many(&mut groups, WRITE_QUEUE_MAX) => {
-                    if received == 0 {
+                wake = woken.recv() => {
+                    if wake.is_none() {
                         return spawn_blocking(move || drop(self)).await;
                     }
-                    let writes: Vec<_> = groups.into_iter().flatten().collect();
-                    if writes.iter().any(|write| matches!(write, Write::Forget(_))) {
+                    let writes = std::mem::take(&mut *locked(&pending));
+                    if writes.forgets() {
                         compact_at.get_or_insert_with(|| Instant::now() + delay);
                     }
-                    spawn_blocking(move || self.written(writes)).await
+                    let pause = writes.pause();
+                    let written = spawn_blocking(move || self.written(writes)).await;
+                    if !woken.is_closed() {
+                        sleep(pause).await;
+                    }
+                    written
                 }
             };
             match after? {
@@ -206,15 +254,18 @@ fn say_lost(error: &LocalDbError) {
 // === impl Writer ===
 
 impl Writer {
-    /// Queues writes; waits while the disk is far behind.
-    pub(crate) async fn write(&self, writes: Vec<Write>) {
+    /// Queues writes.
+    pub(crate) fn write(&self, writes: Vec<Write>) {
         // The task is gone only after it has said so.
-        let _gone = self.queue.send(writes).await;
+        if !self.wake.is_closed() {
+            locked(&self.pending).add(writes);
+            let _is_awake = self.wake.try_send(());
+        }
     }
 
     /// Waits until everything queued is durable.
     pub(crate) async fn finish(self) {
-        drop(self.queue);
+        drop(self.wake);
         if let Err(error) = self.task.await.flatten() {
             tracing::error!(
                 error = &error as &dyn std::error::Error,
@@ -266,8 +317,13 @@ fn decode(record: &[u8], status: Option<&[u8]>) -> Option<StoredTask> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use types::TaskStatus;
     use types::container::PullOptions;
+
+    fn gathered(writes: Vec<Write>) -> Pending {
+        let mut pending = Pending::default();
+        pending.add(writes);
+        pending
+    }
 
     #[test]
     fn tasks_come_back_as_written_but_for_their_credentials() {
@@ -293,9 +349,9 @@ mod tests {
             status: status.clone(),
         };
         let first = vec![write(&plain, true), write(&gone, true), observed];
-        database.write(first).unwrap();
+        database.write(gathered(first)).unwrap();
         let second = vec![write(&private, false), Write::Forget(gone.id)];
-        database.write(second).unwrap();
+        database.write(gathered(second)).unwrap();
         let raw = database.tasks.get(&private.id.to_bytes()).unwrap().unwrap();
         assert!(!raw.windows(6).any(|w| w == b"canary"));
         let mut loaded = database.load().unwrap();
@@ -321,11 +377,11 @@ mod tests {
             status: TaskStatus::default(),
         };
         let writes = vec![write(false), observed, Write::Forget(task.id), write(true)];
-        database.write(writes).unwrap();
+        database.write(gathered(writes)).unwrap();
         let loaded = database.load().unwrap();
         assert!(matches!(&loaded[..], [only] if only.assigned && only.status.is_none()));
         let writes = vec![write(false), Write::Forget(task.id)];
-        database.write(writes).unwrap();
+        database.write(gathered(writes)).unwrap();
         assert!(database.load().unwrap().is_empty());
     }
 
@@ -333,6 +389,25 @@ mod tests {
     fn copies_are_further_apart_where_they_take_long_but_not_without_end() {
         let after = |ms| compact_delay(Duration::from_millis(ms)).as_secs();
         assert_eq!([0, 300, 2_000, 60_000].map(after), [10, 10, 60, 300]);
+    }
+
+    #[tokio::test]
+    async fn what_was_queued_without_waiting_is_there_after_the_end() {
+        let dir = tempfile::tempdir().unwrap();
+        let (db, _) = LocalDb::open(&dir.path().join("db")).unwrap();
+        let database = Database::open(db).unwrap();
+        let writer = database.clone().writer();
+        for number in 1..=300 {
+            let task = Arc::new(Task {
+                id: TaskId::from_u128(number).unwrap(),
+                ..executor::testing::task("any", |_| {})
+            });
+            let assigned = true;
+            writer.write(vec![Write::Task { task, assigned }]);
+            tokio::task::yield_now().await;
+        }
+        writer.finish().await;
+        assert_eq!(database.load().unwrap().len(), 300);
     }
 
     #[tokio::test]
@@ -346,12 +421,12 @@ mod tests {
             assigned: true,
         };
         let early = write(executor::testing::task("early", |_| {}));
-        writer.write(vec![early]).await;
+        writer.write(vec![early]);
         // More than a value may have, refused as a full disk refuses.
         let late = executor::testing::task("late", |spec| {
             spec.env = vec!["X".repeat(5 << 20)];
         });
-        writer.write(vec![write(late)]).await;
+        writer.write(vec![write(late)]);
         writer.finish().await;
         let (db, outcome) = LocalDb::open(&path).unwrap();
         assert_eq!(outcome, storage::OpenOutcome::Fresh);

@@ -46,10 +46,6 @@ pub(crate) const SESSION_QUEUE_MAX: usize = 8;
 /// Executor results that wait for the worker; then the commands wait.
 pub(crate) const OUTCOME_QUEUE_MAX: usize = 1_024;
 
-/// Database writes that wait for the disk, in groups; then the worker waits. Most groups are of one
-/// write, and all that wait share a sync.
-pub(crate) const WRITE_QUEUE_MAX: usize = 4_096;
-
 /// Log subscriptions served at one time; further ones wait.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 64;
 

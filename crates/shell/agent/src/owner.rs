@@ -87,7 +87,7 @@ impl Owner {
             outcomes,
             vacating: None,
         };
-        running.input(Input::Tick).await;
+        running.input(Input::Tick);
         loop {
             let wake = running.owner.worker.wake_at();
             let wake = wake.map(|at| running.owner.clock.instant(at));
@@ -100,13 +100,13 @@ impl Owner {
             tokio::select! {
                 () = running.owner.stop.cancelled() => break,
                 message = running.owner.inbox.recv() => match message {
-                    Some(message) => running.message(message).await,
+                    Some(message) => running.message(message),
                     None => break,
                 },
                 Some((task, attempt, outcome)) = done.recv() => {
-                    running.done(task, attempt, outcome).await;
+                    running.done(task, attempt, outcome);
                 }
-                () = alarm => running.input(Input::Tick).await,
+                () = alarm => running.input(Input::Tick),
             }
         }
         running.finish().await;
@@ -114,7 +114,7 @@ impl Owner {
 }
 
 impl Running {
-    async fn message(&mut self, message: Message) {
+    fn message(&mut self, message: Message) {
         let is_current = |link: u64| self.link.as_ref().is_some_and(|(id, _)| *id == link);
         match message {
             Message::Vacate(left) => {
@@ -125,33 +125,33 @@ impl Running {
                     complete: true,
                     ..Assignments::default()
                 };
-                self.input(Input::Assignments(nothing)).await;
+                self.input(Input::Assignments(nothing));
             }
             Message::Connected { .. } if self.vacating.is_some() => {}
             Message::Connected { link, outbox } => {
                 self.link = Some((link, outbox));
-                self.input(Input::Connected).await;
+                self.input(Input::Connected);
             }
             Message::Disconnected { link } if is_current(link) => {
                 self.link = None;
-                self.input(Input::Disconnected).await;
+                self.input(Input::Disconnected);
             }
             Message::Assignments { link, message } if is_current(link) => {
-                self.input(Input::Assignments(message)).await;
+                self.input(Input::Assignments(message));
                 self.owner.tasks_changed.send_replace(());
             }
             Message::Reported {
                 link,
                 report,
                 accepted,
-            } if is_current(link) => self.input(Input::Reported { report, accepted }).await,
+            } if is_current(link) => self.input(Input::Reported { report, accepted }),
             Message::Found(found) => {
                 let runs =
                     |f: &&executor::Found| matches!(f.state, executor::FoundState::Running(_));
                 let running = found.iter().filter(runs).map(|f| f.task_id).collect();
-                self.input(Input::Adopted(running)).await;
+                self.input(Input::Adopted(running));
                 let all = found.iter().map(|f| f.task_id).collect();
-                self.input(Input::Found(all)).await;
+                self.input(Input::Found(all));
             }
             Message::Tasks(answer) => {
                 let tasks = self.owner.worker.tasks();
@@ -175,7 +175,7 @@ impl Running {
         }
     }
 
-    async fn done(&mut self, task: TaskId, attempt: Attempt, outcome: CommandOutcome) {
+    fn done(&mut self, task: TaskId, attempt: Attempt, outcome: CommandOutcome) {
         if self.commands.get(&task).is_some_and(|(a, _)| *a == attempt) {
             self.commands.remove(&task);
         }
@@ -183,11 +183,10 @@ impl Running {
             task,
             attempt,
             outcome,
-        })
-        .await;
+        });
     }
 
-    async fn input(&mut self, input: Input) {
+    fn input(&mut self, input: Input) {
         let now = self.owner.clock.now();
         let mut writes = Vec::new();
         for effect in self.owner.worker.handle(input, now) {
@@ -211,7 +210,7 @@ impl Running {
             }
         }
         if let Some(writer) = self.owner.writer.as_ref().filter(|_| !writes.is_empty()) {
-            writer.write(writes).await;
+            writer.write(writes);
         }
         if let Some(left) = &self.vacating {
             left.send_replace(self.owner.worker.len());
