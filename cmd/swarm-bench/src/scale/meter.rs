@@ -163,15 +163,20 @@ impl Meter {
 
     /// Waits until the tables hold no task.
     pub(super) async fn until_no_task(&self) -> anyhow::Result<()> {
-        let gone = cluster::until("all tasks are gone", self.limit, async || {
-            let counts = cluster::status(self.leader()).await?.counts;
-            let is_over = counts.is_some_and(|counts| counts.tasks == 0);
-            if !is_over {
-                tokio::time::sleep(ASK).await;
-            }
-            Ok(is_over.then_some(()))
-        });
-        gone.await
+        let began = Instant::now();
+        while !cluster::status(self.leader())
+            .await?
+            .counts
+            .is_some_and(|c| c.tasks == 0)
+        {
+            let secs = self.limit.as_secs();
+            ensure!(
+                began.elapsed() < self.limit,
+                "not within {secs} s: all tasks are gone"
+            );
+            tokio::time::sleep(ASK).await;
+        }
+        Ok(())
     }
 
     /// Lets the cluster rest, and says what was measured.
