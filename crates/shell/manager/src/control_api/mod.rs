@@ -78,10 +78,18 @@ impl ControlApi {
         &self,
         read: impl FnOnce(&State) -> Result<R, ControlError>,
     ) -> Result<Response<R>, Status> {
+        self.view_of(usize::MAX, read).await
+    }
+
+    /// The same for no more than so many rows, which an index finds: going aside would cost more.
+    async fn view_of<R>(
+        &self,
+        rows_max: usize,
+        read: impl FnOnce(&State) -> Result<R, ControlError>,
+    ) -> Result<Response<R>, Status> {
         let state = self.read().await?;
-        let answer = aside(state.tasks().len() + state.services().len(), || {
-            read(&state)
-        });
+        let rows = rows_max.min(state.tasks().len() + state.services().len());
+        let answer = aside(rows, || read(&state));
         let mut answer = Response::new(answer.map_err(refusal)?);
         answer
             .metadata_mut()

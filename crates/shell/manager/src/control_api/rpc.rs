@@ -43,7 +43,7 @@ impl Control for ControlApi {
     async fn get_node(&self, request: Request<api::GetNodeRequest>) -> Reply<api::GetNodeResponse> {
         let request = request.into_inner();
         let members = self.quorum.members();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = crud::find(state.nodes(), &request.node_id)?;
             Ok(api::GetNodeResponse {
                 node: Some(node::shown(found, &members)),
@@ -106,7 +106,7 @@ impl Control for ControlApi {
 
     async fn get_task(&self, request: Request<api::GetTaskRequest>) -> Reply<api::GetTaskResponse> {
         let request = request.into_inner();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = task::find(state, &request.task_id)?;
             Ok(api::GetTaskResponse {
                 task: Some(found.as_ref().into()),
@@ -140,7 +140,7 @@ impl Control for ControlApi {
         request: Request<api::GetServiceRequest>,
     ) -> Reply<api::GetServiceResponse> {
         let request = request.into_inner();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = service::get(state, &request)?;
             Ok(api::GetServiceResponse {
                 service: Some(found),
@@ -154,7 +154,8 @@ impl Control for ControlApi {
         request: Request<api::ListServicesRequest>,
     ) -> Reply<api::ListServicesResponse> {
         let filters = request.into_inner().filters.unwrap_or_default();
-        self.view(|state| {
+        let named = Some(filters.names.len()).filter(|names| *names > 0);
+        self.view_of(named.unwrap_or(usize::MAX), |state| {
             fitting(api::ListServicesResponse {
                 services: service::list(state, &filters),
             })
@@ -230,7 +231,7 @@ impl Control for ControlApi {
         request: Request<api::GetNetworkRequest>,
     ) -> Reply<api::GetNetworkResponse> {
         let request = request.into_inner();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = objects::find_network(state, &request.network_id, &request.name)?;
             Ok(api::GetNetworkResponse {
                 network: Some(found.as_ref().into()),
@@ -284,7 +285,7 @@ impl Control for ControlApi {
         request: Request<api::GetClusterRequest>,
     ) -> Reply<api::GetClusterResponse> {
         let request = request.into_inner();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = cluster::find(state, &request.cluster_id)?;
             Ok(api::GetClusterResponse {
                 cluster: Some(cluster::shown(found)),
@@ -346,7 +347,7 @@ impl Control for ControlApi {
         request: Request<api::GetSecretRequest>,
     ) -> Reply<api::GetSecretResponse> {
         let request = request.into_inner();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = crud::find(state.secrets(), &request.secret_id)?;
             Ok(api::GetSecretResponse {
                 secret: Some(shown_secret(found)),
@@ -417,7 +418,7 @@ impl Control for ControlApi {
         request: Request<api::GetConfigRequest>,
     ) -> Reply<api::GetConfigResponse> {
         let request = request.into_inner();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = crud::find(state.configs(), &request.config_id)?;
             Ok(api::GetConfigResponse {
                 config: Some(found.as_ref().into()),
@@ -487,7 +488,7 @@ impl Control for ControlApi {
         request: Request<api::GetExtensionRequest>,
     ) -> Reply<api::GetExtensionResponse> {
         let request = request.into_inner();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = crud::find(state.extensions(), &request.extension_id)?;
             Ok(api::GetExtensionResponse {
                 extension: Some(found.as_ref().into()),
@@ -533,7 +534,7 @@ impl Control for ControlApi {
         request: Request<api::GetResourceRequest>,
     ) -> Reply<api::GetResourceResponse> {
         let request = request.into_inner();
-        self.view(|state| {
+        self.view_of(1, |state| {
             let found = crud::find(state.resources(), &request.resource_id)?;
             Ok(api::GetResourceResponse {
                 resource: Some(found.as_ref().into()),
