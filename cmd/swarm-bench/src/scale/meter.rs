@@ -164,10 +164,10 @@ impl Meter {
     /// Waits until the tables hold no task.
     pub(super) async fn until_no_task(&self) -> anyhow::Result<()> {
         let began = Instant::now();
-        while !cluster::status(self.leader())
+        while cluster::status(self.leader())
             .await?
             .counts
-            .is_some_and(|c| c.tasks == 0)
+            .is_none_or(|c| c.tasks > 0)
         {
             let secs = self.limit.as_secs();
             ensure!(
