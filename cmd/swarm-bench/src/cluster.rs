@@ -32,6 +32,16 @@ pub(crate) fn on_hosts(hosts: usize) -> anyhow::Result<Cluster> {
 pub(crate) async fn until<T>(
     what: &str,
     limit: Duration,
+    ask: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
+) -> anyhow::Result<T> {
+    until_paced(what, limit, Duration::from_millis(2), ask).await
+}
+
+/// The same with at least this pause between two questions.
+pub(crate) async fn until_paced<T>(
+    what: &str,
+    limit: Duration,
+    pause_min: Duration,
     mut ask: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<T> {
     let start = Instant::now();
@@ -49,7 +59,7 @@ pub(crate) async fn until<T>(
             }
         }
         // Asking costs the manager something; a fifth of its time at most.
-        let pause = (asked.elapsed() * 4).max(Duration::from_millis(2));
+        let pause = (asked.elapsed() * 4).max(pause_min);
         tokio::time::sleep(pause).await;
     }
 }

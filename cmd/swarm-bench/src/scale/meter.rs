@@ -151,8 +151,7 @@ impl Meter {
     /// Waits until so many services have their one task running.
     pub(super) async fn until_all_run(&self, count: u64) -> anyhow::Result<()> {
         let mut client = cluster::control(self.leader()).await?;
-        let all = cluster::until("all tasks run", self.limit, async || {
-            tokio::time::sleep(ASK).await;
+        let all = cluster::until_paced("all tasks run", self.limit, ASK, async || {
             let listed = client.list_tasks(api::ListTasksRequest::default()).await?;
             let states = listed.get_ref().tasks.iter().flat_map(|task| &task.status);
             let running = states.filter(|status| status.state() == api::TaskState::Running);
@@ -163,20 +162,11 @@ impl Meter {
 
     /// Waits until the tables hold no task.
     pub(super) async fn until_no_task(&self) -> anyhow::Result<()> {
-        let began = Instant::now();
-        while cluster::status(self.leader())
-            .await?
-            .counts
-            .is_none_or(|c| c.tasks > 0)
-        {
-            let secs = self.limit.as_secs();
-            ensure!(
-                began.elapsed() < self.limit,
-                "not within {secs} s: all tasks are gone"
-            );
-            tokio::time::sleep(ASK).await;
-        }
-        Ok(())
+        let none = cluster::until_paced("all tasks are gone", self.limit, ASK, async || {
+            let counts = cluster::status(self.leader()).await?.counts;
+            Ok(counts.filter(|counts| counts.tasks == 0).map(drop))
+        });
+        none.await
     }
 
     /// Lets the cluster rest, and says what was measured.

@@ -22,6 +22,8 @@ pub(super) struct Rows<'a> {
     by_ids: bool,
     view: View,
     down_nodes: BTreeSet<String>,
+    /// Services and nodes that tasks name, and that the cluster does not have any more.
+    gone: BTreeSet<String>,
     /// For each job, the first task of its newest run: it tells when that began.
     firsts: BTreeMap<String, Task>,
     held: Vec<Listed>,
@@ -44,6 +46,7 @@ impl<'a> Rows<'a> {
                 now: human::now(),
             },
             down_nodes: BTreeSet::new(),
+            gone: BTreeSet::new(),
             firsts: BTreeMap::new(),
             held: Vec::new(),
             printer: rows::printer(&args.list)?,
@@ -65,7 +68,8 @@ impl<'a> Rows<'a> {
             Some((task.job_iteration?.index, std::cmp::Reverse(created)))
         };
         for task in tasks {
-            if rank(&task) > self.firsts.get(&task.service_id).and_then(rank) {
+            let first = self.firsts.get(&task.service_id);
+            if self.reads_services() && rank(&task) > first.and_then(rank) {
                 self.firsts.insert(task.service_id.clone(), task.clone());
             }
             self.held.push(task.into());
@@ -96,8 +100,12 @@ impl<'a> Rows<'a> {
         Ok(self.printer.finish()?)
     }
 
+    fn reads_services(&self) -> bool {
+        !self.by_ids || !self.names.is_empty()
+    }
+
     async fn show(&mut self, mut tasks: Vec<Listed>) -> Result<()> {
-        if !self.by_ids || !self.names.is_empty() {
+        if self.reads_services() {
             self.learn_services(&tasks).await?;
         }
         if !self.names.is_empty() {
@@ -123,7 +131,7 @@ impl<'a> Rows<'a> {
     /// Reads the services of these tasks that are not known yet.
     async fn learn_services(&mut self, tasks: &[Listed]) -> Result<()> {
         let ids = tasks.iter().map(|task| &task.service_id);
-        let unknown = unknown(ids, &self.view.services);
+        let unknown = unknown(ids, &self.view.services, &self.gone);
         if unknown.is_empty() {
             return Ok(());
         }
@@ -138,16 +146,19 @@ impl<'a> Rows<'a> {
                 self.view.services.insert(service.id, served);
             }
         };
-        list::each_service(self.client, filters, take).await
+        list::each_service(self.client, filters, take).await?;
+        self.gone.extend(missing(unknown, &self.view.services));
+        Ok(())
     }
 
     /// The same for nodes.
     async fn learn_nodes(&mut self, tasks: &[Listed]) -> Result<()> {
-        let unknown = unknown(tasks.iter().map(|task| &task.node_id), &self.view.nodes);
+        let ids = tasks.iter().map(|task| &task.node_id);
+        let unknown = unknown(ids, &self.view.nodes, &self.gone);
         if unknown.is_empty() {
             return Ok(());
         }
-        for node in list::nodes(self.client, list::by_ids(unknown)).await? {
+        for node in list::nodes(self.client, list::by_ids(unknown.iter().copied())).await? {
             let state = node.status.as_ref().map(api::NodeStatus::state);
             if state == Some(api::node_status::State::Down) {
                 self.down_nodes.insert(node.id.clone());
@@ -155,6 +166,7 @@ impl<'a> Rows<'a> {
             let name = node.name().to_owned();
             self.view.nodes.insert(node.id, name);
         }
+        self.gone.extend(missing(unknown, &self.view.nodes));
         Ok(())
     }
 }
@@ -162,7 +174,16 @@ impl<'a> Rows<'a> {
 fn unknown<'a, T>(
     ids: impl Iterator<Item = &'a String>,
     known: &BTreeMap<String, T>,
+    gone: &BTreeSet<String>,
 ) -> BTreeSet<&'a String> {
-    ids.filter(|id| !id.is_empty() && !known.contains_key(*id))
+    ids.filter(|id| !id.is_empty() && !known.contains_key(*id) && !gone.contains(*id))
         .collect()
+}
+
+fn missing<T>(
+    asked: BTreeSet<&String>,
+    known: &BTreeMap<String, T>,
+) -> impl Iterator<Item = String> {
+    let missing = asked.into_iter().filter(|id| !known.contains_key(*id));
+    missing.cloned()
 }

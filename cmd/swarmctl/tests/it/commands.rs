@@ -628,6 +628,20 @@ async fn tasks_are_written_as_they_come_where_they_come_in_order() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_gone_is_asked_for_once_and_not_with_each_page() {
+    let asked = Arc::new(AtomicUsize::new(0));
+    let count = asked.clone();
+    let script = with_pages(&[&[1, 2], &[3], &[4]], TaskOrder::ServiceName, false);
+    let script = script.unary(NODES, move |_: ListNodesRequest| {
+        count.fetch_add(1, Ordering::Relaxed);
+        Ok(ListNodesResponse::default())
+    });
+    let listed = run(script, &["service", "ps", "--format", "{{.Name}}", "web"]).await;
+    assert_eq!(listed.stdout, "web.1\nweb.2\nweb.3\nweb.4\n", "{listed:?}");
+    assert_eq!(asked.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
 async fn ids_alone_are_whole_and_filtered_by_name_too() {
     let tasks = vec![task("first", 1), task("second-longer-than-12", 2)];
     let line = ["service", "ps", "-q", "-f", "name=web.2", "web"];

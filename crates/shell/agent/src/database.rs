@@ -14,6 +14,7 @@ use storage::{Batch, LocalDb, LocalDbError, Tree};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
 use types::{Runtime, Task, TaskId, TaskStatus};
 use wire::api;
 use worker::{StoredTask, Write};
@@ -59,6 +60,8 @@ pub(crate) struct Writer {
     pending: Arc<Mutex<Pending>>,
     /// Says that something is pending.
     wake: mpsc::Sender<()>,
+    /// Ends the pauses between writes.
+    finishing: CancellationToken,
     task: JoinHandle<Result<(), JoinError>>,
 }
 
@@ -177,10 +180,12 @@ impl Database {
     pub(crate) fn writer(self) -> Writer {
         let pending = Arc::<Mutex<Pending>>::default();
         let (wake, woken) = mpsc::channel(1);
-        let task = tokio::spawn(self.serve(pending.clone(), woken));
+        let finishing = CancellationToken::new();
+        let task = tokio::spawn(self.serve(pending.clone(), woken, finishing.clone()));
         Writer {
             pending,
             wake,
+            finishing,
             task,
         }
     }
@@ -189,6 +194,7 @@ impl Database {
         mut self,
         pending: Arc<Mutex<Pending>>,
         mut woken: mpsc::Receiver<()>,
+        finishing: CancellationToken,
     ) -> Result<(), JoinError> {
         // The process before may have ended with a compaction due.
         let mut compact_at = self.db.existed().then(|| Instant::now() + COMPACT_DELAY);
@@ -213,9 +219,7 @@ impl Database {
                     }
                     let pause = writes.pause();
                     let written = spawn_blocking(move || self.written(writes)).await;
-                    if !woken.is_closed() {
-                        sleep(pause).await;
-                    }
+                    finishing.run_until_cancelled(sleep(pause)).await;
                     written
                 }
             };
@@ -266,6 +270,7 @@ impl Writer {
     /// Waits until everything queued is durable.
     pub(crate) async fn finish(self) {
         drop(self.wake);
+        self.finishing.cancel();
         if let Err(error) = self.task.await.flatten() {
             tracing::error!(
                 error = &error as &dyn std::error::Error,
@@ -389,6 +394,21 @@ mod tests {
     fn copies_are_further_apart_where_they_take_long_but_not_without_end() {
         let after = |ms| compact_delay(Duration::from_millis(ms)).as_secs();
         assert_eq!([0, 300, 2_000, 60_000].map(after), [10, 10, 60, 300]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_does_not_wait_for_the_pause_after_a_large_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let database = Database::open(LocalDb::open(&dir.path().join("db")).unwrap().0).unwrap();
+        let writer = database.writer();
+        let entropy = &mut types::entropy::SeededEntropy::new(1);
+        let gone = (0..5_000).map(|_| Write::Forget(TaskId::random(entropy)));
+        writer.write(gone.collect());
+        // This clock stands still while the disk is written, so the pause has begun after it.
+        sleep(Duration::from_millis(1)).await;
+        let began = Instant::now();
+        writer.finish().await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test]
