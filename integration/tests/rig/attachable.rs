@@ -40,7 +40,9 @@ fn containers_of_docker_run_are_on_attachable_networks() -> Result<()> {
     reach_and_are_reached(&manager, &worker)?;
     are_shown_and_refused(&manager, &worker)?;
     change_names_and_networks(&manager, &worker)?;
-    outlive_the_daemon_and_leave_nothing(&mut cluster)
+    outlive_the_daemon(&mut cluster)?;
+    outlive_the_engine(&cluster)?;
+    leave_nothing(&cluster)
 }
 
 fn reach_and_are_reached(manager: &Docker, worker: &Docker) -> Result<()> {
@@ -105,7 +107,7 @@ fn change_names_and_networks(manager: &Docker, worker: &Docker) -> Result<()> {
     Ok(())
 }
 
-fn outlive_the_daemon_and_leave_nothing(cluster: &mut Cluster) -> Result<()> {
+fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
     let (manager, worker) = (cluster.docker(0), cluster.docker(1));
     let engine = cluster.rig()?.engine(2)?;
     manager.eventually("docker node update --availability drain n2", "n2")?;
@@ -128,8 +130,26 @@ fn outlive_the_daemon_and_leave_nothing(cluster: &mut Cluster) -> Result<()> {
     let restarts = "docker inspect -f '{{.RestartCount}} {{.State.Status}}' other";
     engine.eventually(restarts, "1 running")?;
     manager.eventually("docker exec near nc -w 5 other 80", "a")?;
+    engine.ok("docker rm -f other").map(drop)
+}
 
-    engine.ok("docker rm -f other")?;
+/// An engine starts its containers before anybody can hear its events.
+fn outlive_the_engine(cluster: &Cluster) -> Result<()> {
+    let worker = cluster.docker(1);
+    worker.ok(&format!(
+        "docker run -d --name late --restart always {SERVER}
+         docker network connect front late"
+    ))?;
+    let ask = "docker exec late nc -w 5 near 80";
+    worker.eventually(ask, "b")?;
+    cluster.rig()?.kill_engine(2)?;
+    cluster.rig()?.start_engine(2)?;
+    worker.eventually(ask, "b")
+}
+
+fn leave_nothing(cluster: &Cluster) -> Result<()> {
+    let (manager, engine) = (cluster.docker(0), cluster.rig()?.engine(2)?);
+    engine.ok("docker rm -f late")?;
     manager.ok("docker rm -f near; docker service rm web; docker network rm front")?;
     engine.eventually("docker network ls -qf driver=swarmd", "")?;
     cluster.wait("the namespace to go", crate::support::SOON, |cluster| {

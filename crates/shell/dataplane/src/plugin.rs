@@ -83,6 +83,9 @@ pub trait Attaching: Send + Sync {
 
     /// The engine deletes such an endpoint.
     fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()>;
+
+    /// A start that [`Self::begin`] allowed is refused with [`TRY_AGAIN`] after all.
+    fn put_off(&self);
 }
 
 /// Largest request; they have a few hundred bytes.
@@ -314,6 +317,7 @@ impl Driver {
         if let Some(task) = place.task.filter(|_| place.is_attachment) {
             let known = self.known.clone();
             if !leads_to(known, task, place.network, place.address, NEWS_TIME_MAX).await {
+                self.attaching.put_off();
                 return Err(format!("no news of the network came in time; {TRY_AGAIN}"));
             }
         }

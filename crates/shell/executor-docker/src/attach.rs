@@ -193,7 +193,7 @@ impl Attachments {
             if !error.is_temporary() {
                 return error.to_string();
             }
-            self.stranded.notify_one();
+            self.put_off();
             format!("{error}; {TRY_AGAIN}")
         })?;
         Ok(Granted {
@@ -204,10 +204,16 @@ impl Attachments {
     }
 }
 
-/// The name of a container; those with a slash in them are its links.
+fn id_of(row: &ContainerSummary) -> &str {
+    row.id.as_deref().unwrap_or_default()
+}
+
+/// The name of a container; those with a slash in them are its links. `None` while it is renamed:
+/// the engine lists both names until after its event, and only an inspection tells which holds.
 fn name_of(row: &ContainerSummary) -> Option<&str> {
-    let mut names = row.names.iter().flatten();
-    names.find_map(|name| name.strip_prefix('/').filter(|name| !name.contains('/')))
+    let names = row.names.iter().flatten();
+    let mut own = names.filter_map(|name| name.strip_prefix('/').filter(|n| !n.contains('/')));
+    own.next().filter(|_| own.next().is_none())
 }
 
 impl Attaching for Attachments {
@@ -235,5 +241,9 @@ impl Attaching for Attachments {
                 self.doubt.notify_one();
             }
         })
+    }
+
+    fn put_off(&self) {
+        self.stranded.notify_one();
     }
 }

@@ -77,7 +77,8 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
     count
 }
 
-fn reach_back() -> String {
+/// Where a stream of events is to begin that is opened now.
+pub(crate) fn reach_back() -> String {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();

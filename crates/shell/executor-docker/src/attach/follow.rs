@@ -10,14 +10,18 @@ use bollard::models::{ContainerSummary, EventMessage};
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptions};
 use executor::{ExecError, LABEL_TASK};
 use futures_util::StreamExt;
+use http::StatusCode;
 use overlay::{Attached, read_attached_network_name};
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::proxy::Failure;
 use super::rewrite::{self, LABEL_SERVERS, text};
-use super::{Attachments, Proxy, Word, name_of, resolv, stranded};
+use super::{Attachments, Proxy, Word, id_of, name_of, resolv, stranded};
 use crate::engine::Engine;
 use crate::networks::Networks;
+use crate::watch::reach_back;
 
 /// Pause after the engine or the managers did not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -48,10 +52,15 @@ pub(crate) async fn follow(networks: Arc<Networks>, engine: Engine) {
 /// Follows one stream of the engine's events to its end.
 async fn listen(proxy: &Proxy, networks: &Networks) {
     let kinds = vec!["start", "rename", "destroy", "connect", "disconnect"];
-    let options = EventsOptionsBuilder::default().filters(&HashMap::from([("event", kinds)]));
-    let mut events = Box::pin(proxy.engine.docker().events(Some(options.build())));
-    // For what happened while there was no stream.
+    let options = EventsOptionsBuilder::default()
+        .since(&reach_back())
+        .filters(&HashMap::from([("event", kinds)]));
+    // For what happened while there was no stream: a starting engine starts containers first.
+    if resolv::amend_all(proxy).await.is_err() {
+        return;
+    }
     networks.attachments.doubt.notify_one();
+    let mut events = Box::pin(proxy.engine.docker().events(Some(options.build())));
     while let Some(Ok(event)) = events.next().await {
         react(proxy, networks, event).await;
     }
@@ -81,6 +90,8 @@ async fn react(proxy: &Proxy, networks: &Networks, event: EventMessage) {
     };
     if let Some(container) = moved {
         resolv::amend(proxy, container).await;
+        // That has waited for the end of a start, which may not have known the container's name.
+        networks.attachments.doubt.notify_one();
     }
 }
 
@@ -124,13 +135,19 @@ async fn compare(
 }
 
 /// The endpoints that a running container has on networks of the cluster.
-fn endpoints_of(row: &ContainerSummary) -> impl Iterator<Item = &String> {
+pub(super) fn endpoints_of(row: &ContainerSummary) -> impl Iterator<Item = &String> {
     let networks = row
         .network_settings
         .iter()
         .flat_map(|s| s.networks.iter().flatten());
     let ours = networks.filter(|(name, _)| read_attached_network_name(name).is_some());
     ours.filter_map(|(_, endpoint)| endpoint.endpoint_id.as_ref().filter(|id| !id.is_empty()))
+}
+
+/// Whether the record of an endpoint surely has the name of its container.
+fn is_recorded(recorded: &Names, endpoint: &str, row: &ContainerSummary) -> bool {
+    let had = recorded.get(endpoint);
+    had.is_some_and(|had| name_of(row) == Some(had))
 }
 
 /// Returns how many endpoints either side has.
@@ -157,25 +174,40 @@ async fn reconcile(
             attachments.detach(endpoint).await?;
         }
     }
+    // One container that cannot be inspected must not keep the others from their turn.
+    let mut all = Ok(());
     for (endpoint, row) in &running {
-        if recorded.get(*endpoint).map(String::as_str) != name_of(row) {
-            restate(proxy, attachments, row, endpoint).await?;
+        if !is_recorded(recorded, endpoint, row) {
+            match unless_removed(proxy.inspect(id_of(row)).await) {
+                Ok(Some(container)) => restate(attachments, &container, endpoint).await?,
+                other => all = all.and(other.map(drop)),
+            }
         }
     }
-    Ok(recorded.len() + running.len())
+    all.map(|()| recorded.len() + running.len())
 }
 
-/// Tells managers of an endpoint as it is, with the address that it has.
+/// An inspection that failed says nothing of a container, unless that is gone.
+fn unless_removed(inspected: Result<Value, Failure>) -> Result<Option<Value>, ExecError> {
+    let why = match inspected {
+        Ok(container) => return Ok(Some(container)),
+        Err(Failure::Refused(StatusCode::NOT_FOUND, _)) => return Ok(None),
+        Err(Failure::Refused(_, why)) => why,
+        Err(Failure::Silent(error)) => error.to_string(),
+    };
+    Err(ExecError::retry(format!(
+        "cannot inspect a container: {why}"
+    )))
+}
+
+/// Tells managers of an endpoint of an inspected container, with the address that it has.
 async fn restate(
-    proxy: &Proxy,
     attachments: &Attachments,
-    row: &ContainerSummary,
+    container: &Value,
     endpoint: &str,
 ) -> Result<(), ExecError> {
-    let container = proxy.inspect(row.id.as_deref().unwrap_or_default()).await;
-    let container = container.unwrap_or_default();
     let name = text(&container["Name"]).trim_start_matches('/');
-    let found = rewrite::endpoints(&container).find(|(_, e)| e["EndpointID"] == endpoint);
+    let found = rewrite::endpoints(container).find(|(_, e)| e["EndpointID"] == endpoint);
     let wanted = found.and_then(|(_, settings)| {
         let mut wish = rewrite::wish(settings)?;
         wish.address = Some(text(&settings["IPAddress"]).parse().ok()?);
@@ -191,4 +223,37 @@ async fn restate(
         Ok(_) => {}
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_that_is_listed_under_two_names_is_looked_at() {
+        let recorded = Names::from([("known".to_owned(), "far".to_owned())]);
+        let agrees = |endpoint, names: &[&str]| {
+            let row = ContainerSummary {
+                names: Some(names.iter().map(ToString::to_string).collect()),
+                ..ContainerSummary::default()
+            };
+            is_recorded(&recorded, endpoint, &row)
+        };
+        assert!(agrees("known", &["/far"]));
+        assert!(agrees("known", &["/app/db", "/far"]));
+        assert!(!agrees("known", &["/other"]));
+        assert!(!agrees("known", &["/far", "/other"]));
+        assert!(!agrees("known", &["/another", "/far"]));
+        assert!(!agrees("new", &["/far", "/other"]));
+    }
+
+    #[test]
+    fn an_inspection_that_failed_is_tried_again_unless_the_container_is_gone() {
+        let refused = |status| unless_removed(Err(Failure::Refused(status, String::new())));
+        assert_eq!(refused(StatusCode::NOT_FOUND).unwrap(), None);
+        let silent = unless_removed(Err(std::io::Error::other("hung up").into()));
+        for failed in [refused(StatusCode::INTERNAL_SERVER_ERROR), silent] {
+            assert!(failed.unwrap_err().is_temporary());
+        }
+    }
 }

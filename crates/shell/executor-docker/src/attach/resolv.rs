@@ -4,10 +4,13 @@
 use std::fs::File;
 use std::io::{self, Read};
 
+use bollard::errors::Error;
+use bollard::query_parameters::ListContainersOptions;
 use serde_json::Value;
 
-use super::Proxy;
-use super::rewrite::{self, text, texts};
+use super::follow::endpoints_of;
+use super::rewrite::{self, LABEL_SERVERS, text, texts};
+use super::{Proxy, id_of};
 
 /// Where the engine answers in each container.
 const OF_ENGINE: &str = "127.0.0.11";
@@ -68,6 +71,21 @@ pub(super) async fn amend(proxy: &Proxy, id: &str) {
     {
         tracing::warn!(%error, container = id, "names of the cluster do not resolve in it");
     }
+}
+
+/// The same for all that run, and are on a network of the cluster or were made on one.
+pub(super) async fn amend_all(proxy: &Proxy) -> Result<(), Error> {
+    let docker = proxy.engine.docker();
+    for row in docker
+        .list_containers(None::<ListContainersOptions>)
+        .await?
+    {
+        let mut labels = row.labels.iter();
+        if labels.any(|l| l.contains_key(LABEL_SERVERS)) || endpoints_of(&row).next().is_some() {
+            amend(proxy, id_of(&row)).await;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Containers that the cluster's absence concerns. An engine tries a restart once: if that fails
 //! because this process or the managers are not there, as after a boot, it is made up for here.
 
-use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State};
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use dataplane::{DRIVER, TRY_AGAIN};
 use http::Method;
@@ -9,8 +9,9 @@ use overlay::read_attached_network_name;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::proxy::Failure;
 use super::rewrite::text;
-use super::{Attachments, Proxy, resolv};
+use super::{Attachments, Proxy, id_of, resolv};
 
 /// Lets the engine record a failure, and paces the tries.
 const PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
@@ -47,20 +48,39 @@ pub(super) async fn restart(proxy: &Proxy, attachments: &Attachments) {
     loop {
         attachments.stranded.notified().await;
         sleep(PAUSE).await;
-        let Some(rows) = attached(proxy).await else {
+        if !start_all(proxy).await {
             attachments.stranded.notify_one();
-            continue;
-        };
-        let has_ended =
-            |row: &ContainerSummary| row.state == Some(ContainerSummaryStateEnum::EXITED);
-        let ended = rows.into_iter().filter(|(row, _)| has_ended(row));
-        for id in ended.filter_map(|(row, _)| row.id) {
-            if proxy.inspect(&id).await.is_ok_and(|c| is_stranded(&c)) {
-                let path = format!("/containers/{id}/start");
-                let _its_state_says_why = proxy.call(Method::POST, &path, &Value::Null).await;
-            }
         }
     }
+}
+
+/// Returns whether the engine has answered for each.
+async fn start_all(proxy: &Proxy) -> bool {
+    let Some(rows) = attached(proxy).await else {
+        return false;
+    };
+    let mut is_done = true;
+    for (row, _) in rows {
+        // A busy engine may not have given the restart up yet.
+        if matches!(row.state, Some(State::EXITED | State::RESTARTING)) {
+            is_done &= start(proxy, id_of(&row)).await;
+        }
+    }
+    is_done
+}
+
+/// Starts one if it is stranded; returns whether that is settled. Its state says why a start fails.
+async fn start(proxy: &Proxy, id: &str) -> bool {
+    let answer = match proxy.inspect(id).await {
+        Ok(container) if !is_stranded(&container) => return true,
+        Ok(container) if container["State"]["Restarting"] == true => return false,
+        Ok(_) => {
+            let path = format!("/containers/{id}/start");
+            proxy.call(Method::POST, &path, &Value::Null).await
+        }
+        failed => failed,
+    };
+    !matches!(answer, Err(Failure::Silent(_)))
 }
 
 /// Takes all containers off the networks of the cluster: the node leaves. They run on.

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use types::{TaskId, Timestamp};
 
 use super::{KILL_TIME_MAX, Lifecycle, RECHECK_INTERVAL};
-use crate::engine::is_not_found;
+use crate::engine::{is_conflict, is_not_found};
 use crate::inspect::{self, Phase, task_of};
 use crate::time;
 
@@ -101,26 +101,34 @@ impl Lifecycle {
             if !self.tasks.has_ended_tasks() {
                 continue;
             }
-            for container in self.list(LABEL_TASK.to_owned()).await.unwrap_or_default() {
-                let Some(id) = container
-                    .id
-                    .as_deref()
-                    .filter(|_| self.is_revived(&container))
-                else {
-                    continue;
-                };
-                // The list may be from before its end.
-                if let Ok(Ok(())) = timeout(KILL_TIME_MAX, self.send_kill(id)).await {
-                    tracing::warn!(
-                        container = id,
-                        "killed a container whose task had ended; restart tasks with \
-                         `swarmctl service update --force`"
-                    );
-                }
+            if !self.kill_all_revived().await {
+                self.tasks.revived.notify_one();
             }
             // Many tasks that end together cost few lists.
             tokio::time::sleep(LIST_PAUSE).await;
         }
+    }
+
+    /// Returns whether none is left.
+    async fn kill_all_revived(&self) -> bool {
+        let Ok(containers) = self.list(LABEL_TASK.to_owned()).await else {
+            return false;
+        };
+        let revived = containers.iter().filter(|row| self.is_revived(row));
+        let mut is_done = true;
+        for id in revived.filter_map(|row| row.id.as_deref()) {
+            match timeout(KILL_TIME_MAX, self.send_kill(id)).await {
+                Ok(Ok(())) => tracing::warn!(
+                    container = id,
+                    "killed a container whose task had ended; restart tasks with \
+                     `swarmctl service update --force`"
+                ),
+                // The list may be from before its end.
+                Ok(Err(error)) if is_not_found(&error) || is_conflict(&error) => {}
+                Ok(Err(_)) | Err(_) => is_done = false,
+            }
+        }
+        is_done
     }
 
     /// An image committed from a task's container has its labels, so id or name must fit as well.

@@ -515,6 +515,35 @@ async fn an_error_of_the_engine_does_not_end_a_task_that_runs() {
 }
 
 #[tokio::test]
+async fn the_kill_of_an_ended_tasks_container_is_repeated_soon_if_it_fails() {
+    let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
+    let state = Arc::new(std::sync::Mutex::new("exited"));
+    let told = state.clone();
+    let engine = FakeEngine::open(move |call| {
+        let state = told.lock().unwrap();
+        let row = format!(
+            r#"[{{"Id":"c1","State":"{state}","Status":"Exited (0) 2 hours ago",
+                 "Labels":{{"{LABEL_TASK_ID}":"{task}"}}}}]"#
+        );
+        match call {
+            "GET /containers/json" => Some((200, row)),
+            INSPECT | KILL => Some((500, r#"{"message":"not now"}"#.to_owned())),
+            _ => None,
+        }
+    });
+    let executor = engine.executor(&node).await;
+    within(executor.adopt(node.id)).await.unwrap();
+    within(executor.wait(task)).await.unwrap();
+    *state.lock().unwrap() = "running";
+    // This engine sends no events, so the look of each minute has to find it.
+    while engine.count(KILL) == 0 {
+        skip(Duration::from_secs(60)).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    within(engine.until(KILL, engine.count(KILL) + 3)).await;
+}
+
+#[tokio::test]
 async fn an_engine_that_is_slow_to_list_its_images_can_be_described() {
     let node = TestNode::new();
     let engine = FakeEngine::open(|call| match call {
