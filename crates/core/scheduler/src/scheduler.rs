@@ -351,7 +351,8 @@ impl Scheduler {
     /// now: the room that an update makes is for what it made.
     fn place_present(&mut self, key: GroupKey, run: &mut Run) {
         let service = key.service.and_then(|id| run.view.services().get(id));
-        let Some(version) = service.map(|s| s.spec_version) else {
+        let version = service.map(|s| s.spec_version);
+        let Some(version) = version.filter(|version| Some(*version) != key.spec_version) else {
             return;
         };
         let present = self.queue.ready_at(version, key);
