@@ -536,7 +536,9 @@ async fn the_kill_of_an_ended_tasks_container_is_repeated_soon_if_it_fails() {
     within(executor.wait(task)).await.unwrap();
     *state.lock().unwrap() = "running";
     // This engine sends no events, so the look of each minute has to find it.
+    let began = std::time::Instant::now();
     while engine.count(KILL) == 0 {
+        assert!(began.elapsed() < DEADLINE, "{:?}", engine.calls());
         skip(Duration::from_secs(60)).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
