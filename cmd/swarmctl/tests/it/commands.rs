@@ -636,8 +636,8 @@ async fn a_node_that_is_gone_is_asked_for_once_and_not_with_each_page() {
         count.fetch_add(1, Ordering::Relaxed);
         Ok(ListNodesResponse::default())
     });
-    let listed = run(script, &["service", "ps", "--format", "{{.Name}}", "web"]).await;
-    assert_eq!(listed.stdout, "web.1\nweb.2\nweb.3\nweb.4\n", "{listed:?}");
+    let listed = run(script, &["service", "ps", "--format", "{{.Node}}", "web"]).await;
+    assert_eq!(listed.stdout, "w1id\n".repeat(4), "{listed:?}");
     assert_eq!(asked.load(Ordering::Relaxed), 1);
 }
 
