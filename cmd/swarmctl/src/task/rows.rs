@@ -68,8 +68,8 @@ impl<'a> Rows<'a> {
             Some((task.job_iteration?.index, std::cmp::Reverse(created)))
         };
         for task in tasks {
-            let first = self.firsts.get(&task.service_id);
-            if self.reads_services() && rank(&task) > first.and_then(rank) {
+            let first = || self.firsts.get(&task.service_id);
+            if self.reads_services() && rank(&task) > first().and_then(rank) {
                 self.firsts.insert(task.service_id.clone(), task.clone());
             }
             self.held.push(task.into());

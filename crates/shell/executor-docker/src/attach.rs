@@ -27,6 +27,7 @@ use bollard::models::ContainerSummary;
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use dataplane::{Attaching, Granted, Pending, TRY_AGAIN};
 use executor::{Attacher, ExecError};
+use overlay::read_attached_network_name;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -214,6 +215,16 @@ fn name_of(row: &ContainerSummary) -> Option<&str> {
     let names = row.names.iter().flatten();
     let mut own = names.filter_map(|name| name.strip_prefix('/').filter(|n| !n.contains('/')));
     own.next().filter(|_| own.next().is_none())
+}
+
+/// The endpoints that a running container has on networks of the cluster.
+fn endpoints_of(row: &ContainerSummary) -> impl Iterator<Item = &String> {
+    let networks = row
+        .network_settings
+        .iter()
+        .flat_map(|s| s.networks.iter().flatten());
+    let ours = networks.filter(|(name, _)| read_attached_network_name(name).is_some());
+    ours.filter_map(|(_, endpoint)| endpoint.endpoint_id.as_ref().filter(|id| !id.is_empty()))
 }
 
 impl Attaching for Attachments {

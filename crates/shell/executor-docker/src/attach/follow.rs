@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::proxy::Failure;
 use super::rewrite::{self, LABEL_SERVERS, text};
-use super::{Attachments, Proxy, Word, id_of, name_of, resolv, stranded};
+use super::{Attachments, Proxy, Word, endpoints_of, id_of, name_of, resolv, stranded};
 use crate::engine::Engine;
 use crate::networks::Networks;
 use crate::watch::reach_back;
@@ -132,16 +132,6 @@ async fn compare(
             }
         }
     }
-}
-
-/// The endpoints that a running container has on networks of the cluster.
-pub(super) fn endpoints_of(row: &ContainerSummary) -> impl Iterator<Item = &String> {
-    let networks = row
-        .network_settings
-        .iter()
-        .flat_map(|s| s.networks.iter().flatten());
-    let ours = networks.filter(|(name, _)| read_attached_network_name(name).is_some());
-    ours.filter_map(|(_, endpoint)| endpoint.endpoint_id.as_ref().filter(|id| !id.is_empty()))
 }
 
 /// Whether the record of an endpoint surely has the name of its container.

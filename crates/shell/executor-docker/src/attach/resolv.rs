@@ -8,9 +8,8 @@ use bollard::errors::Error;
 use bollard::query_parameters::ListContainersOptions;
 use serde_json::Value;
 
-use super::follow::endpoints_of;
 use super::rewrite::{self, LABEL_SERVERS, text, texts};
-use super::{Proxy, id_of};
+use super::{Proxy, endpoints_of, id_of};
 
 /// Where the engine answers in each container.
 const OF_ENGINE: &str = "127.0.0.11";

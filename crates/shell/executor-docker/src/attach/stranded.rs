@@ -86,7 +86,7 @@ async fn start(proxy: &Proxy, id: &str) -> bool {
 /// Takes all containers off the networks of the cluster: the node leaves. They run on.
 pub(crate) async fn disconnect_all(proxy: &Proxy) {
     for (row, networks) in attached(proxy).await.unwrap_or_default() {
-        let id = row.id.unwrap_or_default();
+        let id = id_of(&row);
         for network in networks {
             let (path, body) = (
                 format!("/networks/{network}/disconnect"),
@@ -94,7 +94,7 @@ pub(crate) async fn disconnect_all(proxy: &Proxy) {
             );
             let _or_the_network_stays = proxy.call(Method::POST, &path, &body).await;
         }
-        resolv::amend(proxy, &id).await;
+        resolv::amend(proxy, id).await;
     }
 }
 
