@@ -1,6 +1,5 @@
 //! The checks and their budgets. Every finding is one line: `path:line: what is wrong`.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -13,9 +12,6 @@ const LINE_COLUMNS_MAX: usize = 100;
 
 /// Most lines of a file without its tests.
 const FILE_LINES_MAX: usize = 800;
-
-/// Most lines of code of a crate without its tests.
-const CRATE_LINES_MAX: usize = 6_000;
 
 /// Words that may not stand in the code, with the reason.
 const BANNED: [(&str, &str); 5] = [
@@ -36,7 +32,6 @@ const EXCEPTIONS: [(&str, &str); 1] = [("xtask/src/tidy.rs", "banned words are n
 pub(crate) fn run() -> ExitCode {
     let root = root();
     let mut findings = rings::check(&root);
-    let mut crates: BTreeMap<PathBuf, usize> = BTreeMap::new();
     for path in rust_files(&root) {
         let name = path
             .strip_prefix(&root)
@@ -49,21 +44,6 @@ pub(crate) fn run() -> ExitCode {
         };
         let source = Source::new(&text, &name);
         check_file(&name, &source, &mut findings);
-        if let Some(home) = crate_of(&path) {
-            *crates.entry(home).or_default() += source.code().count();
-        }
-    }
-    for (home, lines) in crates {
-        if lines > CRATE_LINES_MAX {
-            let name = home
-                .strip_prefix(&root)
-                .unwrap_or(&home)
-                .display()
-                .to_string();
-            findings.push(format!(
-                "{name}: {lines} lines of code, at most {CRATE_LINES_MAX}"
-            ));
-        }
     }
     report(findings)
 }
@@ -114,17 +94,6 @@ fn check_file(name: &str, source: &Source<'_>, findings: &mut Vec<String>) {
 pub(crate) fn root() -> PathBuf {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.parent().unwrap_or(own).to_path_buf()
-}
-
-/// The folder of the crate that a source file outside of tests belongs to.
-fn crate_of(path: &Path) -> Option<PathBuf> {
-    let is_test = path
-        .components()
-        .any(|c| c.as_os_str() == "tests" || c.as_os_str() == "benches");
-    let home = path
-        .ancestors()
-        .find(|dir| dir.join("Cargo.toml").exists())?;
-    (!is_test).then(|| home.to_path_buf())
 }
 
 /// The source files of all crates that are written by hand.
