@@ -178,7 +178,7 @@ impl Drop for Background {
 /// The keys of dockerd's answer that ours lacks or has with another kind of value, but for those
 /// that the manual lists as differences.
 pub fn missing_keys(dockerd: &Value, ours: &Value) -> Vec<String> {
-    let manual = include_str!("../../design/engine-api.md");
+    let manual = include_str!("../../docs/guides/docker-api.md");
     let table = manual
         .split("### Keys that are absent")
         .nth(1)

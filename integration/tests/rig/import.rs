@@ -1,4 +1,4 @@
-//! The guide `design/moving-in.md`, from dockerd in swarm mode and back.
+//! The guide `docs/guides/migrate-from-swarm.md`, from dockerd in swarm mode and back.
 
 use anyhow::{Result, ensure};
 use integration::{Cluster, Docker, Output, Role};
