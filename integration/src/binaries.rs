@@ -11,6 +11,8 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, anyhow, ensure};
 
+use crate::releases::Release;
+
 /// Environment variable that names a directory with finished programs.
 const BIN_DIR: &str = "SWARM_BIN_DIR";
 
@@ -45,17 +47,15 @@ impl Binaries {
         Self::in_dir(std::env::var_os(BIN_DIR).map_or_else(|| dir.to_owned(), PathBuf::from))
     }
 
-    /// Those of the last release, from the directory that `SWARM_RELEASED_DIR` names. Says so and
-    /// returns `None` where it names none.
+    /// Those in the directory that `SWARM_RELEASED_DIR` names, or else those of [`Release::LAST`].
     ///
     /// # Errors
-    /// If they are not there.
+    /// If they are not in that directory, or as [`Release::programs`].
     pub fn released() -> anyhow::Result<Option<Self>> {
-        let Some(dir) = std::env::var_os("SWARM_RELEASED_DIR") else {
-            eprintln!("skipped: SWARM_RELEASED_DIR names no programs of the last release");
-            return Ok(None);
-        };
-        Self::in_dir(dir.into()).map(Some)
+        match std::env::var_os("SWARM_RELEASED_DIR") {
+            Some(dir) => Self::in_dir(dir.into()).map(Some),
+            None => Release::LAST.programs(),
+        }
     }
 
     /// Their directory.
@@ -63,7 +63,7 @@ impl Binaries {
         &self.dir
     }
 
-    fn in_dir(dir: PathBuf) -> anyhow::Result<Self> {
+    pub(crate) fn in_dir(dir: PathBuf) -> anyhow::Result<Self> {
         for name in ["swarmd", "swarmctl"] {
             ensure!(
                 dir.join(name).is_file(),

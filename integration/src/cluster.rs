@@ -27,9 +27,6 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(11);
 /// Lines of each node's log that are shown after a failure.
 const LOG_LINES_SHOWN: usize = 15;
 
-/// Environment variable that names where clusters on loopback keep their files.
-const LOOPBACK_DIR: &str = "SWARM_LOOPBACK_DIR";
-
 /// The standard port.
 const PORT: u16 = 2377;
 
@@ -136,19 +133,22 @@ impl Cluster {
     /// # Errors
     /// If the programs do not build or no network is free.
     pub fn loopback(executor: &str) -> anyhow::Result<Self> {
+        let testbed = Testbed::Loopback(Network::take()?);
         Self::new(
             Binaries::built()?,
             executor,
-            Testbed::Loopback(Network::take()?),
+            testbed,
+            loopback::loopback_dir(),
         )
     }
 
-    /// Nodes on loopback with finished programs, for a benchmark.
+    /// Nodes on loopback with finished programs and a real disk, for a benchmark.
     ///
     /// # Errors
     /// If no network is free.
     pub fn loopback_with(binaries: Binaries, executor: &str) -> anyhow::Result<Self> {
-        Self::new(binaries, executor, Testbed::Loopback(Network::take()?))
+        let testbed = Testbed::Loopback(Network::take()?);
+        Self::new(binaries, executor, testbed, loopback::dir_or("/tmp"))
     }
 
     /// Nodes on the hosts of a rig, with their Docker Engines: node 0 on host 1 and so on.
@@ -156,7 +156,7 @@ impl Cluster {
     /// # Errors
     /// If the programs do not build.
     pub fn on_rig(rig: Rig) -> anyhow::Result<Self> {
-        Self::new(Binaries::built()?, "docker", Testbed::Rig(rig))
+        Self::on_rig_with(rig, Binaries::built()?, "docker")
     }
 
     /// Nodes on the hosts of a rig with finished programs, for a benchmark.
@@ -164,7 +164,7 @@ impl Cluster {
     /// # Errors
     /// If there is no room for their files.
     pub fn on_rig_with(rig: Rig, binaries: Binaries, executor: &str) -> anyhow::Result<Self> {
-        Self::new(binaries, executor, Testbed::Rig(rig))
+        Self::new(binaries, executor, Testbed::Rig(rig), "/tmp".into())
     }
 
     /// Uses these programs for whatever is started from now on.
@@ -172,12 +172,13 @@ impl Cluster {
         self.binaries.clone_from(binaries);
     }
 
-    fn new(binaries: Binaries, executor: &str, testbed: Testbed) -> anyhow::Result<Self> {
-        // Short: the path of a socket may have 107 bytes.
-        let parent = match (&testbed, std::env::var_os(LOOPBACK_DIR)) {
-            (Testbed::Loopback(_), Some(dir)) => dir,
-            _ => "/tmp".into(),
-        };
+    /// `parent` must be short: the path of a socket may have 107 bytes.
+    fn new(
+        binaries: Binaries,
+        executor: &str,
+        testbed: Testbed,
+        parent: PathBuf,
+    ) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new()
             .prefix("swarm-")
             .tempdir_in(parent)?;

@@ -5,10 +5,11 @@
 //!   its own with its own Docker Engine, network link and power switch.
 //! - [`wait_for`] polls a condition until a deadline. Nothing here waits for a fixed time.
 //! - [`Binaries`] finds the programs; tests build them first, so that they are never stale.
+//!   [`Release`] finds those of earlier releases.
 //!
 //! Everything a cluster started is ended when it is dropped; after a failure the last lines of
 //! every node's log are shown. Set `SWARM_KEEP=1` to keep the directory of a failed cluster.
-//! Those of clusters on loopback are in `/tmp`, or in `SWARM_LOOPBACK_DIR`.
+//! Those of clusters on loopback are in [`loopback_dir`], which `SWARM_LOOPBACK_DIR` overrides.
 //!
 //! Nothing here knows what swarmd does inside: it sees what a user sees.
 
@@ -20,6 +21,7 @@ mod docker;
 mod grpc;
 mod loopback;
 mod process;
+mod releases;
 mod rig;
 mod waiting;
 
@@ -28,7 +30,8 @@ pub use clock::Faketime;
 pub use cluster::{Cluster, Node, Role};
 pub use ctl::{NodeRow, Output, ServiceRow, TaskRow};
 pub use docker::{Background, Docker, missing_keys};
-pub use loopback::TaskProcess;
+pub use loopback::{TaskProcess, loopback_dir};
 pub use process::{cpu_secs, resident_bytes, signal};
+pub use releases::Release;
 pub use rig::{Rig, rig_or_skip};
 pub use waiting::wait_for;

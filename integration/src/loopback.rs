@@ -3,10 +3,11 @@
 //! Each node has an address of its own, so all of them use the standard port.
 
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use nix::sys::signal::{Signal, killpg};
+use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::unistd::Pid;
 
 use crate::process::{self, Process, signal};
@@ -19,6 +20,29 @@ const HOLD_PORT: u16 = 10_001;
 
 /// Argument of the process that stands between swarmd and a task.
 const SHIM: &str = "task-shim";
+
+/// Environment variable that names where clusters on loopback keep their files.
+const LOOPBACK_DIR: &str = "SWARM_LOOPBACK_DIR";
+
+/// Where Linux keeps files in memory, and how much room the tests need there.
+const MEMORY_DIR: &str = "/dev/shm";
+const MEMORY_BYTES_MIN: u128 = 4 << 30;
+
+/// Where tests on loopback keep their files: in memory if possible. A leader whose disk stalls for
+/// two seconds steps down, and the disk of a busy machine does that. Tests of disks mount theirs.
+pub fn loopback_dir() -> PathBuf {
+    let is_usable = statvfs(MEMORY_DIR).is_ok_and(|memory| {
+        let free = u128::from(memory.blocks_available()) * u128::from(memory.fragment_size());
+        let unfit = FsFlags::ST_NOEXEC | FsFlags::ST_RDONLY;
+        free >= MEMORY_BYTES_MIN && !memory.flags().intersects(unfit)
+    });
+    dir_or(if is_usable { MEMORY_DIR } else { "/tmp" })
+}
+
+/// The directory that the environment names, or else this one.
+pub(crate) fn dir_or(default: &str) -> PathBuf {
+    std::env::var_os(LOOPBACK_DIR).map_or_else(|| default.into(), PathBuf::from)
+}
 
 /// A network that no other cluster on this machine uses.
 #[derive(Debug)]

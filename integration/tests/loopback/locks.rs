@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Cluster, Role};
+use integration::{Binaries, Cluster, Release, Role};
 
 use crate::advice::advice;
 use crate::managers::{configs, logged, write};
@@ -184,10 +184,11 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
 
 #[test]
 fn what_the_release_stored_in_clear_is_gone_after_the_rise() -> Result<()> {
-    let (Some(old), new) = (Binaries::released()?, Binaries::built()?) else {
+    let (Some(old), new) = (Release::V0_1_0.programs()?, Binaries::built()?) else {
         return Ok(());
     };
-    let mut cluster = Cluster::loopback_with(old, "sim")?;
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.install(&old);
     cluster.form(1, 0)?;
     cluster.ctl_ok(0, &["cluster", "update", "--snapshot-interval=3"])?;
     (0..5).try_for_each(|n| write(&cluster, 0, &format!("canary{n}")))?;
@@ -202,7 +203,7 @@ fn what_the_release_stored_in_clear_is_gone_after_the_rise() -> Result<()> {
     ensure!(!dir.join("keys").exists());
     let retired = dir.join("raft.retired-1");
     std::fs::create_dir_all(retired.join("log"))?;
-    cluster.ctl_ok(0, &["cluster", "update", "--feature-level=2"])?;
+    crate::managers::raise_level(&cluster, 0)?;
     wait_resealed(&cluster, 0, 1)?;
     cluster.kill(0)?;
     ensure!(!holds(&dir, "canary")? && !holds(dir.join("raft"), "PRIVATE KEY")?);

@@ -32,5 +32,6 @@ mod settings;
 mod shortages;
 mod stacks;
 mod stalls;
+mod stored_state;
 mod support;
 mod upgrades;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use integration::Cluster;
+use types::level::NEWEST;
 
 use crate::support::SOON;
 
@@ -41,6 +42,18 @@ pub(crate) fn wait_status(cluster: &Cluster, via: usize, text: &str) -> anyhow::
         ensure!(status.contains(text), "{status}");
         Ok(Some(status))
     })
+}
+
+/// Raises the feature level to the newest one, and waits until this manager has applied that.
+pub(crate) fn raise_level(cluster: &Cluster, via: usize) -> anyhow::Result<()> {
+    let flag = format!("--feature-level={NEWEST}");
+    cluster.ctl_ok(via, &["cluster", "update", &flag])?;
+    wait_newest_level(cluster, via)
+}
+
+/// Waits until this manager is at the newest feature level.
+pub(crate) fn wait_newest_level(cluster: &Cluster, via: usize) -> anyhow::Result<()> {
+    wait_status(cluster, via, &format!("Features:  level {NEWEST}\n")).map(drop)
 }
 
 /// Waits until a node has logged this, and returns how often.

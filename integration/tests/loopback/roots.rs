@@ -4,9 +4,9 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Cluster, Docker, Role};
+use integration::{Binaries, Cluster, Docker, Release, Role};
 
-use crate::managers::write;
+use crate::managers::{raise_level, write};
 use crate::support::{SOON, processes, reserve_port, sleepers};
 
 const ROTATE: [&str; 3] = ["ca", "--rotate", "--timeout=120s"];
@@ -43,6 +43,7 @@ fn all_trust(cluster: &Cluster, root: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: rotates the root of six nodes several times"]
 fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader() -> Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 1)?;
@@ -93,19 +94,20 @@ fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader(
 }
 
 #[test]
+#[ignore = "soak: rotates the root after an upgrade"]
 fn an_agent_of_the_release_follows_once_the_level_has_risen() -> Result<()> {
-    let (Some(old), new) = (Binaries::released()?, Binaries::built()?) else {
+    let (Some(old), new) = (Release::V0_1_0.programs()?, Binaries::built()?) else {
         return Ok(());
     };
-    let mut cluster = Cluster::loopback_with(old, "sim")?;
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.install(&old);
     cluster.form(1, 1)?;
     cluster.stop(0)?;
     cluster.install(&new);
     cluster.resume(0)?;
     let said = cluster.ctl(0, &ROTATE)?.refused(1)?;
     ensure!(said.contains("need feature level 2"), "{said}");
-    cluster.ctl_ok(0, &["cluster", "update", "--feature-level=2"])?;
-    crate::managers::wait_status(&cluster, 0, "Features:  level 2\n")?;
+    raise_level(&cluster, 0)?;
     all_trust(&cluster, cluster.ctl_ok(0, &ROTATE)?.trim())
 }
 

@@ -1,4 +1,4 @@
-//! The last release and this one: what it stored opens, and both run in one cluster.
+//! Each release runs in one cluster with this build, is upgraded to it, and can be gone back to.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,26 +6,22 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
-use integration::{Binaries, Cluster, Role};
+use integration::{Binaries, Cluster, Release, Role};
+use types::level::NEWEST;
 
 use crate::advice::advice;
 use crate::commands::{ctl, has};
-use crate::managers::{PAYLOAD, configs, lead, logged, wait_status, write};
+use crate::managers::{
+    PAYLOAD, configs, lead, logged, raise_level, wait_newest_level, wait_status, write,
+};
 use crate::support::{SOON, processes, sleepers};
 
 const WRITES_MAX: usize = 2_000;
 const WRITE_PERIOD: Duration = Duration::from_millis(30);
 
-#[test]
-fn what_feature_level_1_stored_opens_whole_before_and_after_the_rise() -> anyhow::Result<()> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/level-1/open.sh");
-    let done = Command::new(script)
-        .arg(Binaries::built()?.dir())
-        .output()?;
-    let said = [done.stdout, done.stderr].concat();
-    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&said));
-    Ok(())
-}
+/// Orders in which three managers are replaced, of which the first leads.
+const LEADER_FIRST: [usize; 3] = [0, 1, 2];
+const LEADER_LAST: [usize; 3] = [1, 2, 0];
 
 /// Writes through each manager in turn until `end` closes. Returns what was acknowledged.
 fn keep_writing(swarmctl: &Path, sockets: &[PathBuf], end: &mpsc::Receiver<()>) -> Vec<String> {
@@ -56,11 +52,12 @@ fn replace(cluster: &mut Cluster, node: usize, programs: &Binaries) -> anyhow::R
 
 /// Three released managers, of which the first leads, are replaced in this order beside a released
 /// worker and a released `swarmctl` that writes.
-fn upgrade(order: [usize; 3]) -> anyhow::Result<()> {
-    let (Some(old), new) = (Binaries::released()?, Binaries::built()?) else {
+fn upgrade(release: Release, order: [usize; 3]) -> anyhow::Result<()> {
+    let (Some(old), new) = (release.programs()?, Binaries::built()?) else {
         return Ok(());
     };
-    let mut cluster = Cluster::loopback_with(old.clone(), "process")?;
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.install(&old);
     cluster.form(3, 1)?;
     cluster.install(&new);
     cluster.join(0, Role::Worker, &[])?;
@@ -76,15 +73,15 @@ fn upgrade(order: [usize; 3]) -> anyhow::Result<()> {
 
     replace(&mut cluster, order[0], &new)?;
     replace(&mut cluster, order[1], &new)?;
-    cluster.ctl_ok(order[0], &["cluster", "update", "--feature-level=2"])?;
-    let last = &cluster.node(order[2]).name;
-    wait_status(
-        &cluster,
-        order[0],
-        &format!("level 1, held back by {last} (knows level 1"),
-    )?;
+    let rise = format!("--feature-level={NEWEST}");
+    cluster.ctl_ok(order[0], &["cluster", "update", &rise])?;
+    if release.level < NEWEST {
+        let (level, last) = (release.level, &cluster.node(order[2]).name);
+        let held = format!("level {level}, held back by {last} (knows level {level}");
+        wait_status(&cluster, order[0], &held)?;
+    }
     replace(&mut cluster, order[2], &new)?;
-    (0..3).try_for_each(|via| wait_status(&cluster, via, "Features:  level 2\n").map(drop))?;
+    (0..3).try_for_each(|via| wait_newest_level(&cluster, via))?;
 
     drop(running);
     let written = writer.join().map_err(|_| anyhow!("the writer panicked"))?;
@@ -107,23 +104,38 @@ fn upgrade(order: [usize; 3]) -> anyhow::Result<()> {
 }
 
 #[test]
-fn managers_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
-    upgrade([1, 2, 0])
+fn managers_of_0_1_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
+    upgrade(Release::V0_1_0, LEADER_LAST)
 }
 
 #[test]
-fn managers_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
-    upgrade([0, 1, 2])
+#[ignore = "soak: the gate tries one order for each release"]
+fn managers_of_0_1_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
+    upgrade(Release::V0_1_0, LEADER_FIRST)
 }
 
-/// Begins and ends with a level that is held at 1.
-fn advice_about_the_level_works(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let said = wait_status(cluster, 0, "level 1, held;")?;
+#[test]
+#[ignore = "soak: the gate tries one order for each release"]
+fn managers_of_0_2_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
+    upgrade(Release::V0_2_0, LEADER_LAST)
+}
+
+#[test]
+fn managers_of_0_2_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
+    upgrade(Release::V0_2_0, LEADER_FIRST)
+}
+
+/// Begins and ends with the feature level held at `level`.
+fn advice_about_holding_the_level_works(cluster: &mut Cluster, level: u32) -> anyhow::Result<()> {
+    let said = wait_status(cluster, 0, &format!("level {level}, held;"))?;
     let rise = advice("`swarmctl cluster update --feature-level auto` lets it rise");
     rise.heard(&said)?.run(cluster, 0)?;
-    let said = wait_status(cluster, 0, "level 1, rises when")?;
+    let said = wait_status(cluster, 0, &format!("level {level}, rises when"))?;
     let hold = advice("`swarmctl cluster update --feature-level hold` keeps");
-    hold.heard(&said)?.run(cluster, 0)?;
+    hold.heard(&said)?.run(cluster, 0).map(drop)
+}
+
+fn advice_about_features_of_level_2_works(cluster: &mut Cluster) -> anyhow::Result<()> {
     for (line, look) in [
         (
             "ca --rotate",
@@ -140,63 +152,89 @@ fn advice_about_the_level_works(cluster: &mut Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-#[test]
-fn the_way_back_is_open_until_the_rise_and_closed_in_words_after_it() -> anyhow::Result<()> {
-    let (Some(old), new) = (Binaries::released()?, Binaries::built()?) else {
-        return Ok(());
-    };
-    let mut cluster = Cluster::loopback_with(old.clone(), "sim")?;
-    cluster.form(1, 0)?;
-    cluster.install(&new);
-    cluster.ctl_ok(
-        0,
-        &[
-            "cluster",
-            "update",
-            "--feature-level=hold",
-            "--snapshot-interval=2",
-        ],
-    )?;
-    replace(&mut cluster, 0, &new)?;
-    advice_about_the_level_works(&mut cluster)?;
-    (0..4).try_for_each(|n| write(&cluster, 0, &format!("new{n}")))?;
-    replace(&mut cluster, 0, &old)?;
-    ensure!(configs(&cluster, 0)?.len() == 4);
+/// Upgrades a manager with the level held, downgrades it, and upgrades it again.
+fn downgrade_works_before_the_rise(
+    cluster: &mut Cluster,
+    release: Release,
+    (old, new): (&Binaries, &Binaries),
+) -> anyhow::Result<()> {
+    cluster.install(new);
+    ctl(
+        cluster,
+        "cluster update --feature-level=hold --snapshot-interval=2",
+    )?
+    .ok()?;
+    replace(cluster, 0, new)?;
+    if release.level < NEWEST {
+        advice_about_holding_the_level_works(cluster, release.level)?;
+    }
+    if release.level == 1 {
+        advice_about_features_of_level_2_works(cluster)?;
+    }
+    (0..4).try_for_each(|n| write(cluster, 0, &format!("new{n}")))?;
+    replace(cluster, 0, old)?;
+    ensure!(configs(cluster, 0)?.len() == 4);
+    replace(cluster, 0, new)
+}
 
-    replace(&mut cluster, 0, &new)?;
-    cluster.ctl_ok(0, &["cluster", "update", "--feature-level=2"])?;
-    wait_status(&cluster, 0, "Features:  level 2\n")?;
-    let said = cluster
-        .ctl(0, &["cluster", "update", "--feature-level=1"])?
-        .err;
+fn downgrade_is_refused_after_the_rise(
+    cluster: &mut Cluster,
+    known: u32,
+    (old, new): (&Binaries, &Binaries),
+) -> anyhow::Result<()> {
+    raise_level(cluster, 0)?;
+    let said = ctl(cluster, &format!("cluster update --feature-level={known}"))?.err;
     ensure!(said.contains("never falls"), "{said}");
-    cluster.install(&old);
+    cluster.install(old);
     ensure!(cluster.join(0, Role::Manager, &[]).is_err());
-    logged(
-        &cluster,
-        1,
-        "at feature level 2 and this swarmd knows level 1",
-    )?;
-    cluster.install(&new);
+    let refusal = format!("at feature level {NEWEST} and this swarmd knows level {known}");
+    logged(cluster, 1, &refusal)?;
+    cluster.install(new);
     let said = cluster.node(1).logged();
     let look = advice("the managers run (`swarmctl cluster status`)");
     has(
-        look.heard(&said)?.run(&mut cluster, 0)?,
+        look.heard(&said)?.run(cluster, 0)?,
         env!("CARGO_PKG_VERSION"),
     );
     advice("), then `swarmd run`")
         .heard(&said)?
-        .run(&mut cluster, 1)?;
+        .run(cluster, 1)?;
     cluster.wait_voters(0, 2)?;
 
     cluster.stop(0)?;
-    cluster.install(&old);
+    cluster.install(old);
     cluster.start(0, &["run"])?;
     ensure!(cluster.ended(0, SOON)?.code() == Some(1));
-    logged(&cluster, 0, "has format 2, this release knows up to 1")?;
-    cluster.install(&new);
+    let refusal = format!("has format {NEWEST}, this release knows up to {known}");
+    logged(cluster, 0, &refusal)?;
+    cluster.install(new);
     cluster.swarmd(0, &["leave", "--force"])?.ok()?;
-    cluster.install(&old);
+    cluster.install(old);
     cluster.start(0, &["init"])?;
     cluster.ready(0).map(drop)
+}
+
+fn downgrade(release: Release) -> anyhow::Result<()> {
+    let (Some(old), new) = (release.programs()?, Binaries::built()?) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.install(&old);
+    cluster.form(1, 0)?;
+    downgrade_works_before_the_rise(&mut cluster, release, (&old, &new))?;
+    // From a release until the next feature level is introduced, there is nothing to rise to.
+    if release.level < NEWEST {
+        downgrade_is_refused_after_the_rise(&mut cluster, release.level, (&old, &new))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_downgrade_to_0_1_0_works_until_the_level_rises_and_is_refused_then() -> anyhow::Result<()> {
+    downgrade(Release::V0_1_0)
+}
+
+#[test]
+fn a_downgrade_to_0_2_0_works_until_the_level_rises_and_is_refused_then() -> anyhow::Result<()> {
+    downgrade(Release::V0_2_0)
 }

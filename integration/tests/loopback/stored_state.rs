@@ -1,0 +1,62 @@
+//! What each release stored opens whole. `integration/fixtures/README.md` describes the parts.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use integration::{Binaries, Release, loopback_dir};
+use types::level::NEWEST;
+
+fn opens(release: Release, part: &str) -> Result<()> {
+    let fixture = release.fixture();
+    let done = Command::new(fixture.with_file_name("open.sh"))
+        .args([&fixture, Binaries::built()?.dir()])
+        .arg(part)
+        .env("RAISE_TO", NEWEST.to_string())
+        .env("TMPDIR", loopback_dir())
+        .output()?;
+    let said = [done.stdout, done.stderr].concat();
+    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&said));
+    Ok(())
+}
+
+#[test]
+fn a_manager_of_0_1_0_opens_before_and_after_the_level_rises() -> Result<()> {
+    opens(Release::V0_1_0, "alone")
+}
+
+#[test]
+#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
+fn a_cluster_of_0_1_0_restarts() -> Result<()> {
+    opens(Release::V0_1_0, "all")
+}
+
+#[test]
+fn an_agent_of_0_1_0_keeps_its_tasks_and_logs() -> Result<()> {
+    opens(Release::V0_1_0, "agent")
+}
+
+#[test]
+fn a_manager_of_0_2_0_opens_before_and_after_the_level_rises() -> Result<()> {
+    opens(Release::V0_2_0, "alone")
+}
+
+#[test]
+#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
+fn a_cluster_of_0_2_0_restarts() -> Result<()> {
+    opens(Release::V0_2_0, "all")
+}
+
+#[test]
+fn an_agent_of_0_2_0_keeps_its_tasks_and_logs() -> Result<()> {
+    opens(Release::V0_2_0, "agent")
+}
+
+#[test]
+fn backups_of_0_2_0_are_restored() -> Result<()> {
+    opens(Release::V0_2_0, "backup")
+}
+
+#[test]
+fn locked_managers_of_0_2_0_finish_the_rotation_of_their_root() -> Result<()> {
+    opens(Release::V0_2_0, "locked")
+}
