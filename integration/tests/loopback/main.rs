@@ -12,6 +12,7 @@ mod dev;
 mod disks;
 mod engine_api;
 mod engine_api_clients;
+mod engine_races;
 mod faults;
 mod follow;
 mod forcing;

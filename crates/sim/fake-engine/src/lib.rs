@@ -1,0 +1,133 @@
+//! A Docker Engine in memory, for deterministic tests of races with the engine.
+//!
+//! [`FakeEngine`] serves a part of the Engine API on a port of 127.0.0.1. Its containers are
+//! records and run nothing. A test decides the order of events: it edits the [`Model`] directly,
+//! publishes events when it chooses, and injects a fault into the next request of a kind.
+//!
+//! It shows what our code does in a given order of events. That a real engine behaves like this is
+//! for the tests with real engines to show.
+
+mod api;
+mod model;
+mod server;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot;
+
+pub use crate::model::{Container, Model};
+use crate::server::{Fault, Shared};
+
+/// How long a test waits for something that must happen. Generous for a busy machine, and shorter
+/// than the checks that the product repeats every minute, which would hide a missed event.
+pub const DEADLINE: Duration = Duration::from_secs(30);
+
+/// An engine that serves until it is dropped. It has a runtime of its own, so it must not be
+/// dropped in asynchronous code.
+///
+/// Methods name a request by method and path, without version and query: `GET /containers/json`.
+/// A `*` stands for one segment of the path. Each fault applies to one request.
+#[derive(Debug)]
+pub struct FakeEngine {
+    shared: Arc<Shared>,
+    address: SocketAddr,
+    _runtime: Runtime,
+}
+
+/// An answer that is held back until this is dropped.
+#[derive(Debug)]
+#[must_use = "dropping it releases the answer"]
+pub struct Hold {
+    request: &'static str,
+    reached: mpsc::Receiver<()>,
+    _release: oneshot::Sender<()>,
+}
+
+impl FakeEngine {
+    /// Starts an engine without containers.
+    ///
+    /// # Errors
+    /// If there is no free port or thread.
+    pub fn start() -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_io()
+            .build()?;
+        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))?;
+        let (shared, address) = (Arc::<Shared>::default(), listener.local_addr()?);
+        runtime.spawn(server::accept(listener, shared.clone()));
+        Ok(Self {
+            shared,
+            address,
+            _runtime: runtime,
+        })
+    }
+
+    /// Its address in the form of `DOCKER_HOST`.
+    pub fn host(&self) -> String {
+        format!("tcp://{}", self.address)
+    }
+
+    /// Reads or changes its state. No event is published unless `access` does that.
+    pub fn with<T>(&self, access: impl FnOnce(&mut Model) -> T) -> T {
+        self.shared.with(access)
+    }
+
+    /// Waits until its state meets a condition.
+    ///
+    /// # Panics
+    /// If it does not within the [`DEADLINE`].
+    #[track_caller]
+    pub fn wait_until(&self, what: &str, condition: impl Fn(&Model) -> bool) {
+        let is_met = self.shared.wait_until(condition);
+        assert!(is_met, "timed out waiting for {what}: {:#?}", self.shared);
+    }
+
+    /// Answers the next such request with an error, and does not carry it out.
+    pub fn refuse(&self, request: &'static str, status: u16, message: &'static str) {
+        self.shared.inject(request, Fault::Refuse(status, message));
+    }
+
+    /// Closes the connection of the next such request, and does not carry it out.
+    pub fn lose_request(&self, request: &'static str) {
+        self.shared.inject(request, Fault::LoseRequest);
+    }
+
+    /// Carries the next such request out, and closes its connection without an answer.
+    pub fn lose_answer(&self, request: &'static str) {
+        self.shared.inject(request, Fault::LoseAnswer);
+    }
+
+    /// Carries the next such request out, and holds its answer back. The test can then make the
+    /// answer stale.
+    pub fn hold_answer(&self, request: &'static str) -> Hold {
+        let ((arrived, reached), (release, released)) = (mpsc::channel(), oneshot::channel());
+        self.shared.inject(request, Fault::Hold(arrived, released));
+        Hold {
+            request,
+            reached,
+            _release: release,
+        }
+    }
+
+    /// Whether every injected fault has met a request. If not, the test missed its situation.
+    pub fn used_all_faults(&self) -> bool {
+        self.shared.faults().is_empty()
+    }
+}
+
+impl Hold {
+    /// Waits until the request has arrived and its answer is fixed.
+    ///
+    /// # Panics
+    /// If it does not arrive within the [`DEADLINE`].
+    #[track_caller]
+    pub fn wait_reached(&self) {
+        let reached = self.reached.recv_timeout(DEADLINE);
+        assert!(reached.is_ok(), "timed out waiting for {}", self.request);
+    }
+}
