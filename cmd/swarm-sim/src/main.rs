@@ -23,7 +23,7 @@ const SHRINK_EFFORT: Effort = Effort {
     time: Duration::from_secs(180),
 };
 
-/// The batch that every change is tried with, which must see planted bugs: seeds from 0 on, and
+/// The batch of the soak, which must see planted bugs: seeds from 0 on, and
 /// ticks of faults in each.
 const BATCH: (u64, u64) = (500, 10_000);
 

@@ -8,6 +8,7 @@ fn sim(args: &[&str]) -> Output {
 }
 
 #[test]
+#[ignore = "soak: prints four whole runs; the gate compares runs within one process"]
 fn one_seed_gives_the_same_rows_in_two_processes() {
     let done = sim(&["--twice", "--seed", "3", "--seeds", "2"]);
     let text = String::from_utf8_lossy(&done.stdout);

@@ -27,4 +27,4 @@ mod run;
 
 pub use bugs::{BUGS, Bug};
 pub use copy::run_copy;
-pub use run::{Report, run};
+pub use run::{NOT_CONVERGED, Report, run};

@@ -13,6 +13,9 @@ use crate::bugs::Bug;
 use crate::clients::{self, SimulatedDoors};
 use crate::nodes::{self, Stage};
 
+/// How the error of a run begins whose cluster does not converge.
+pub const NOT_CONVERGED: &str = "not everything was as desired";
+
 /// Managers of each run.
 pub(crate) const MANAGERS: usize = 3;
 /// Agents of each run.
@@ -180,7 +183,7 @@ impl Run<'_> {
         loop {
             let now = self.sim.elapsed();
             if now >= END {
-                bail!("not everything was as desired {END:?} after the beginning");
+                bail!("{NOT_CONVERGED} {END:?} after the beginning");
             }
             self.change_faults(now)?;
             if self.sim.step().map_err(|e| anyhow!("at {now:?}: {e}"))? {

@@ -4,27 +4,21 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use anyhow::ensure;
-use shell_sim::{BUGS, Bug};
+use anyhow::{bail, ensure};
+use shell_sim::{BUGS, Bug, NOT_CONVERGED};
 
-/// Seeds of each change, where `CI` is set.
+/// Seeds of the soak.
 const SEEDS: u64 = 20;
-/// Seeds elsewhere: a minute or so.
-const SEEDS_LOCAL: u64 = 4;
+/// Seeds of the gate.
+const SEEDS_QUICK: u64 = 2;
 /// A planted bug must be found within so many; the rarest shows in four of ten.
 const SEEDS_OF_BUG: u64 = 24;
-/// Planted bugs elsewhere than where `CI` is set.
-const BUGS_LOCAL: usize = 2;
 /// Runs at the same time; a simulation takes one thread.
 const AT_A_TIME: usize = 2;
 
 fn setting(name: &str, otherwise: u64) -> u64 {
     let given = std::env::var(name).ok().and_then(|text| text.parse().ok());
     given.unwrap_or(otherwise)
-}
-
-fn is_ci() -> bool {
-    std::env::var_os("CI").is_some()
 }
 
 /// Does all of these, some at a time.
@@ -50,10 +44,8 @@ fn each<T: Send>(
     })
 }
 
-#[test]
-fn clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Result<()> {
+fn run_seeds(count: u64) -> anyhow::Result<()> {
     let first = setting("SHELL_SEED", 1);
-    let count = if is_ci() { SEEDS } else { SEEDS_LOCAL };
     each(first..first + setting("SHELL_SEEDS", count), |seed| {
         let begin = Instant::now();
         let report = shell_sim::run(seed, None)?;
@@ -62,32 +54,54 @@ fn clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Result<()
     })
 }
 
+#[test]
+fn clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Result<()> {
+    run_seeds(SEEDS_QUICK)
+}
+
+#[test]
+#[ignore = "soak: takes minutes of processor time"]
+fn twenty_clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Result<()> {
+    run_seeds(SEEDS)
+}
+
+/// What a run must report for a bug to count as found.
+fn symptom(bug: Bug) -> &'static str {
+    match bug {
+        Bug::StaleRead | Bug::RepeatWrites | Bug::UnknownIsRefused => "not linearizable",
+        Bug::KeepFirstLeader | Bug::EmptyReconnect | Bug::SwallowReports => NOT_CONVERGED,
+        Bug::BelieveCopy => "the original's address",
+    }
+}
+
 fn find(bug: Bug) -> anyhow::Result<()> {
     for seed in 1..=SEEDS_OF_BUG {
         if let Err(why) = shell_sim::run(seed, Some(bug)) {
             let text = format!("{why:#}");
-            eprintln!(
-                "{bug:?}, seed {seed}: {}",
-                text.lines().next().unwrap_or_default()
-            );
-            return Ok(());
+            let first_line = text.lines().next().unwrap_or_default();
+            eprintln!("{bug:?}, seed {seed}: {first_line}");
+            if text.contains(symptom(bug)) {
+                return Ok(());
+            }
         }
     }
-    ensure!(false, "{bug:?} was not seen in {SEEDS_OF_BUG} seeds");
-    Ok(())
+    bail!(
+        "{bug:?} was not seen as {:?} in {SEEDS_OF_BUG} seeds",
+        symptom(bug)
+    )
 }
 
 #[test]
+#[ignore = "soak: takes minutes of processor time"]
 fn bugs_planted_around_the_shell_are_found() -> anyhow::Result<()> {
-    let count = if is_ci() { BUGS.len() } else { BUGS_LOCAL };
-    each(BUGS.into_iter().take(count), find)
+    each(BUGS.into_iter(), find)
 }
 
 #[test]
 fn a_copy_of_a_manager_ends_and_is_seen_where_it_is_believed() -> anyhow::Result<()> {
     each(1..=4, |seed| shell_sim::run_copy(seed, None))?;
     let seen = shell_sim::run_copy(1, Some(Bug::BelieveCopy));
-    let is_seen = |why: &anyhow::Error| why.to_string().contains("the original's address");
+    let is_seen = |why: &anyhow::Error| why.to_string().contains(symptom(Bug::BelieveCopy));
     ensure!(seen.as_ref().is_err_and(is_seen), "{seen:?}");
     Ok(())
 }

@@ -100,6 +100,7 @@ fn restarts(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: waits for several rounds of restarts"]
 fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::Result<()> {
     let Some(clock) = faketime()? else {
         return Ok(());
@@ -177,6 +178,7 @@ fn a_node_whose_own_clock_is_outside_its_certificate_says_so_and_what_to_do() ->
 }
 
 #[test]
+#[ignore = "soak: waits for six nodes to renew their certificates twice"]
 fn a_cluster_that_was_off_beyond_its_certificates_comes_back() -> anyhow::Result<()> {
     let Some(clock) = faketime()? else {
         return Ok(());

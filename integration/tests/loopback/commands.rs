@@ -22,6 +22,7 @@ pub(crate) fn has(said: impl AsRef<str>, part: &str) {
 }
 
 #[test]
+#[ignore = "soak: writes and lists megabytes of configs"]
 fn long_lists_are_refused_and_large_configs_are_listed() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;

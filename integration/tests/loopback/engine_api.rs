@@ -44,6 +44,7 @@ fn cluster(executor: &str, managers: usize, workers: usize) -> Result<Option<Clu
 }
 
 #[test]
+#[ignore = "soak: waits for updates across a change of leader"]
 fn waiting_commands_and_logs_go_through_a_follower_and_outlast_the_leader() -> Result<()> {
     let Some(mut cluster) = cluster("process", 3, 0)? else {
         return Ok(());
@@ -210,6 +211,7 @@ fn a_locked_daemon_says_so_and_is_unlocked_or_leaves() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: creates ten clusters"]
 fn a_daemon_on_standby_founds_and_leaves_ten_times_and_not_with_bad_flags() -> Result<()> {
     let Some(mut cluster) = cluster("process", 0, 0)? else {
         return Ok(());

@@ -136,6 +136,7 @@ fn bad_input_is_refused_with_dockers_status_and_changes_nothing() -> Result<()> 
 }
 
 #[test]
+#[ignore = "soak: repeats its reads many times"]
 fn a_follower_that_is_behind_shows_every_acknowledged_write() -> Result<()> {
     let cluster = cluster(3)?;
     for round in 0..10 {

@@ -15,6 +15,7 @@ fn pids(processes: &[TaskProcess]) -> Vec<i32> {
 }
 
 #[test]
+#[ignore = "soak: waits for a node to be called down"]
 fn tasks_of_a_worker_without_power_run_elsewhere_in_seconds() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;

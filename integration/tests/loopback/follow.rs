@@ -33,6 +33,7 @@ fn numbers(text: &str) -> BTreeMap<String, Vec<u64>> {
 }
 
 #[test]
+#[ignore = "soak: follows logs across a change of leader"]
 fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;

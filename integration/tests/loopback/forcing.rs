@@ -78,6 +78,7 @@ fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: restarts managers several times"]
 fn two_managers_believed_dead_come_back_and_join_the_forced_one() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form_with(3, 1, &["--availability", "drain"])?;
@@ -104,6 +105,7 @@ fn two_managers_believed_dead_come_back_and_join_the_forced_one() -> anyhow::Res
 }
 
 #[test]
+#[ignore = "soak: restarts managers several times"]
 fn a_copy_of_a_running_manager_ends_and_takes_nothing_from_it() -> anyhow::Result<()> {
     let mut cluster = three("sim")?;
     let twin = cluster.add(&[]);
@@ -131,6 +133,7 @@ fn a_copy_of_a_running_manager_ends_and_takes_nothing_from_it() -> anyhow::Resul
 }
 
 #[test]
+#[ignore = "soak: restarts managers several times"]
 fn a_log_that_contradicts_the_leaders_is_told_once_and_everywhere() -> anyhow::Result<()> {
     let mut cluster = three("sim")?;
     let (dir, earlier) = (

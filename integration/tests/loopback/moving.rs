@@ -66,6 +66,7 @@ fn a_manager_that_comes_back_at_another_address_is_found_there() -> anyhow::Resu
 }
 
 #[test]
+#[ignore = "soak: moves three managers in turn"]
 fn all_managers_move_one_after_another_and_agents_follow() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 1)?;

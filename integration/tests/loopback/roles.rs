@@ -18,6 +18,7 @@ fn wait_role(cluster: &Cluster, via: usize, node: usize, role: Role) -> anyhow::
 }
 
 #[test]
+#[ignore = "soak: changes the role of every node twice"]
 fn every_node_is_promoted_and_demoted_in_a_ring_and_no_task_notices() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;

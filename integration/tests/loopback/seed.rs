@@ -2,13 +2,40 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, bail, ensure};
 use integration::Cluster;
 
 use crate::support::{SOON, count_on, processes, sleepers, wait_true};
 
 /// A new leader awaits the node of a silent manager for 6 s, and other nodes for 15 s: the most
 /// that still tells the two apart.
-const MOVED_TIME_MAX: Duration = Duration::from_secs(14);
+const DOWN_SECS_MAX: f64 = 14.0;
+
+const DAY_SECS: f64 = 86_400.0;
+
+/// The time of day of a line of the log, in seconds.
+fn logged_at(line: &str) -> anyhow::Result<f64> {
+    let time = line.split(['T', 'Z']).nth(1).context("find the time")?;
+    let mut parts = time.split(':');
+    parts.try_fold(0.0, |secs, part| Ok(secs * 60.0 + part.parse::<f64>()?))
+}
+
+/// How long the manager that called a node down had been the leader by then. Its own log says
+/// that, so elections, process starts and the test's polling are not counted.
+fn secs_until_down(cluster: &Cluster, name: &str) -> anyhow::Result<f64> {
+    let is_down =
+        |line: &&str| line.contains("a node is down") && line.contains(&format!("{name:?}"));
+    for node in cluster.nodes() {
+        let log = node.logged();
+        let mut earlier = log.lines().rev().skip_while(|line| !is_down(line));
+        if let Some(down) = earlier.next() {
+            let led = earlier.find(|line| line.contains("this manager leads"));
+            let led = led.context("find the start of the leadership")?;
+            return Ok((logged_at(down)? - logged_at(led)?).rem_euclid(DAY_SECS));
+        }
+    }
+    bail!("no manager has logged that {name} is down")
+}
 
 #[test]
 fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<()> {
@@ -49,19 +76,17 @@ fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<
         "another leader after {:.2} s",
         start.elapsed().as_secs_f64()
     );
-    let tasks = cluster.wait(
-        "ten tasks without the dead node",
-        MOVED_TIME_MAX,
-        |cluster| {
-            let tasks = cluster.wait_running(witness, "helloworld", 10, Duration::ZERO)?;
-            Ok((count_on(&tasks, &dead_name) == 0).then_some(tasks))
-        },
-    )?;
+    let tasks = cluster.wait("ten tasks without the dead node", 3 * SOON, |cluster| {
+        let tasks = cluster.wait_running(witness, "helloworld", 10, Duration::ZERO)?;
+        Ok((count_on(&tasks, &dead_name) == 0).then_some(tasks))
+    })?;
     eprintln!(
         "ten of ten again after {:.2} s",
         start.elapsed().as_secs_f64()
     );
     wait_true(&cluster, "helloworld", &tasks)?;
+    let waited = secs_until_down(&cluster, &dead_name)?;
+    ensure!(waited < DOWN_SECS_MAX, "it was awaited for {waited:.1} s");
 
     cluster.power_on(dead)?;
     cluster.wait("the dead manager to be back", SOON, |cluster| {

@@ -52,6 +52,7 @@ async fn fill_a_log_file(channel: Channel) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: opens many connections and waits for their end"]
 fn idle_connections_leave_descriptors_for_log_operators_and_nodes() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     let node = cluster.add(&[]);
@@ -161,6 +162,7 @@ fn machines_that_join_while_the_quorum_is_lost_get_in_once_each() -> anyhow::Res
 }
 
 #[test]
+#[ignore = "soak: fills the buffers of stalled readers"]
 fn readers_of_logs_that_stand_still_hold_up_no_other() -> anyhow::Result<()> {
     /// Several times what may be in flight to one reader.
     const BYTES: usize = 8_000_000;

@@ -31,6 +31,7 @@ fn addresses(cluster: &Cluster, node: usize) -> anyhow::Result<BTreeMap<String, 
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn every_slot_has_its_first_address_after_drain_update_and_power_cuts() -> anyhow::Result<()> {
     let Some(mut cluster) = cluster(3, 0)? else {
         return Ok(());

@@ -19,7 +19,32 @@ fn lookup(container: &str, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn containers_of_docker_run_are_on_attachable_networks() -> Result<()> {
+    on_two_hosts(|cluster| are_shown_and_refused(&cluster.docker(0), &cluster.docker(1)))
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn attached_containers_change_their_names_and_networks() -> Result<()> {
+    on_two_hosts(|cluster| change_names_and_networks(&cluster.docker(0), &cluster.docker(1)))
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn attached_containers_outlive_the_daemon() -> Result<()> {
+    on_two_hosts(outlive_the_daemon)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn attached_containers_outlive_the_engine() -> Result<()> {
+    on_two_hosts(|cluster| outlive_the_engine(cluster))
+}
+
+/// Runs a scenario beside the service `web` and the containers `near` on the manager and `far` on
+/// the worker, and checks that nothing is left after their removal.
+fn on_two_hosts(scenario: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()> {
     let Some(mut cluster) = cluster(1, 1)? else {
         return Ok(());
     };
@@ -38,10 +63,7 @@ fn containers_of_docker_run_are_on_attachable_networks() -> Result<()> {
     let command = ["nc", "-ll", "-p", "80", "-e", "hostname"];
     service(&cluster, 0, "web", &flags, &command)?;
     reach_and_are_reached(&manager, &worker)?;
-    are_shown_and_refused(&manager, &worker)?;
-    change_names_and_networks(&manager, &worker)?;
-    outlive_the_daemon(&mut cluster)?;
-    outlive_the_engine(&cluster)?;
+    scenario(&mut cluster)?;
     leave_nothing(&cluster)
 }
 
@@ -120,17 +142,17 @@ fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
     cluster.resume(1)?;
     engine.eventually("docker ps -aqf name=gone", "")?;
     manager.eventually(&lookup("near", "db"), "10.9.0.50 10.9.0.51")?;
-    worker.eventually("docker exec other nc -w 5 web 80", "task")?;
+    worker.eventually("docker exec far nc -w 5 web 80", "task")?;
     let published = ["curl", "-s", "telnet://127.0.0.1:8080"];
     anyhow::ensure!(cluster.rig()?.on(2, &published)?.trim() == "a");
 
     // Its restart policy starts it again, and swarmd's socket hears nothing of that.
-    let pid = engine.ok("docker inspect -f '{{.State.Pid}}' other")?;
+    let pid = engine.ok("docker inspect -f '{{.State.Pid}}' far")?;
     cluster.rig()?.on(2, &["kill", "-9", &pid])?;
-    let restarts = "docker inspect -f '{{.RestartCount}} {{.State.Status}}' other";
+    let restarts = "docker inspect -f '{{.RestartCount}} {{.State.Status}}' far";
     engine.eventually(restarts, "1 running")?;
-    manager.eventually("docker exec near nc -w 5 other 80", "a")?;
-    engine.ok("docker rm -f other").map(drop)
+    manager.eventually("docker exec near nc -w 5 far 80", "a")?;
+    engine.ok("docker rm -f far").map(drop)
 }
 
 /// An engine starts its containers before anybody can hear its events.
@@ -149,7 +171,7 @@ fn outlive_the_engine(cluster: &Cluster) -> Result<()> {
 
 fn leave_nothing(cluster: &Cluster) -> Result<()> {
     let (manager, engine) = (cluster.docker(0), cluster.rig()?.engine(2)?);
-    engine.ok("docker rm -f late")?;
+    engine.ok("docker ps -aq | xargs -r docker rm -f")?;
     manager.ok("docker rm -f near; docker service rm web; docker network rm front")?;
     engine.eventually("docker network ls -qf driver=swarmd", "")?;
     cluster.wait("the namespace to go", crate::support::SOON, |cluster| {

@@ -13,6 +13,7 @@ use crate::support::{SOON, prepared, service};
 const ECHO: [&str; 3] = ["sh", "-c", "echo up; touch /say; exec tail -f /say"];
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn containers_of_other_nodes_are_as_those_of_one_engine() -> Result<()> {
     let Some(mut cluster) = prepared(3)? else {
         return Ok(());

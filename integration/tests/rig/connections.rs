@@ -46,7 +46,6 @@ fn meaning(cluster: &Cluster, name: &str, count: usize) -> anyhow::Result<String
 }
 
 fn names_mean_the_same_everywhere(cluster: &Cluster) -> anyhow::Result<()> {
-    meaning(cluster, "tasks.any", 6)?;
     let (tasks, service) = (
         meaning(cluster, "tasks.web", 2)?,
         meaning(cluster, "web", 1)?,
@@ -153,7 +152,32 @@ fn no_request_fails(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[test]
-fn clients_find_tasks_by_name_and_lose_nothing_when_those_are_replaced() -> anyhow::Result<()> {
+#[ignore = "soak: boots hosts with their own engines"]
+fn clients_find_tasks_by_name_on_every_host() -> anyhow::Result<()> {
+    with_services(names_mean_the_same_everywhere)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn udp_senders_follow_a_task_that_is_replaced() -> anyhow::Result<()> {
+    with_services(udp_senders_follow)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_task_that_stops_leaves_no_ended_connections() -> anyhow::Result<()> {
+    with_services(a_task_leaves_no_ended_connections_to_its_engine)
+}
+
+/// Nothing else changes meanwhile: a node that needs more than a second to follow loses requests.
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn clients_lose_no_request_when_tasks_are_replaced() -> anyhow::Result<()> {
+    with_services(no_request_fails)
+}
+
+/// Runs a scenario on two hosts once all tasks of four services are known on both.
+fn with_services(scenario: fn(&Cluster) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
@@ -169,13 +193,8 @@ fn clients_find_tasks_by_name_and_lose_nothing_when_those_are_replaced() -> anyh
     )?;
     start(&cluster, "outer", &[pinned, "--publish=5514:514/udp"], IDLE)?;
     start(&cluster, "client", &["--mode=global"], IDLE)?;
-    names_mean_the_same_everywhere(&cluster)?;
-    std::thread::scope(|scope| {
-        let udp = scope.spawn(|| udp_senders_follow(&cluster));
-        no_request_fails(&cluster)?;
-        udp.join().expect("no panic")
-    })?;
-    a_task_leaves_no_ended_connections_to_its_engine(&cluster)
+    meaning(&cluster, "tasks.any", 6)?;
+    scenario(&cluster)
 }
 
 /// Asks for a page until there is no file `on` in a folder, each time on a new connection, and
@@ -209,7 +228,7 @@ fn change_everything(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "takes minutes; the test above is its short form"]
+#[ignore = "soak: takes minutes"]
 fn none_of_100_000_requests_fails_while_tasks_come_and_go() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 2)? else {
         return Ok(());

@@ -57,6 +57,7 @@ fn containers_are_made_scaled_updated_drained_and_removed() -> anyhow::Result<()
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn logs_of_containers_on_all_nodes_come_with_their_names() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 2)? else {
         return Ok(());
@@ -88,6 +89,7 @@ fn logs_of_containers_on_all_nodes_come_with_their_names() -> anyhow::Result<()>
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn images_and_commands_that_do_not_exist_are_told_in_the_tasks_error() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 0)? else {
         return Ok(());

@@ -44,9 +44,16 @@ fn task(cluster: &Cluster, service: &str, container: &str) -> anyhow::Result<Tas
         .context("find its task")
 }
 
-fn stopped_by_hand_pruned_and_started_again(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let first = container(cluster, "db", "")?;
-    docker(cluster, &["stop", &first])?;
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_slot_has_one_container_when_others_stop_prune_and_start_them() -> anyhow::Result<()> {
+    let Some(mut cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    // A limit above what the node has is none there.
+    create(&cluster, "db", &["--restart-delay=3s", "--limit-cpu=1000"])?;
+    let first = container(&cluster, "db", "")?;
+    docker(&cluster, &["stop", &first])?;
     // On a slow machine the next one may have started by then.
     cluster.wait("the next task to be prepared", SOON, |cluster| {
         let mut tasks = cluster.list_tasks(0, "db")?.into_iter();
@@ -59,29 +66,23 @@ fn stopped_by_hand_pruned_and_started_again(cluster: &mut Cluster) -> anyhow::Re
             .docker(1, &["rm", &format!("db.1.{}", next.id)])
             .map(Some)
     })?;
-    let second = container(cluster, "db", &first)?;
+    let second = container(&cluster, "db", &first)?;
     assert_eq!(cluster.list_tasks(0, "db")?.len(), 2, "no attempt is lost");
 
-    docker(cluster, &["start", &first])?;
-    assert_eq!(container(cluster, "db", &first)?, second);
+    docker(&cluster, &["start", &first])?;
+    assert_eq!(container(&cluster, "db", &first)?, second);
     cluster.stop(0)?;
-    docker(cluster, &["start", &first])?;
+    docker(&cluster, &["start", &first])?;
     cluster.resume(0)?;
-    container(cluster, "db", &first).map(drop)
+    container(&cluster, "db", &first).map(drop)
 }
 
 #[test]
-fn work_that_was_cut_off_is_not_complete_and_a_slot_has_one_container() -> anyhow::Result<()> {
-    let Some(mut cluster) = cluster(1, 0)? else {
+#[ignore = "soak: boots hosts with their own engines"]
+fn an_unhealthy_container_that_exits_with_0_has_failed() -> anyhow::Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
         return Ok(());
     };
-    // A limit above what the node has is none there.
-    create(&cluster, "db", &["--restart-delay=3s", "--limit-cpu=1000"])?;
-    create(
-        &cluster,
-        "job",
-        &["--mode=replicated-job", "--restart-max-attempts=1"],
-    )?;
     let check = [
         "--health-cmd=! cat /tmp/bad",
         "--health-interval=500ms",
@@ -107,9 +108,22 @@ fn work_that_was_cut_off_is_not_complete_and_a_slot_has_one_container() -> anyho
         error.contains("its health check failed: no disk"),
         "{error}"
     );
-    cluster.ctl_ok(0, &["service", "rm", "web"])?;
+    cluster.ctl_ok(0, &["service", "rm", "web"]).map(drop)
+}
 
-    stopped_by_hand_pruned_and_started_again(&mut cluster)?;
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn work_that_a_restart_of_the_engine_cut_off_is_not_complete() -> anyhow::Result<()> {
+    let Some(mut cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    create(&cluster, "db", &["--restart-delay=3s"])?;
+    create(
+        &cluster,
+        "job",
+        &["--mode=replicated-job", "--restart-max-attempts=1"],
+    )?;
+    container(&cluster, "db", "")?;
 
     // More often than the job may fail: under the daemon's eyes, then as in a reboot.
     for is_reboot in [false, true] {

@@ -44,6 +44,7 @@ fn wait_until_ready(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow::Result<()> {
     let Some(mut cluster) = crate::support::prepared(2)? else {
         return Ok(());
@@ -85,6 +86,7 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
@@ -125,6 +127,7 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_that_stays_away_costs_its_node_the_tasks_until_it_is_back() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());

@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use crate::support::{SOON, cluster, sleepers};
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());

@@ -44,6 +44,7 @@ fn wait_told(cluster: &Cluster, node: usize, task: &str, words: &str) -> anyhow:
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn troubles_of_hosts_are_told_and_leaving_takes_everything_down() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(4)? else {
         return Ok(());

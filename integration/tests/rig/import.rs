@@ -28,6 +28,7 @@ $create --name once --mode replicated-job --replicas 0 busybox true
 "#;
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_swarm_moves_in_machine_by_machine_and_one_moves_back() -> Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());

@@ -5,6 +5,7 @@ use integration::{Binaries, Cluster, rig_or_skip};
 use crate::support::SOON;
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_node_follows_its_machines_address_and_does_not_replace_a_missing_engine() -> anyhow::Result<()>
 {
     let Some(rig) = rig_or_skip(2)? else {

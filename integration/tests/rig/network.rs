@@ -3,6 +3,7 @@
 use crate::support::{SOON, cluster, sleepers, wait_true};
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_leader_that_is_cut_off_is_replaced_and_learns_what_it_missed() -> anyhow::Result<()> {
     let Some(cluster) = cluster(3, 0)? else {
         return Ok(());

@@ -57,6 +57,7 @@ fn address(cluster: &Cluster, node: usize, service: &str) -> anyhow::Result<Stri
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tasks()
 -> anyhow::Result<()> {
     let Some(mut cluster) = cluster(1, 2)? else {

@@ -23,6 +23,7 @@ fn moved(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> anyhow::Result<()> {
     let Some(mut cluster) = cluster(3, 2)? else {
         return Ok(());

@@ -12,7 +12,43 @@ const NODES: &str = r#"docker ps --format '{{.Label "com.docker.swarm.node.name"
 const CREATE: &str = "docker create --network none";
 
 #[test]
-fn containers_are_placed_and_then_are_as_those_of_one_engine() -> Result<()> {
+#[ignore = "soak: boots hosts with their own engines"]
+fn containers_are_placed_by_ports_resources_and_constraints() -> Result<()> {
+    on_three_hosts(|_, view| placing(view))
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn placed_containers_are_as_those_of_one_engine() -> Result<()> {
+    on_three_hosts(|cluster, view| life(cluster, view))
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn images_are_pulled_everywhere_and_follow_their_containers() -> Result<()> {
+    on_three_hosts(|cluster, view| images(cluster, view))
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn containers_follow_their_volumes() -> Result<()> {
+    on_three_hosts(|cluster, view| volumes(cluster, view))
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_compose_project_spans_the_nodes() -> Result<()> {
+    on_three_hosts(|cluster, view| compose(cluster, view))
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_placed_container_stays_while_its_node_is_down() -> Result<()> {
+    on_three_hosts(node_comes_and_goes)
+}
+
+/// Runs a scenario on the cluster socket of the follower n2. The worker n3 has the label `size`.
+fn on_three_hosts(scenario: impl FnOnce(&mut Cluster, &Docker) -> Result<()>) -> Result<()> {
     let Some(mut cluster) = prepared(3)? else {
         return Ok(());
     };
@@ -25,12 +61,7 @@ fn containers_are_placed_and_then_are_as_those_of_one_engine() -> Result<()> {
     view.eventually("docker node ls | grep -c Ready", "3")?;
     // Refused if the node describes itself anew meanwhile.
     view.eventually("docker node update --label-add size=xxl n3", "n3")?;
-    placing(&view)?;
-    life(&cluster, &view)?;
-    images(&cluster, &view)?;
-    volumes(&cluster, &view)?;
-    compose(&cluster, &view)?;
-    node_comes_and_goes(&mut cluster, &view)
+    scenario(&mut cluster, &view)
 }
 
 /// The node of a container that is made with these flags.

@@ -39,6 +39,7 @@ fn containers(cluster: &Cluster, service: &str) -> anyhow::Result<usize> {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn containers_of_a_start_first_service_are_never_fewer_while_a_node_drains() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 2)? else {
         return Ok(());
@@ -71,6 +72,7 @@ fn containers_of_a_start_first_service_are_never_fewer_while_a_node_drains() -> 
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_rollback_brings_the_old_containers_back() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
@@ -96,6 +98,7 @@ fn a_rollback_brings_the_old_containers_back() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn jobs_and_schedules_run_containers_to_their_end() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
@@ -127,6 +130,7 @@ fn jobs_and_schedules_run_containers_to_their_end() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn affinities_read_services_and_images_of_real_engines() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 2)? else {
         return Ok(());
@@ -158,6 +162,7 @@ fn affinities_read_services_and_images_of_real_engines() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_container_of_higher_priority_takes_the_place_of_another_which_says_so_and_comes_back()
 -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
@@ -193,6 +198,7 @@ fn a_container_of_higher_priority_takes_the_place_of_another_which_says_so_and_c
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn containers_move_to_a_host_that_joined_and_a_rehearsal_moves_none() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(3)? else {
         return Ok(());

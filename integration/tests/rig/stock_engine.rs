@@ -101,36 +101,20 @@ fn now() -> anyhow::Result<Timestamp> {
     Ok(Timestamp::from_secs(since.as_secs()))
 }
 
-/// Founds a cluster and takes the root's key, which a founder keeps only for a moment.
+/// Founds a cluster and gives it a root whose key the test knows.
 fn found_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateKeyPem)> {
-    const ROUNDS_MAX: usize = 5;
-    const ROUND_TIME_MAX: Duration = Duration::from_secs(20);
-    let first = cluster.add(&[]);
-    let path = cluster
-        .node(first)
-        .state_dir
-        .join("certificates/swarm-root-ca.key");
-    for _ in 0..ROUNDS_MAX {
-        cluster.start(first, &["init"])?;
-        let start = Instant::now();
-        let key = loop {
-            match std::fs::read_to_string(&path) {
-                Ok(key) if key.contains("-----END") => break Some(key),
-                _ if cluster.node(first).said().contains("node ready") => break None,
-                _ if start.elapsed() > ROUND_TIME_MAX => break None,
-                _ => std::thread::yield_now(),
-            }
-        };
-        if let Some(key) = key {
-            cluster.ready(first)?;
-            return Ok((first, PrivateKeyPem::new(key)));
-        }
-        // Fails, with the end of its log, if it did not get ready.
-        cluster.ready(first)?;
-        cluster.kill(first)?;
-        std::fs::remove_dir_all(&cluster.node(first).state_dir)?;
-    }
-    anyhow::bail!("the root's key was never seen")
+    cluster.form(1, 0)?;
+    let root = RootCa::generate(now()?, Serial::new(*b"a root of a test"))?;
+    let (certificate, key) = (
+        cluster.dir().join("root.pem"),
+        cluster.dir().join("key.pem"),
+    );
+    std::fs::write(&certificate, root.certificate_pem())?;
+    std::fs::write(&key, root.key_pem().expose())?;
+    let certificate = format!("--ca-cert={}", certificate.display());
+    let key = format!("--ca-key={}", key.display());
+    cluster.ctl_ok(0, &["ca", "--rotate", "--timeout=120s", &certificate, &key])?;
+    Ok((0, root.key_pem().clone()))
 }
 
 /// Gives an engine a certificate nine tenths of whose life are over. Returns it.
@@ -204,6 +188,7 @@ fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_gets_what_a_task_needs_and_tells_what_becomes_of_it() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());
@@ -259,6 +244,7 @@ fn an_engine_gets_what_a_task_needs_and_tells_what_becomes_of_it() -> anyhow::Re
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());
@@ -289,6 +275,7 @@ fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(4)? else {
         return Ok(());
@@ -337,6 +324,7 @@ fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Resu
 }
 
 #[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_that_is_asked_to_renews_its_certificate_and_its_containers_do_not_notice()
 -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(2)? else {

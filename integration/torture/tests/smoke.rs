@@ -1,4 +1,4 @@
-//! A short torment of each kind with every change: 3 minutes where `CI` is set, one otherwise.
+//! A short run of faults on loopback, then one on hosts.
 //! `TORTURE_SEED=n` chooses other faults than those of the day's first seed.
 
 use std::time::Duration;
@@ -9,21 +9,20 @@ use torture::{Hosting, Options};
 /// Seed where none is given. Every run does the same faults, at moments of its own.
 const SEED: u64 = 1;
 
+const FAULTS_TIME: Duration = Duration::from_secs(75);
+
 fn options(ground: Hosting) -> Options {
     let given = std::env::var("TORTURE_SEED").ok();
     let seed = given.and_then(|text| text.parse().ok()).unwrap_or(SEED);
-    let secs = match std::env::var_os("CI") {
-        Some(_) => 75,
-        None => 20,
-    };
     Options {
         seed,
         ground,
-        faults: Duration::from_secs(secs),
+        faults: FAULTS_TIME,
     }
 }
 
 #[test]
+#[ignore = "soak: takes three minutes of real time and needs an idle machine"]
 fn tormented_clusters_do_what_they_promise() -> anyhow::Result<()> {
     let report = torture::run(&options(Hosting::Loopback), Binaries::built()?)?;
     eprintln!("{report}");
