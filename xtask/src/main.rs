@@ -2,13 +2,15 @@
 //! `cargo xtask proto` generates the code of the wire;
 //! `cargo xtask measure` prints figures about the shape of the code;
 //! `cargo xtask callgrind` counts the instructions of hot paths; `cargo xtask sim` runs whole
-//! clusters in simulated time; `cargo xtask torture` torments real ones.
+//! clusters in simulated time; `cargo xtask torture` torments real ones;
+//! `cargo xtask soak` runs every check that is too slow for `.ci/run`.
 
 mod callgrind;
 mod measure;
 mod proto;
 mod rings;
 mod sim;
+mod soak;
 mod source;
 mod tidy;
 mod torture;
@@ -34,11 +36,13 @@ fn main() -> ExitCode {
         Some("measure") => measure::run(&args[1..]),
         Some("callgrind") => callgrind::run(),
         Some("sim") => sim::run(&args[1..]),
+        Some("soak") => exit_code(soak::run(&args[1..])),
         Some("torture") => torture::run(&args[1..]),
         _ => {
             eprintln!(
                 "usage: cargo xtask tidy | proto [--check] | measure [LOG OF .ci/run] | callgrind \
                  | sim [--seeds N] [--seed S] [--show] [--until SECS] [--bug NAME] [--keep-going] \
+                 | soak [--list] [--only AREA] \
                  | torture [--minutes N] [--seed S] [--ground loopback|hosts] [--faults-secs N]"
             );
             ExitCode::from(2)

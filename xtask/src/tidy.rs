@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use crate::proto::GENERATED;
 use crate::rings;
+use crate::soak;
 use crate::source::Source;
 
 /// Longest line, in columns.
@@ -80,6 +81,9 @@ fn check_file(name: &str, source: &Source<'_>, findings: &mut Vec<String>) {
         }
         if line.ends_with(' ') || line.ends_with('\t') {
             findings.push(format!("{name}:{number}: blank at the end of the line"));
+        }
+        if let Some(finding) = soak::check_ignore(line) {
+            findings.push(format!("{name}:{number}: {finding}"));
         }
         for (word, advice) in BANNED
             .iter()
