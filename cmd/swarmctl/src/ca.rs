@@ -16,22 +16,22 @@ use crate::wait::WaitArgs;
 /// Flags of `ca`: those of `docker swarm ca`, and `--abort`.
 #[derive(Debug, Args)]
 pub(crate) struct CaArgs {
-    /// Replace the root, by a new one of the cluster's own unless one is given
+    /// Rotate the root CA; a new one is generated unless you provide one
     #[arg(long)]
     rotate: bool,
-    /// Go back to the old root, while nodes still trust it
+    /// Abort the rotation, as long as the nodes still trust the old root CA
     #[arg(long, conflicts_with = "rotate")]
     abort: bool,
-    /// The new root certificate, PEM
+    /// New root CA certificate, in PEM format
     #[arg(long, value_name = "FILE", requires = "rotate")]
     ca_cert: Option<PathBuf>,
-    /// Its private key, PEM
+    /// Private key of the new root CA, in PEM format
     #[arg(long, value_name = "FILE", requires = "ca_cert")]
     ca_key: Option<PathBuf>,
-    /// Who signs certificates for it: protocol=cfssl,url=URL
+    /// External CA that signs node certificates: protocol=cfssl,url=URL
     #[arg(long, value_name = "SPEC", requires = "ca_cert")]
     external_ca: Vec<String>,
-    /// Life of node certificates
+    /// Validity period of node certificates
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration, requires = "rotate")]
     cert_expiry: Option<Duration>,
     #[command(flatten)]

@@ -20,18 +20,18 @@ pub(crate) const SOCKET_DEFAULT: &str = "/run/swarmd/control.sock";
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  failed
-  2  the command line makes no sense
-  3  not converged when the command stopped waiting (the operation goes on)";
+  0  success
+  1  failure
+  2  invalid command line
+  3  stopped waiting before convergence (the operation continues)";
 
-/// Runs services on a cluster of machines and says how they are
+/// Deploy and manage services on a swarmd cluster
 #[derive(Debug, Parser)]
 #[command(name = "swarmctl", version, after_help = EXIT_CODES, max_term_width = 100)]
 // Of a flag with one value the last counts, as with docker.
 #[command(args_override_self = true)]
 pub(crate) struct Cli {
-    /// Control socket of the manager on this machine
+    /// Control socket of the local manager
     #[arg(
         short = 's',
         long,
@@ -41,7 +41,7 @@ pub(crate) struct Cli {
     )]
     #[arg(value_name = "PATH", default_value = SOCKET_DEFAULT, display_order = 998)]
     pub socket: PathBuf,
-    /// A manager on another machine: ssh://[USER@]HOST[:PORT][/SOCKET]; goes before the command
+    /// Remote manager to connect to: ssh://[USER@]HOST[:PORT][/SOCKET]; must precede the command
     /// (default: SWARMCTL_HOST)
     #[arg(short = 'H', long, value_name = "URL")]
     pub host: Option<ssh::Remote>,
@@ -52,47 +52,47 @@ pub(crate) struct Cli {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create, change, watch and remove services
+    /// Manage services
     #[command(subcommand)]
     Service(service::Command),
-    /// Look at nodes, promote, demote, drain and remove them
+    /// Manage nodes
     #[command(subcommand)]
     Node(node::Command),
-    /// Look at single tasks and find out what they wait for
+    /// Inspect and troubleshoot tasks
     #[command(subcommand)]
     Task(task::Command),
-    /// Run a command in a task, wherever that is
+    /// Run a command in a task on any node
     Exec(exec::ExecArgs),
-    /// Show the output of a service or of a task
+    /// Show the logs of a service or task
     Logs(service::logs::LogsArgs),
-    /// Look at the cluster, change its settings, move its leadership
+    /// Manage the cluster: status, settings, backups and autolock
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Show how a machine joins, or make the token for it anew
+    /// Show the join command, or rotate the join token
     JoinToken(join_token::JoinTokenArgs),
-    /// Stop the daemon and the tasks of this machine, and make it forget its cluster
+    /// Leave the cluster, stopping the local daemon and its tasks
     Leave(leave::LeaveArgs),
-    /// Show the root certificate, or replace it
+    /// Show or rotate the root CA certificate
     Ca(ca::CaArgs),
-    /// Create, list and remove secrets
+    /// Manage secrets
     #[command(subcommand)]
     Secret(payload::Command),
-    /// Create, list and remove configs
+    /// Manage configs
     #[command(subcommand)]
     Config(payload::Command),
     /// Deploy compose files, list and remove what they declare
     #[command(subcommand)]
     Stack(stack::Command),
-    /// Create, list and remove networks
+    /// Manage overlay networks
     #[command(subcommand)]
     Network(network::Command),
-    /// Make here what a running Docker swarm has: services, networks, secrets, configs, node labels
+    /// Import services, networks, secrets, configs and node labels from a running Docker swarm
     Import(swarm_import::ImportArgs),
-    /// Show the versions of this program and of the manager
+    /// Show the versions of swarmctl and the manager
     Version(version::VersionArgs),
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
     /// Print the names that may follow the words of a command line, for completion scripts

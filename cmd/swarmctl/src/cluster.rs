@@ -19,21 +19,21 @@ use crate::{out, resolve, show};
 pub(crate) enum Command {
     /// Show the settings of the cluster
     Inspect(InspectArgs),
-    /// Change settings
+    /// Update the settings of the cluster
     Update(update::UpdateArgs),
-    /// Show how the managers are; works without a leader
+    /// Show the quorum and the health of the managers; works without a leader
     Status(status::StatusArgs),
-    /// Move tasks to nodes that joined or got room later, and wait until they run
+    /// Spread tasks evenly across the nodes and wait until they are running
     Rebalance(rebalance::RebalanceArgs),
-    /// Save all that the cluster holds, keys and secrets included, for `swarmd restore`
+    /// Back up the cluster state, including keys and secrets, for `swarmd restore`
     Backup(backup::BackupArgs),
-    /// Give a locked manager the unlock key, from the terminal or standard input
+    /// Unlock a manager with the key from the terminal or standard input
     Unlock,
     /// Show or rotate the key that unlocks managers
     UnlockKey(lock::UnlockKeyArgs),
-    /// Hand leadership to another manager
+    /// Transfer leadership to another manager
     TransferLeadership {
-        /// Host name or id (default: the manager that is best caught up)
+        /// Host name or ID (default: the most up-to-date manager)
         #[arg(value_name = "NODE")]
         node: Option<String>,
     },

@@ -28,10 +28,10 @@ const QUEUE: usize = 32;
 #[command(override_usage = "swarmctl exec [OPTIONS] TASK|SERVICE COMMAND [ARG]...")]
 #[command(after_help = "The exit code is that of the command.")]
 pub(crate) struct ExecArgs {
-    /// Pass standard input on
+    /// Forward standard input to the command
     #[arg(short, long)]
     interactive: bool,
-    /// Give the command a terminal
+    /// Allocate a terminal
     #[arg(short, long)]
     tty: bool,
     /// User, or user and group (format: <name|uid>[:<group|gid>])
@@ -43,8 +43,8 @@ pub(crate) struct ExecArgs {
     /// Environment variable (may be repeated)
     #[arg(short, long, value_name = "KEY=VALUE")]
     env: Vec<String>,
-    /// Task (an id, or SERVICE.SLOT) or a service, for any of its tasks; then the command with all
-    /// that belongs to it
+    /// Task ID, SERVICE.SLOT or a service (any of its tasks), followed by the command and its
+    /// arguments
     // One argument: two would let flags stand between them.
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_name = "TASK")]
     target_and_command: Vec<String>,

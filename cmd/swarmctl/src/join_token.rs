@@ -12,13 +12,13 @@ use crate::out;
 /// Flags of `join-token`.
 #[derive(Debug, Args)]
 pub(crate) struct JoinTokenArgs {
-    /// Make a new token; the old one is refused from then on
+    /// Rotate the token, which invalidates the old one
     #[arg(long)]
     rotate: bool,
     /// Show only the token
     #[arg(short, long)]
     quiet: bool,
-    /// Role of the machine that joins
+    /// Role of the joining node
     #[arg(value_parser = ["worker", "manager"])]
     role: String,
 }

@@ -20,14 +20,14 @@ use crate::{list, out, resolve, show};
 /// Commands about networks.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a network that reaches across nodes
+    /// Create an overlay network
     Create(CreateArgs),
     /// List networks
     #[command(alias = "list")]
     Ls(LsArgs),
-    /// Show everything about networks
+    /// Show details of networks
     Inspect {
-        /// Names or ids
+        /// Names or IDs
         #[arg(required = true, value_name = "NETWORK")]
         networks: Vec<String>,
         #[command(flatten)]
@@ -36,7 +36,7 @@ pub(crate) enum Command {
     /// Remove networks that no service uses
     #[command(alias = "remove")]
     Rm {
-        /// Names or ids
+        /// Names or IDs
         #[arg(required = true, value_name = "NETWORK")]
         networks: Vec<String>,
     },
@@ -47,10 +47,10 @@ pub(crate) enum Command {
 /// Flags of `network prune`.
 #[derive(Debug, Args)]
 pub(crate) struct PruneArgs {
-    /// Only those with a label: label=KEY[=VALUE] (may be repeated)
+    /// Remove only networks with this label: label=KEY[=VALUE] (may be repeated)
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
 }
@@ -58,28 +58,28 @@ pub(crate) struct PruneArgs {
 /// Flags of `network create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// Driver; overlay is the only one
+    /// Network driver; only overlay is supported
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
-    /// Addresses of the network, such as 10.1.0.0/24 [default: chosen]
+    /// Subnet, such as 10.1.0.0/24 [default: taken from the address pool]
     #[arg(long, value_name = "CIDR")]
     subnet: Option<String>,
-    /// Part of the subnet that tasks get their addresses from
+    /// Allocate task addresses from this part of the subnet
     #[arg(long, value_name = "CIDR", requires = "subnet")]
     ip_range: Option<String>,
-    /// Address in the subnet where tasks ask for names [default: the first]
+    /// Gateway and DNS server address [default: the first in the subnet]
     #[arg(long, value_name = "IP", requires = "subnet")]
     gateway: Option<String>,
-    /// Address in the subnet that no task gets (may be repeated)
+    /// Address to exclude from allocation (may be repeated)
     #[arg(long = "aux-address", value_name = "NAME=IP", requires = "subnet")]
     aux_addresses: Vec<String>,
-    /// Without a way out of the network
+    /// Block external access
     #[arg(long)]
     internal: bool,
-    /// For containers of docker run too
+    /// Allow standalone containers to attach
     #[arg(long)]
     attachable: bool,
-    /// With IPv6 addresses too (not supported yet)
+    /// Enable IPv6 (not supported yet)
     #[arg(long)]
     ipv6: bool,
     /// Label (may be repeated)

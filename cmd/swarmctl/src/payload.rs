@@ -21,23 +21,23 @@ const DATA_BYTES_MAX: usize = 2 << 20;
 /// Commands about either kind.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create one from a file, or from standard input with "-"
+    /// Create a secret or config from a file, or from standard input with "-"
     Create(CreateArgs),
-    /// List
+    /// List secrets or configs
     #[command(alias = "list")]
     Ls(LsArgs),
-    /// Show everything but the value of secrets
+    /// Show details, except the values of secrets
     Inspect {
-        /// Names or ids
+        /// Names or IDs
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         #[command(flatten)]
         args: InspectArgs,
     },
-    /// Remove
+    /// Remove secrets or configs
     #[command(alias = "remove")]
     Rm {
-        /// Names or ids
+        /// Names or IDs
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
@@ -49,15 +49,15 @@ pub(crate) struct CreateArgs {
     /// Label (may be repeated)
     #[arg(short, long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
-    /// Plugin that has the value (secrets only)
+    /// Secret driver that provides the value (secrets only)
     #[arg(short, long, value_name = "DRIVER")]
     driver: Option<String>,
-    /// Template language of the value
+    /// Expand the value as a template ("golang")
     #[arg(long, value_name = "DRIVER")]
     template_driver: Option<String>,
     /// Name
     name: String,
-    /// File with the value, or "-"
+    /// File that contains the value, or "-" for standard input
     file: Option<PathBuf>,
 }
 

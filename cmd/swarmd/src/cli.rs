@@ -31,12 +31,12 @@ const EXAMPLES: [&str; 5] = [
 
 const REFERENCE: &str = "\
 Exit codes:
-  0 done, 1 failed, 2 wrong flags, 3 not ready, 4 removed from its cluster,
-  5 its state cannot be trusted
+  0 success, 1 failure, 2 invalid command line, 3 not ready, 4 removed from the cluster,
+  5 damaged or copied state
 
 Files:
-  /var/lib/swarmd           all that the node keeps (--state-dir)
-  /run/swarmd/control.sock  whoever opens it rules the cluster (--control-socket)";
+  /var/lib/swarmd           the node's state (--state-dir)
+  /run/swarmd/control.sock  gives full control of the cluster (--control-socket)";
 
 fn after_help() -> String {
     let examples = EXAMPLES.map(|line| format!("  swarmd {line}\n")).concat();
@@ -55,21 +55,21 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Create a cluster with this machine as its first manager
     Init(InitArgs),
-    /// Join a cluster as a worker or a manager, whichever the token says
+    /// Join a cluster as a worker or a manager, depending on the token
     Join(JoinArgs),
-    /// Go on where this machine was: after a restart or a reboot
+    /// Restart this node from its saved state
     Run(RunArgs),
-    /// Become the first manager of the cluster in a file of `swarmctl cluster backup`
+    /// Restore a cluster from a backup, with this machine as its first manager
     Restore(RestoreArgs),
-    /// Show what a stopped manager holds, to choose a survivor after a majority was lost
+    /// Show how current a stopped manager's state is, to choose a survivor after quorum loss
     Recover(RecoverArgs),
-    /// Stop the daemon of this machine; its tasks keep running
+    /// Stop the local daemon; its tasks keep running
     Stop(DaemonArgs),
-    /// Show whether the daemon of this machine runs and serves; exit code 3 if not
+    /// Show whether the local daemon is ready; exit with code 3 if it is not
     Status(DaemonArgs),
-    /// Stop the tasks of this stopped machine and make it forget its cluster
+    /// Leave the cluster and stop this node's tasks; the daemon must be stopped first
     Leave(LeaveArgs),
-    /// Try it out: a throw-away cluster on this machine with a demo service
+    /// Run a temporary cluster with a demo service on this machine
     Dev(DevArgs),
     /// Watch the tasks of a daemon that has stopped; started by that daemon
     #[command(hide = true)]
@@ -96,56 +96,58 @@ pub(crate) struct Common {
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,raft=debug`
     #[arg(long, default_value = "info", env = "SWARMD_LOG_LEVEL")]
     pub log_level: String,
-    /// Record who changed what through this manager: as JSON lines in a file, or `stderr`
+    /// Write an audit log of the changes made through this manager to a file (JSON lines) or
+    /// `stderr`
     #[arg(long, env = "SWARMD_AUDIT_LOG", value_name = "FILE|stderr")]
     pub audit_log: Option<PathBuf>,
-    /// Run in the background and return when the node is ready or, once joined, waits for others
+    /// Run in the background; return when the node is ready, or has joined and is waiting for
+    /// others
     #[arg(long, short, overrides_with = "detach")]
     pub detach: bool,
 }
 
 #[derive(Args, Clone)]
 pub(crate) struct NodeArgs {
-    /// Directory of everything the node keeps
+    /// Directory for the node's state
     #[arg(long, default_value = STATE_DIR, env = "SWARMD_STATE_DIR")]
     pub state_dir: PathBuf,
-    /// Address the manager listens on, IP:PORT [default: 0.0.0.0:2377]
+    /// Address that the manager listens on [default: 0.0.0.0:2377]
     #[arg(long, value_name = "IP:PORT", env = "SWARMD_LISTEN_ADDR")]
     pub listen_addr: Option<SocketAddr>,
-    /// Address at which others reach the manager: an IP address, a host name or a network
-    /// interface [default: as given before, else this machine's own]
+    /// Address advertised to other nodes: an IP address, a host name or a network interface
+    /// [default: the saved value, or this machine's address]
     #[arg(long, value_name = "HOST[:PORT]", env = "SWARMD_ADVERTISE_ADDR")]
     pub advertise_addr: Option<String>,
     /// Unix socket for swarmctl
     #[arg(long, default_value = CONTROL_SOCKET, env = "SWARM_SOCKET", value_name = "PATH")]
     pub control_socket: PathBuf,
-    /// Socket for Docker's tools: `unix:///PATH[,cluster|,read-only][,group=NAME]`, `stdin` or
-    /// `none`; repeatable [default: /run/swarmd/docker.sock, or NAME.docker.sock beside the control
-    /// socket NAME.sock]
+    /// Docker API socket: `unix:///PATH[,cluster|,read-only][,group=NAME]`, `stdin` or `none`;
+    /// repeatable [default: /run/swarmd/docker.sock, or NAME.docker.sock next to the control socket
+    /// NAME.sock]
     #[arg(long, env = "SWARMD_API", value_name = "ADDRESS")]
     pub api: Vec<crate::api::ApiArg>,
-    /// What runs tasks: Docker Engine, processes of this machine, or pretence for tests. `auto`
-    /// chooses when the node founds or joins, and stays with it
+    /// How to run tasks. `auto` chooses when the node creates or joins a cluster, and saves the
+    /// choice
     #[arg(long, value_enum, default_value = "auto", env = "SWARMD_EXECUTOR")]
     pub executor: ExecutorKind,
-    /// Docker Engine, unix:///PATH or tcp://HOST:PORT
+    /// Address of the Docker Engine: unix:///PATH or tcp://HOST:PORT
     #[arg(long, env = "DOCKER_HOST", value_name = "ADDRESS")]
     pub docker_host: Option<String>,
-    /// When images are pulled: `always` asks the registry before every task whose image has no
-    /// digest, so that a tag that moved there is seen [default: missing, or as before]
+    /// Image pull policy. `always` checks the registry before every task whose image has no digest
+    /// [default: the saved value, or missing]
     #[arg(long, value_enum, value_name = "WHEN", env = "SWARMD_PULL")]
     pub pull: Option<Pull>,
     /// Host name to report instead of the machine's
     #[arg(long, env = "SWARMD_HOSTNAME", value_parser = hostname)]
     pub hostname: Option<String>,
-    /// Engine label to report, KEY=VALUE; repeatable
+    /// Engine label to report; repeatable
     #[arg(long = "label", value_parser = label, value_name = "KEY=VALUE")]
     pub labels: Vec<(String, String)>,
     /// Engine labels, separated by commas; --label overrides them
     #[arg(long = "labels", env = "SWARMD_LABELS", value_name = "KEY=VALUE,...")]
     #[arg(value_parser = label, value_delimiter = ',')]
     pub label_list: Vec<(String, String)>,
-    /// Whether the node takes tasks
+    /// Initial availability of the node
     #[arg(
         long,
         value_enum,
@@ -153,11 +155,11 @@ pub(crate) struct NodeArgs {
         env = "SWARMD_AVAILABILITY"
     )]
     pub availability: AvailabilityArg,
-    /// Serve metrics for Prometheus at this address
+    /// Serve Prometheus metrics on this address
     #[arg(long, value_name = "IP:PORT", env = "SWARMD_METRICS_ADDR")]
     pub metrics_addr: Option<SocketAddr>,
-    /// How long the node is awaited after an orderly stop of the daemon, as long as its tasks run
-    /// on; 0 has them replaced as after a crash
+    /// How long the cluster keeps this node's running tasks after the daemon stops gracefully; 0
+    /// reschedules them as after a crash
     #[arg(
         long,
         default_value = "300",
@@ -184,11 +186,11 @@ pub(crate) enum Pull {
 
 #[derive(Args)]
 pub(crate) struct InitArgs {
-    /// Range that networks get their subnets from; repeatable [default: 10.0.0.0/8]
+    /// Address pool for the subnets of overlay networks; repeatable [default: 10.0.0.0/8]
     #[arg(long, env = "SWARMD_DEFAULT_ADDR_POOL", value_name = "CIDR")]
     #[arg(value_parser = pool, value_delimiter = ',')]
     pub default_addr_pool: Vec<Subnet>,
-    /// Prefix length of those subnets [default: 24]
+    /// Prefix length of the subnets taken from the pool [default: 24]
     #[arg(
         long,
         env = "SWARMD_DEFAULT_ADDR_POOL_MASK_LENGTH",
@@ -196,7 +198,7 @@ pub(crate) struct InitArgs {
     )]
     #[arg(value_parser = clap::value_parser!(u8).range(8..=29))]
     pub default_addr_pool_mask_length: Option<u8>,
-    /// Lock managers: after a restart they need the unlock key, which is printed
+    /// Enable autolock and print the unlock key, which managers then need after a restart
     #[arg(long)]
     pub autolock: bool,
     #[command(flatten)]
@@ -238,7 +240,7 @@ pub(crate) struct JoinArgs {
     /// File that holds the join token; overrides --token
     #[arg(long, env = TOKEN_FILE_ENV, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Address of a manager, HOST:PORT
+    /// Address of a manager
     #[arg(value_name = "HOST:PORT", value_parser = host_port, env = "SWARMD_JOIN_ADDR")]
     pub addr: String,
     #[command(flatten)]
@@ -249,17 +251,17 @@ pub(crate) struct JoinArgs {
 
 #[derive(Args)]
 pub(crate) struct RunArgs {
-    /// Go on as the only manager and remove all others: when a majority of them is lost for good
+    /// Recover from permanent quorum loss: remove all other managers and continue as the only one
     #[arg(long)]
     pub force_new_cluster: bool,
-    /// Force it even while the other managers lead, or have let this one go; every service then
-    /// runs in both clusters
+    /// Force a new cluster even if the other managers have a leader or have removed this one; every
+    /// service then runs in both clusters
     #[arg(long, requires = "force_new_cluster")]
     pub allow_second_cluster: bool,
     /// Keep running without a cluster, for `docker swarm init`, `join` and `leave`
     #[arg(long, env = "SWARMD_STANDBY", value_parser = clap::builder::BoolishValueParser::new())]
     pub standby: bool,
-    /// Where a manager is now, if none is where this node remembers them; repeatable
+    /// Current address of a manager, if the saved addresses no longer work; repeatable
     #[arg(long = "manager", env = "SWARMD_MANAGER", value_name = "HOST[:PORT]")]
     #[arg(value_parser = host_port, value_delimiter = ',')]
     pub managers: Vec<String>,
@@ -274,13 +276,13 @@ pub(crate) struct RunArgs {
 /// Arguments of `restore`.
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// The backup
+    /// Backup file, from `swarmctl cluster backup`
     pub file: PathBuf,
-    /// Check the file and show what is in it; change nothing
+    /// Verify the backup and show its contents, without restoring it
     #[arg(long)]
     pub dry_run: bool,
-    /// Try the backup beside production: a cluster with an id and a root of its own, which calls
-    /// nobody and whose only node is drained
+    /// Test the restore in isolation: create a cluster with a new ID and root CA, which contacts no
+    /// other node and whose only node is drained
     #[arg(long)]
     pub drill: bool,
     #[command(flatten)]
@@ -308,40 +310,40 @@ pub(crate) struct RecoverArgs {
 
 #[derive(Args)]
 pub(crate) struct DaemonArgs {
-    /// Directory of everything the node keeps
+    /// Directory for the node's state
     #[arg(long, default_value = STATE_DIR, env = "SWARMD_STATE_DIR")]
     pub state_dir: PathBuf,
 }
 
 #[derive(Args)]
 pub(crate) struct LeaveArgs {
-    /// Directory of everything the node keeps
+    /// Directory for the node's state
     #[arg(long, default_value = STATE_DIR, env = "SWARMD_STATE_DIR")]
     pub state_dir: PathBuf,
-    /// Docker Engine that runs its tasks [default: as before]
+    /// Address of the Docker Engine that runs the node's tasks [default: the saved value]
     #[arg(long, env = "DOCKER_HOST", value_name = "ADDRESS")]
     pub docker_host: Option<String>,
-    /// Leave although this machine is a manager, whose copy of the cluster's state is then deleted,
-    /// or although its tasks cannot be stopped
+    /// Leave even if the tasks cannot be stopped, or if this node is a manager; a manager's copy of
+    /// the cluster state is deleted
     #[arg(long, short)]
     pub force: bool,
 }
 
 #[derive(Args)]
 pub(crate) struct DevArgs {
-    /// Managers
+    /// Number of managers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub managers: u8,
-    /// Workers
+    /// Number of workers
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=20))]
     pub workers: u8,
-    /// What runs the demo's tasks
+    /// How to run the demo's tasks
     #[arg(long, value_enum, default_value = "process")]
     pub executor: ExecutorKind,
     /// Image of the demo service; with the process executor only its command runs
     #[arg(long, default_value = "busybox:latest")]
     pub image: String,
-    /// End when the demo service has converged, with the exit code of the result
+    /// Exit when the demo service has converged or timed out
     #[arg(long)]
     pub exit: bool,
     /// How long the demo service may take to converge, in seconds
@@ -354,7 +356,7 @@ pub(crate) struct DevArgs {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// For people
+    /// Human-readable text
     Text,
     /// One JSON object per line
     Json,
@@ -362,13 +364,13 @@ pub(crate) enum LogFormat {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ExecutorKind {
-    /// Docker Engine where it is installed, else processes
+    /// Docker if it is installed, otherwise host processes
     Auto,
-    /// Containers of the Docker Engine
+    /// Docker containers
     Docker,
-    /// Child processes
+    /// Host processes
     Process,
-    /// Nothing at all: tasks are pretended
+    /// Simulated tasks, for tests
     Sim,
 }
 
@@ -386,11 +388,11 @@ impl ExecutorKind {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AvailabilityArg {
-    /// Takes tasks
+    /// Accepts tasks
     Active,
-    /// Takes no new tasks
+    /// Keeps its tasks, but accepts no new ones
     Pause,
-    /// Takes no tasks
+    /// Runs no tasks
     Drain,
 }
 

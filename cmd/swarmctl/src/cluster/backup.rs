@@ -18,7 +18,7 @@ const ATTEMPT: &str = "take a backup";
 /// Arguments of `cluster backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
-    /// Where to write it, "-" for standard output (default: swarm-TIME.backup)
+    /// File to write, or "-" for standard output (default: swarm-TIME.backup)
     file: Option<PathBuf>,
 }
 

@@ -28,7 +28,7 @@ const AUTOLOCK_OFF: &str =
 /// Flags of `cluster unlock-key`.
 #[derive(Debug, Args)]
 pub(crate) struct UnlockKeyArgs {
-    /// Make a new key; keep the old one for managers that are off, and for older backups
+    /// Rotate the key; keep the old one for managers that are offline and for older backups
     #[arg(long)]
     rotate: bool,
     /// Show only the key

@@ -24,16 +24,16 @@ const CONTACT_LOST_MAX: Duration = Duration::from_secs(30);
 /// Flags of `cluster rebalance`.
 #[derive(Debug, Args)]
 pub(crate) struct RebalanceArgs {
-    /// Show which tasks would move and why, and move none
+    /// Preview which tasks would move and why, without moving them
     #[arg(long, conflicts_with_all = ["detach", "timeout", "quiet"])]
     plan: bool,
-    /// Most tasks to move
+    /// Maximum number of tasks to move
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_moves: Option<u32>,
     /// Move tasks of this service only
     #[arg(long, value_name = "SERVICE")]
     service: Option<String>,
-    /// Make no more moves; those under way are finished
+    /// Stop rebalancing; moves in progress are completed
     #[arg(long, conflicts_with_all = ["plan", "max_moves", "service"])]
     stop: bool,
     /// Format of the plan: "json" or a Go template

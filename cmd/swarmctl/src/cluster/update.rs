@@ -18,31 +18,31 @@ use crate::parse::{keyed, scalar};
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 pub(crate) struct UpdateArgs {
-    /// Tasks kept for each slot, the present one included; -1 keeps all
+    /// Number of tasks to keep for each slot, including the current one; -1 keeps all
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(-1..))]
     task_history_limit: Option<i64>,
-    /// Life of node certificates
+    /// Validity period of node certificates
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     cert_expiry: Option<Duration>,
-    /// How long after its certificate's end a worker still comes back by itself (default: 720h)
+    /// How long after its certificate has expired a worker can still rejoin (default: 720h)
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     cert_grace: Option<Duration>,
-    /// Who signs certificates for the root: protocol=cfssl,url=URL[,cacert=FILE]; "" for nobody
+    /// External CA that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE]; "" for none
     #[arg(long, value_name = "SPEC")]
     external_ca: Vec<String>,
-    /// Time between two heartbeats of a node
+    /// Heartbeat period of the nodes
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     dispatcher_heartbeat: Option<Duration>,
-    /// Log entries between two snapshots; from 10000 on, more where the state is large
+    /// Raft log entries between snapshots; values of 10000 or more grow with the cluster state
     #[arg(long, value_name = "N")]
     snapshot_interval: Option<u64>,
-    /// Snapshots kept beside the newest
+    /// Number of older Raft snapshots to keep
     #[arg(long, value_name = "N")]
     max_snapshots: Option<u64>,
-    /// Logging driver of tasks whose service names none
+    /// Default logging driver
     #[arg(long, value_name = "DRIVER")]
     log_driver: Option<String>,
-    /// Option of that logging driver
+    /// Option of the default logging driver
     #[arg(long = "log-opt", value_name = "KEY=VALUE", requires = "log_driver")]
     log_opts: Vec<String>,
     /// Add or replace a label of the cluster
@@ -51,17 +51,17 @@ pub(crate) struct UpdateArgs {
     /// Remove a label of the cluster
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// How nodes are ranked for services that do not say
+    /// Default placement strategy
     #[arg(long, value_name = "STRATEGY", value_parser = ["spread", "binpack", "random"])]
     strategy: Option<String>,
-    /// Whether a service may displace one of lower priority
+    /// Whether tasks may evict those with a lower priority
     #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
     preemption: Option<String>,
-    /// When the feature level rises: "auto" (ten minutes after all managers know the next one),
-    /// "hold" (never; the way back stays open), or a number (to that level, as soon as all know it)
+    /// When the feature level rises: "auto" (ten minutes after all managers support the next one),
+    /// "hold" (never, so that you can downgrade), or a number (to that level, once all support it)
     #[arg(long, value_name = "WHEN")]
     feature_level: Option<Policy>,
-    /// Lock managers: after a restart they need the unlock key, which is printed
+    /// Enable autolock and print the unlock key, which managers then need after a restart
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     autolock: Option<bool>,
 }

@@ -20,9 +20,9 @@ pub(crate) enum Command {
     /// List nodes
     #[command(alias = "list")]
     Ls(ls::LsArgs),
-    /// Show everything about nodes
+    /// Show details of nodes
     Inspect {
-        /// Host names or ids, or "self"
+        /// Host names or IDs, or "self"
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
         #[command(flatten)]
@@ -32,36 +32,36 @@ pub(crate) enum Command {
     Ps {
         #[command(flatten)]
         query: query::QueryArgs,
-        /// Host names or ids
+        /// Host names or IDs
         #[arg(value_name = "NODE", default_value = "self")]
         nodes: Vec<String>,
     },
-    /// Make workers managers and wait until they are
+    /// Promote workers to managers
     Promote(update::RoleArgs),
-    /// Make managers workers and wait until they are
+    /// Demote managers to workers
     Demote(update::RoleArgs),
-    /// Ask nodes for new certificates and wait until they have them
+    /// Rotate the certificates of nodes
     RotateCertificate(update::RoleArgs),
-    /// Let in nodes that joined after the backup from which the cluster was restored, as workers
+    /// After a restore, admit as workers the nodes that joined after the backup was taken
     Admit {
-        /// All that have called within the last minute
+        /// Admit all nodes that have tried to connect within the last minute
         #[arg(long)]
         all: bool,
-        /// Whole ids, as the nodes' logs name them
+        /// Full node IDs, as shown in the nodes' logs
         #[arg(required_unless_present = "all", value_name = "ID")]
         node_ids: Vec<String>,
     },
-    /// Change availability, role and labels
+    /// Update the availability, role or labels of a node
     Update(update::UpdateArgs),
-    /// Move all tasks off nodes and wait until they have stopped there
+    /// Move all tasks off nodes and wait until they have stopped
     Drain(update::DrainArgs),
     /// Remove nodes that are down
     #[command(alias = "remove")]
     Rm {
-        /// Remove also nodes that are up
+        /// Remove nodes even if they are not down
         #[arg(short, long)]
         force: bool,
-        /// Host names or ids
+        /// Host names or IDs
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },

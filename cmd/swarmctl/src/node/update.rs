@@ -26,14 +26,14 @@ const ROLE_TIMEOUT: &str = "30s";
 /// Flags of `node promote`, `node demote` and `node rotate-certificate`.
 #[derive(Debug, Args)]
 pub(crate) struct RoleArgs {
-    /// Do not wait until it has happened
+    /// Return immediately instead of waiting
     #[arg(short, long)]
     detach: bool,
     /// Stop waiting after this long, with exit code 3
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     #[arg(default_value = ROLE_TIMEOUT)]
     timeout: Duration,
-    /// Host names or ids
+    /// Host names or IDs
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
 }
@@ -41,10 +41,10 @@ pub(crate) struct RoleArgs {
 /// Flags of `node update`.
 #[derive(Debug, Default, Args)]
 pub(crate) struct UpdateArgs {
-    /// Whether the node takes tasks: drain moves those away that it has
+    /// Whether the node accepts tasks; drain also moves its tasks to other nodes
     #[arg(long, value_parser = ["active", "pause", "drain"])]
     availability: Option<String>,
-    /// Role
+    /// Role of the node
     #[arg(long, value_parser = ["worker", "manager"])]
     role: Option<String>,
     /// Add or replace a label of the node
@@ -59,18 +59,18 @@ pub(crate) struct UpdateArgs {
     /// With --wait: stop waiting after this long, with exit code 3
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration, requires = "wait")]
     timeout: Option<Duration>,
-    /// Host name or id
+    /// Host name or ID
     #[arg(value_name = "NODE")]
     node: String,
 }
 
 /// Flags of `node drain`.
 #[derive(Debug, Args)]
-#[command(after_help = "`swarmctl node update --availability active NODE` ends it.")]
+#[command(after_help = "`swarmctl node update --availability active NODE` ends the drain.")]
 pub(crate) struct DrainArgs {
     #[command(flatten)]
     wait: WaitArgs,
-    /// Host names or ids
+    /// Host names or IDs
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
 }

@@ -107,7 +107,7 @@ async fn warnings(client: &Client, id: &str) -> Option<Vec<String>> {
 pub(crate) struct RollbackArgs {
     #[command(flatten)]
     wait: WaitArgs,
-    /// Name or id
+    /// Name or ID
     service: String,
 }
 
@@ -127,7 +127,7 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<()>
 pub(crate) struct ScaleArgs {
     #[command(flatten)]
     wait: WaitArgs,
-    /// Service and number of tasks
+    /// Service and number of replicas
     #[arg(required = true, value_name = "SERVICE=N", value_parser = pair)]
     scales: Vec<(String, u64)>,
 }

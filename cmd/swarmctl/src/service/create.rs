@@ -28,13 +28,13 @@ use crate::{hints, input, out, registry};
 #[derive(Debug, Args)]
 #[command(override_usage = "swarmctl service create [OPTIONS] IMAGE [COMMAND] [ARG]...")]
 pub(crate) struct CreateArgs {
-    /// Name (default: one made up from the image)
+    /// Service name (default: derived from the image)
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// How many tasks there are
+    /// Service mode
     #[arg(long, value_parser = mode::NAMES, default_value = mode::NAMES[0])]
     pub mode: String,
-    /// File with environment variables, one a line
+    /// Read environment variables from a file, one per line
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
     #[command(flatten)]
@@ -47,8 +47,8 @@ pub(crate) struct CreateArgs {
     pub wait: WaitArgs,
     #[command(flatten)]
     pub plan: PlanArgs,
-    /// Image, then the command of its containers with all that belongs to it (default: as in the
-    /// image). What follows the image is never a flag of this command
+    /// Image, followed by the command and its arguments (default: the image's command). Put all
+    /// options before the image
     // One argument: two would let flags stand between them.
     #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE")]
     pub image_and_command: Vec<String>,

@@ -35,34 +35,34 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 /// Flags of `service logs`.
 #[derive(Debug, Args)]
 pub(crate) struct LogsArgs {
-    /// Go on with new output, until the task or job has ended
+    /// Follow the logs until the task or job has ended
     #[arg(short, long)]
     follow: bool,
-    /// Number of lines from the end of each task's output
+    /// Number of lines to show from the end of each task's logs
     #[arg(short = 'n', long, value_name = "N", value_parser = tail, default_value = "all")]
     tail: Tail,
-    /// Only output since a time (2026-01-02T13:23:37Z) or a duration ago (42m)
+    /// Show logs since a timestamp (2026-01-02T13:23:37Z) or a relative time (42m)
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Since>,
-    /// Show times
+    /// Show timestamps
     #[arg(short, long)]
     timestamps: bool,
-    /// Show only the output, with all its control characters
+    /// Show the raw output, without prefixes and with all control characters
     #[arg(long)]
     raw: bool,
-    /// Leave task ids out
+    /// Omit task IDs
     #[arg(long)]
     no_task_ids: bool,
-    /// Do not turn ids into names
+    /// Do not resolve IDs to names
     #[arg(long)]
     no_resolve: bool,
-    /// Do not shorten ids
+    /// Do not truncate IDs
     #[arg(long)]
     no_trunc: bool,
-    /// Show the attributes that the logging driver kept
+    /// Show the extra attributes from the logging driver
     #[arg(long)]
     details: bool,
-    /// Service or task, by name or id
+    /// Service or task, by name or ID
     #[arg(value_name = "SERVICE|TASK")]
     target: String,
 }

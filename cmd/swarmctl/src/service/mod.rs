@@ -25,24 +25,24 @@ use crate::{list, resolve, show};
 /// Commands about services.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a service and wait until it runs
+    /// Create a service and wait until it is running
     Create(Box<create::CreateArgs>),
-    /// Change a service and wait until the change has arrived
+    /// Update a service and wait for the rolling update to finish
     Update(Box<update::UpdateArgs>),
-    /// Show what a change of a service would do, and change nothing (as `update --dry-run`)
+    /// Preview an update of a service (same as `update --dry-run`)
     Plan(Box<update::UpdateArgs>),
-    /// Set the number of tasks of one or more services (SERVICE=N)
+    /// Set the number of replicas of one or more services
     Scale(change::ScaleArgs),
-    /// Go back to the spec before the last update; a second rollback undoes the first
+    /// Roll back to the previous spec; a second rollback undoes the first
     Rollback(change::RollbackArgs),
     /// List services
     #[command(alias = "list")]
     Ls(ls::LsArgs),
-    /// List the tasks of services and what they wait for
+    /// List the tasks of services
     Ps(ps::PsArgs),
-    /// Show everything about services
+    /// Show details of services
     Inspect {
-        /// Names or ids
+        /// Names or IDs
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
         #[command(flatten)]
@@ -51,7 +51,7 @@ pub(crate) enum Command {
     /// Remove services and wait until their tasks have stopped
     #[command(alias = "remove")]
     Rm(rm::RmArgs),
-    /// Show the output of a service or of a task
+    /// Show the logs of a service or task
     Logs(logs::LogsArgs),
 }
 

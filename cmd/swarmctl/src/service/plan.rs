@@ -18,15 +18,15 @@ const FIELDS_MAX: usize = 200;
 
 /// Flags of every command that can be rehearsed.
 #[derive(Debug, Clone, Default, Args)]
-#[command(next_help_heading = "Rehearsal")]
+#[command(next_help_heading = "Dry run")]
 pub(crate) struct PlanArgs {
-    /// Show what would change and where the tasks would go, and change nothing
+    /// Preview the changes and the placement of tasks, without applying them
     #[arg(long)]
     pub dry_run: bool,
-    /// Format of what is shown: "json" or a Go template
+    /// Format of the preview: "json" or a Go template
     #[arg(long, value_name = "FORMAT")]
     pub format: Option<String>,
-    /// Refuse if the service is not at this version any more, as a rehearsal showed it
+    /// Fail unless the service is still at this version, which a dry run prints
     #[arg(long, value_name = "VERSION")]
     pub check_version: Option<u64>,
 }

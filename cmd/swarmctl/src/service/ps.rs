@@ -13,7 +13,7 @@ use crate::task::query::{self, Query};
 pub(crate) struct PsArgs {
     #[command(flatten)]
     pub query: query::QueryArgs,
-    /// Names or ids
+    /// Names or IDs
     #[arg(required = true, value_name = "SERVICE")]
     pub services: Vec<String>,
 }

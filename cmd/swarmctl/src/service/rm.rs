@@ -15,7 +15,7 @@ use crate::wait::{WaitArgs, removed};
 pub(crate) struct RmArgs {
     #[command(flatten)]
     pub wait: WaitArgs,
-    /// Names or ids
+    /// Names or IDs
     #[arg(required = true, value_name = "SERVICE")]
     pub services: Vec<String>,
 }

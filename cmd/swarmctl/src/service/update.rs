@@ -49,10 +49,10 @@ pub(crate) struct UpdateArgs {
     /// New command and arguments, as one value
     #[arg(long, value_name = "COMMAND")]
     args: Option<String>,
-    /// Replace the tasks even if nothing changes
+    /// Replace the tasks even if nothing has changed
     #[arg(long)]
     force: bool,
-    /// Go back to the spec before the last update
+    /// Roll back to the previous spec
     #[arg(long)]
     rollback: bool,
     #[command(flatten)]
@@ -65,7 +65,7 @@ pub(crate) struct UpdateArgs {
     wait: WaitArgs,
     #[command(flatten)]
     pub plan: PlanArgs,
-    /// Name or id
+    /// Name or ID
     service: String,
 }
 

@@ -21,13 +21,13 @@ use crate::{list, show};
 /// Flags of `task explain`.
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
-    /// Nodes named as examples for each reason
+    /// Number of example nodes to show for each reason
     #[arg(long, value_name = "N", default_value_t = 3)]
     examples: u32,
     /// "json" or a Go template
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Id or SERVICE.SLOT of a task; or a service, for the first of its tasks that does not run
+    /// Task ID or SERVICE.SLOT; a service name means its first task that is not running
     #[arg(value_name = "TASK|SERVICE")]
     task: String,
 }

@@ -18,20 +18,20 @@ pub(crate) enum Command {
     /// List the tasks of all services
     #[command(alias = "list")]
     Ls(query::QueryArgs),
-    /// Show everything about tasks
+    /// Show details of tasks
     Inspect {
-        /// Ids, or SERVICE.SLOT
+        /// Task IDs, or SERVICE.SLOT
         #[arg(required = true, value_name = "TASK")]
         tasks: Vec<String>,
         #[command(flatten)]
         args: InspectArgs,
     },
-    /// Say why a task is where it is, or what it waits for
+    /// Explain why a task is on its node, or why it is not running
     Explain(explain::ExplainArgs),
-    /// Remove the records of tasks; their services make new ones
+    /// Remove tasks; their services replace them
     #[command(alias = "remove")]
     Rm {
-        /// Ids, or SERVICE.SLOT
+        /// Task IDs, or SERVICE.SLOT
         #[arg(required = true, value_name = "TASK")]
         tasks: Vec<String>,
     },

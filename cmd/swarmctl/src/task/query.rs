@@ -30,7 +30,7 @@ const FILTERS: [&str; 7] = [
 pub(crate) struct QueryArgs {
     #[command(flatten)]
     pub list: ListArgs,
-    /// Do not turn ids into names
+    /// Do not resolve IDs to names
     #[arg(long)]
     pub no_resolve: bool,
 }

@@ -13,11 +13,11 @@ use crate::error::{CliError, Result};
 /// Flags of `leave`.
 #[derive(Debug, Args)]
 pub struct LeaveArgs {
-    /// Leave although this machine is a manager, whose copy of the cluster's state is then deleted,
-    /// or although its tasks cannot be stopped
+    /// Leave even if the tasks cannot be stopped, or if this node is a manager; a manager's copy of
+    /// the cluster state is deleted
     #[arg(long, short)]
     force: bool,
-    /// Directory of everything the node keeps
+    /// Directory for the node's state
     #[arg(long, default_value = "/var/lib/swarmd", env = "SWARMD_STATE_DIR")]
     state_dir: PathBuf,
 }

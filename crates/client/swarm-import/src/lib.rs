@@ -36,27 +36,28 @@ use crate::target::Target;
 /// Flags of `import`.
 #[derive(Debug, Default, clap::Args)]
 #[command(
-    after_help = "What is here already is never changed, so the command may be repeated. \
-    The exit code is 1 if something cannot be imported; the rest is made."
+    after_help = "Existing objects are never changed, so you can repeat the command. \
+    The exit code is 1 if something cannot be imported; the rest is still imported."
 )]
 pub struct ImportArgs {
-    /// Socket of a manager of the swarm
+    /// Docker socket of a swarm manager
     #[arg(long, value_name = "ADDRESS", value_parser = source::socket)]
     #[arg(default_value = "unix:///var/run/docker.sock")]
     from: PathBuf,
-    /// Show what would be made and what cannot, and change nothing
+    /// Preview what can and cannot be imported, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Read secrets by running `cat` in tasks that have them on the machine of --from
+    /// Read secrets by running `cat` in the tasks that mount them on the --from machine
     #[arg(long)]
     secrets: bool,
-    /// As --secrets; for the others run a task of this image there, which needs `cat` and `sleep`
+    /// Like --secrets, and read the remaining secrets through a temporary task of this image, which
+    /// needs `cat` and `sleep`
     #[arg(long, value_name = "IMAGE")]
     secrets_image: Option<String>,
-    /// Send your registry credentials with the services: the swarm does not give out its own
+    /// Send your registry credentials with the services; the swarm does not reveal its own
     #[arg(long)]
     with_registry_auth: bool,
-    /// Leave a service out (may be repeated)
+    /// Skip a service (may be repeated)
     #[arg(long, value_name = "SERVICE")]
     skip: Vec<String>,
     /// Import only these services and what they use (default: everything but jobs)

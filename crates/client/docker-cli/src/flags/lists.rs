@@ -174,7 +174,7 @@ const FLAGS: [Flag; 22] = [
         "generic-resource",
         "KIND=VALUE",
         "KIND",
-        "generic resource to set aside",
+        "generic resource to reserve",
     ),
     flag(
         List::Secret,
@@ -202,9 +202,9 @@ const FLAGS: [Flag; 22] = [
         "host",
         "NAME:ADDRESS",
         "NAME:ADDRESS",
-        "line of the hosts file",
+        "/etc/hosts entry",
     ),
-    flag(List::Dns, "dns", "ADDRESS", "ADDRESS", "name server"),
+    flag(List::Dns, "dns", "ADDRESS", "ADDRESS", "DNS server"),
     flag(
         List::DnsOption,
         "dns-option",

@@ -10,16 +10,16 @@ type Result<T> = std::result::Result<T, FormatError>;
 /// Flags of every command that lists.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ListArgs {
-    /// Show only ids
+    /// Show only IDs
     #[arg(short, long)]
     pub quiet: bool,
-    /// Show only what matches (KEY=VALUE, may be repeated)
+    /// Filter the output; repeatable
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filter: Vec<String>,
     /// "table", "json", "table TEMPLATE" or a Go template such as '{{.ID}} {{.Name}}'
     #[arg(long, value_name = "FORMAT")]
     pub format: Option<String>,
-    /// Do not shorten ids and texts
+    /// Do not truncate the output
     #[arg(long)]
     pub no_trunc: bool,
 }

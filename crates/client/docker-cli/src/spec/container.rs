@@ -30,7 +30,7 @@ pub struct ContainerArgs {
     /// Working directory inside the containers
     #[arg(short, long, value_name = "DIR")]
     pub workdir: Option<String>,
-    /// Replace the entry point of the image
+    /// Override the entrypoint of the image
     #[arg(long, value_name = "COMMAND")]
     pub entrypoint: Option<String>,
     /// Allocate a terminal
@@ -45,10 +45,10 @@ pub struct ContainerArgs {
     /// Mount the root file system read-only
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub read_only: Option<bool>,
-    /// Signal that asks a container to stop
+    /// Signal that stops a container gracefully
     #[arg(long, value_name = "SIGNAL")]
     pub stop_signal: Option<String>,
-    /// Time between the stop signal and the kill (default 10s)
+    /// Time to wait after the stop signal before killing a container (default 10s)
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     pub stop_grace_period: Option<Duration>,
     /// Isolation on Windows
@@ -57,13 +57,13 @@ pub struct ContainerArgs {
     /// Credential spec for a managed account (config://, file:// or registry://)
     #[arg(long, value_name = "SPEC")]
     pub credential_spec: Option<String>,
-    /// Adjust the preference of the kernel for killing the containers (-1000 to 1000)
+    /// Out-of-memory (OOM) score adjustment of the containers (-1000 to 1000)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(-1000..=1000))]
     pub oom_score_adj: Option<i64>,
     /// Logging driver ("" for the default of each engine)
     #[arg(long, value_name = "DRIVER")]
     pub log_driver: Option<String>,
-    /// Option of the logging driver
+    /// Logging driver option
     #[arg(long = "log-opt", value_name = "KEY=VALUE")]
     pub log_opts: Vec<String>,
 }
@@ -72,28 +72,28 @@ pub struct ContainerArgs {
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Health check")]
 pub struct HealthArgs {
-    /// Command that checks the health, run by a shell
+    /// Health check command, run in a shell
     #[arg(long, value_name = "COMMAND")]
     pub health_cmd: Option<String>,
-    /// The same without a shell, for images that have none
+    /// Health check command, run without a shell
     #[arg(long, value_name = "COMMAND", conflicts_with = "health_cmd")]
     pub health_exec: Option<String>,
-    /// Time between two checks
+    /// Time between checks
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     pub health_interval: Option<Duration>,
-    /// Longest time for one check
+    /// Timeout for one check
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     pub health_timeout: Option<Duration>,
-    /// Failures in a row that make a container unhealthy
+    /// Consecutive failures that make a container unhealthy
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     pub health_retries: Option<i32>,
-    /// Time after the start in which failures do not count
+    /// Startup period during which failures do not count
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     pub health_start_period: Option<Duration>,
-    /// Time between two checks during the start period
+    /// Time between checks during the start period
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     pub health_start_interval: Option<Duration>,
-    /// Disable the check that the image has
+    /// Disable the image's health check
     #[arg(long, conflicts_with_all = ["health_cmd", "health_exec", "health_interval",
         "health_timeout", "health_retries", "health_start_period", "health_start_interval"])]
     pub no_healthcheck: bool,

@@ -25,7 +25,8 @@ const NO_SCHEDULE: &str = "none";
 /// Flags with one value.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OptionArgs {
-    /// How nodes are ranked: fewest tasks first, fullest first, any, or as the cluster says
+    /// Placement strategy: the node with the fewest tasks, the fullest node, any node, or the
+    /// cluster's default
     #[arg(
         long,
         value_name = "STRATEGY",
@@ -33,32 +34,32 @@ pub struct OptionArgs {
     )]
     #[arg(value_parser = ["spread", "binpack", "random", STRATEGY_OF_CLUSTER])]
     pub strategy: Option<String>,
-    /// From 0 to 100; a higher one may displace lower ones where the cluster allows preemption
+    /// Priority from 0 to 100; if preemption is on, tasks may evict those with a lower priority
     #[arg(long, value_name = "N", help_heading = "Resources and placement")]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=i64::from(PRIORITY_MAX)))]
     pub priority: Option<u8>,
-    /// Whether tasks move to nodes that joined later
+    /// Whether tasks move to new nodes automatically
     #[arg(long, value_name = "WHEN", help_heading = "Resources and placement")]
     #[arg(value_parser = ["manual", "auto"])]
     pub rebalance: Option<String>,
-    /// Run the job by this cron expression, such as "*/5 * * * *" ("none" to stop that)
+    /// Run the job on this cron schedule, such as "*/5 * * * *" ("none" removes the schedule)
     #[arg(long, value_name = "CRON", help_heading = "Schedule of a job")]
     pub schedule: Option<String>,
     /// Time zone of the schedule, such as Europe/Berlin (default UTC)
     #[arg(long, value_name = "ZONE", help_heading = "Schedule of a job")]
     pub schedule_timezone: Option<String>,
-    /// What happens when a run is due and the one before is not over (default forbid)
+    /// What to do when a run is due and the previous one has not finished (default forbid)
     #[arg(long, value_name = "POLICY", help_heading = "Schedule of a job")]
     #[arg(value_parser = ["allow", "forbid", "replace"])]
     pub schedule_concurrency: Option<String>,
-    /// What happens with runs that were due while no manager led (default once)
+    /// What to do about runs that were missed while the cluster had no leader (default once)
     #[arg(long, value_name = "POLICY", help_heading = "Schedule of a job")]
     #[arg(value_parser = ["skip", "once"])]
     pub schedule_missed: Option<String>,
-    /// Finished runs whose tasks are kept (default 3)
+    /// Number of finished runs to keep (default 3)
     #[arg(long, value_name = "N", help_heading = "Schedule of a job")]
     pub schedule_history: Option<u32>,
-    /// Longest time an update may go without progress (0s for ever)
+    /// Fail an update that makes no progress for this long (0s for no deadline)
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     #[arg(help_heading = "Update and rollback")]
     pub update_progress_deadline: Option<Duration>,

@@ -8,10 +8,10 @@ use crate::error::{CliError, Result};
 /// Flags of every command that inspects.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct InspectArgs {
-    /// "json" for one object in a line, or a Go template such as '{{json .Spec}}'
+    /// "json" for one object per line, or a Go template such as '{{json .Spec}}'
     #[arg(short, long, value_name = "FORMAT")]
     pub format: Option<String>,
-    /// Lay the objects out for reading
+    /// Print in a human-readable format
     #[arg(long, conflicts_with = "format")]
     pub pretty: bool,
 }

@@ -17,7 +17,7 @@ use docker_cli::parse::scalar;
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Waiting")]
 pub struct WaitArgs {
-    /// Do not wait
+    /// Return immediately instead of waiting
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(
         default_value = "false",
@@ -25,7 +25,8 @@ pub struct WaitArgs {
         hide_possible_values = true
     )]
     pub detach: bool,
-    /// Stop waiting after this long, with exit code 3 (default: wait on, unless tasks keep failing)
+    /// Stop waiting after this long, with exit code 3 (default: no timeout, unless tasks keep
+    /// failing)
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     pub timeout: Option<Duration>,
     /// Do not show progress
