@@ -8,6 +8,8 @@ mod exec;
 mod help;
 mod hints;
 mod join_token;
+#[cfg(test)]
+mod manual;
 mod network;
 mod node;
 mod payload;

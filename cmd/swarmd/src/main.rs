@@ -11,6 +11,8 @@ mod exit;
 mod leave;
 mod log_writer;
 mod logging;
+#[cfg(test)]
+mod manual;
 mod open_files;
 mod report;
 mod restore;

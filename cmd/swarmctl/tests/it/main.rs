@@ -5,4 +5,5 @@ mod completions;
 #[cfg(test)]
 mod fake;
 mod foreign_text;
+mod manual;
 mod stacks;

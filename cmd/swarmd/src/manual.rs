@@ -1,0 +1,15 @@
+//! Tests that compare the user manual with the command line.
+
+use clap::{CommandFactory, Parser};
+
+use crate::cli::Cli;
+
+#[test]
+fn the_command_reference_is_current() -> std::io::Result<()> {
+    command_reference::assert_current(Cli::command())
+}
+
+#[test]
+fn every_command_in_the_manual_is_valid() -> std::io::Result<()> {
+    command_reference::assert_examples_parse("swarmd", |words| Cli::try_parse_from(words).map(drop))
+}
