@@ -6,6 +6,7 @@
 //! `cargo xtask soak` runs every check that is too slow for `.ci/run`.
 
 mod callgrind;
+mod manual;
 mod measure;
 mod proto;
 mod rings;

@@ -33,6 +33,7 @@ const EXCEPTIONS: [(&str, &str); 1] = [("xtask/src/tidy.rs", "banned words are n
 pub(crate) fn run() -> ExitCode {
     let root = root();
     let mut findings = rings::check(&root);
+    findings.extend(crate::manual::check(&root));
     for path in rust_files(&root) {
         let name = path
             .strip_prefix(&root)

@@ -1,0 +1,196 @@
+//! Rejects the expressions that `design/style.md` replaces, in the manual and in messages.
+//!
+//! Help texts are checked through the command reference, which is generated from them.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::{File, literals, markdown};
+
+/// Messages and paragraphs that predate the style guide, one a line. They are listed by text, not
+/// by file, so that code can move but a message cannot be edited without being fixed.
+const BASELINE: &str = "xtask/wording-baseline.txt";
+
+/// The most entries that the baseline may have. Lower it when the baseline shrinks.
+const BASELINE_MAX: usize = 101;
+
+/// The pages that users read.
+const USER_PAGES: [&str; 3] = ["README.md", "docs/", "packaging/"];
+
+/// Old expressions, separated by commas, and what to write instead. `*` stands for one word.
+const RULES: [(&str, &str); 21] = [
+    ("the tables, its tables, their tables", "cluster state"),
+    ("lost majority, majority was lost", "quorum loss"),
+    ("founds, founded, founder, found a cluster", "create"),
+    ("go on, goes on, went on, going on", "continue"),
+    ("pass on, passes on, passed on, passing on", "forward"),
+    ("turn away, turns away, turned away, turns * away", "reject"),
+    ("stopped in order, orderly", "graceful"),
+    ("stand-in, stand-ins", "keep-alive process"),
+    ("plain process, plain processes", "host process"),
+    ("pretence, pretended", "simulated"),
+    ("seal, seals, sealed, sealing, unseal, unsealed", "encrypt"),
+    ("anew", "again, or rotate"),
+    ("reaper, reaped", "garbage collection"),
+    ("rehearse, rehearses, rehearsed, rehearsal", "dry run"),
+    ("the way back", "downgrade, or roll back"),
+    ("mend, mends, mended, way out", "fix"),
+    ("troubles, a trouble, network trouble", "problem"),
+    ("virtual address, virtual addresses", "virtual IP"),
+    ("questions about names, ask for names", "DNS"),
+    ("is no, are no", "is not a, or invalid"),
+    ("another * than", "a different … from"),
+];
+
+/// Standard English that contains an old expression, and text that is part of a stored format.
+const ALLOWED: &str = "there is no, there are no, is no longer, are no longer, is no more, \
+                       is no larger, is no later, go on the, goes on the, \
+                       swarmd sealed key";
+
+/// Returns the old expressions that the baseline does not excuse.
+///
+/// A baseline entry whose message is gone is only noted, and `UPDATE_EXPECT=1` removes it.
+pub(super) fn check(root: &Path, pages: &[File], sources: &[File]) -> Vec<String> {
+    let path = root.join(BASELINE);
+    let text = std::fs::read_to_string(&path).unwrap_or_default();
+    let baseline: BTreeSet<_> = text.lines().collect();
+    let (mut findings, used) = review(pages, sources, &baseline);
+    if baseline.len() > BASELINE_MAX {
+        findings.push(format!("{BASELINE}: may only shrink; reword the message"));
+    }
+    let stale = baseline.len() - used.len();
+    if stale > 0 && std::env::var_os("UPDATE_EXPECT").is_some() {
+        let pruned: String = used.iter().map(|entry| format!("{entry}\n")).collect();
+        if let Err(error) = std::fs::write(&path, pruned) {
+            findings.push(format!("{BASELINE}: cannot be written: {error}"));
+        }
+    } else if stale > 0 {
+        println!("note: {stale} stale entries in {BASELINE}; UPDATE_EXPECT=1 removes them");
+    }
+    findings
+}
+
+/// Returns the findings, and the entries of the baseline that are still needed.
+fn review<'a>(
+    pages: &[File],
+    sources: &[File],
+    baseline: &BTreeSet<&'a str>,
+) -> (Vec<String>, BTreeSet<&'a str>) {
+    let is_for_users = |page: &&File| USER_PAGES.iter().any(|start| page.name.starts_with(start));
+    let pages = pages.iter().filter(is_for_users);
+    let pages = pages.map(|page| (page, markdown::blocks(&page.text)));
+    let sources = sources.iter().map(|source| (source, literals::of(source)));
+    let mut findings = Vec::new();
+    let mut used = BTreeSet::new();
+    for (File { name, .. }, texts) in pages.chain(sources) {
+        // A literal of one word is a name or a key, not a message.
+        for (line, text) in texts.iter().filter(|(_, text)| text.contains(' ')) {
+            let Some((old, new)) = old_expression(text) else {
+                continue;
+            };
+            match baseline.get(text.as_str()) {
+                Some(entry) => drop(used.insert(*entry)),
+                None => findings.push(format!(
+                    "{name}:{line}: write \"{new}\", not \"{old}\" (design/style.md), in: {text}"
+                )),
+            }
+        }
+    }
+    (findings, used)
+}
+
+/// The first old expression in a text, and its replacement.
+fn old_expression(text: &str) -> Option<(&'static str, &'static str)> {
+    let prose = markdown::without_code(text).to_lowercase();
+    let mut words = words(&prose);
+    for allowed in ALLOWED.split(", ") {
+        while let Some(at) = position(&words, allowed) {
+            words[at..at + allowed.split(' ').count()].fill("");
+        }
+    }
+    RULES.iter().find_map(|(expressions, new)| {
+        let mut expressions = expressions.split(", ");
+        let old = expressions.find(|old| position(&words, old).is_some())?;
+        Some((old, *new))
+    })
+}
+
+/// Splits prose into words. Punctuation leaves an empty word, so that no expression spans it, and
+/// names such as `swarmd-stand-in` or `page.md#sealing` stay whole.
+fn words(prose: &str) -> Vec<&str> {
+    let mut words = Vec::new();
+    for token in prose.split_whitespace() {
+        let token = token.trim_start_matches(['(', '[', '*', '"']);
+        let word = token.split("](").next().unwrap_or(token);
+        let word = word.trim_end_matches(['.', ',', ';', ':', '!', '?', ')', '*', '"']);
+        words.push(word);
+        if word.len() < token.len() {
+            words.push("");
+        }
+    }
+    words
+}
+
+fn position(words: &[&str], expression: &str) -> Option<usize> {
+    let pattern: Vec<_> = expression.split(' ').collect();
+    let fits =
+        |(wanted, word): (&&str, &&str)| wanted == word || *wanted == "*" && !word.is_empty();
+    let mut windows = words.windows(pattern.len());
+    windows.position(|window| pattern.iter().zip(window).all(fits))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manual::file;
+
+    #[test]
+    fn old_expressions_are_found_in_any_case_and_markup() {
+        for (text, old) in [
+            ("Go on where this machine was", "go on"),
+            ("the log is [sealed](encryption.md).", "sealed"),
+            ("it keeps **the tables**, always", "the tables"),
+            ("this is no unlock key", "is no"),
+            ("there is no key, and {text:?} is no port", "is no"),
+            ("it has another key than the leader", "another * than"),
+        ] {
+            assert_eq!(old_expression(text).map(|(old, _)| old), Some(old));
+        }
+    }
+
+    #[test]
+    fn standard_english_and_names_pass() {
+        for text in [
+            "There is no leader, and the key is no longer valid.",
+            "The flag goes on the command line.",
+            "See Troubleshooting; we recommend it.",
+            "Let it go. On failure, retry.",
+            "The process swarmd-stand-in prints `the log is sealed`.",
+            "See [the cost](performance.md#sealing).",
+            "Try another node, rather than waiting.",
+        ] {
+            assert_eq!(old_expression(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn pages_for_users_are_checked_across_lines_but_not_in_code_blocks() {
+        let text = "```\nsealed with a key\n```\n\nThe task goes\non running.\n";
+        let pages = [file("docs/a.md", text), file("design/a.md", text)];
+        let (findings, _) = review(&pages, &[], &BTreeSet::new());
+        let expected = "docs/a.md:5: write \"continue\", not \"goes on\" (design/style.md), \
+                        in: The task goes on running.";
+        assert_eq!(findings, [expected]);
+    }
+
+    #[test]
+    fn the_baseline_excuses_exact_messages_and_may_have_stale_entries() {
+        let code = r#"f("the node goes on"); f("the node goes on alone"); f("stand-in");"#;
+        let sources = [file("cmd/swarmd/src/a.rs", code)];
+        let baseline = ["the node goes on", "a message that was mended"].into();
+        let (findings, used) = review(&[], &sources, &baseline);
+        assert_eq!(findings.len(), 1);
+        assert!(findings[0].ends_with("in: the node goes on alone"));
+        assert_eq!(used, ["the node goes on"].into());
+    }
+}
