@@ -17,6 +17,8 @@ mod proxy;
 mod resolv;
 mod rewrite;
 mod stranded;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;

@@ -34,9 +34,17 @@ type Names = BTreeMap<String, String>;
 
 /// Follows both for as long as it is wanted.
 pub(crate) async fn follow(networks: Arc<Networks>, engine: Engine) {
-    let Some(told) = networks.told().map(watch::Sender::subscribe) else {
-        return;
-    };
+    if let Some(told) = networks.told().map(watch::Sender::subscribe) {
+        follow_told(networks, engine, told).await;
+    }
+}
+
+/// The same, with the records that `told` carries.
+pub(super) async fn follow_told(
+    networks: Arc<Networks>,
+    engine: Engine,
+    told: watch::Receiver<Option<Attached>>,
+) {
     let proxy = Proxy::new(&engine, &networks);
     let events = async {
         loop {
