@@ -21,6 +21,14 @@ impl Connect for Dials {
     fn connect<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
         Box::pin(async move { Ok(self.0.connect(&peer.addr).await?) })
     }
+
+    fn local(&self) -> Option<Channel> {
+        None
+    }
+
+    fn machine(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Joins so many workers through the first manager, and returns when all have a session.

@@ -17,6 +17,7 @@ mod open_files;
 mod report;
 mod restore;
 mod run;
+mod shutdown;
 mod stand_in;
 mod standby;
 mod token;

@@ -12,12 +12,12 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use executor_process::ProcessRef;
 use nix::sys::memfd::{MFdFlags, memfd_create};
-use node::{Handover, Node, StandIn};
+use node::{Handover, NoHandover, Node, StandIn};
 use storage::StateDir;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cli::{NodeArgs, StandInArgs};
-use crate::exit;
+use crate::{exit, shutdown};
 
 /// File of the state directory with the process id of the stand-in, which ends when it does not
 /// find its own there.
@@ -55,31 +55,31 @@ impl Absence {
         }
     }
 
-    /// Starts the stand-in of a node that is about to stop, if it needs one.
+    /// Starts the stand-in of a node that is about to stop, or logs why it has none. If the machine
+    /// shuts down, the tasks are withdrawn instead.
     pub(crate) async fn begin(self, node: &Node) {
         let seconds = self.seconds;
+        if shutdown::is_under_way().await {
+            log_none("the machine is shutting down");
+            return shutdown::withdraw(node).await;
+        }
         if seconds == 0 {
-            return;
+            return log_none("--max-absence is 0");
         }
         let launched = timeout(LAUNCH_TIME_MAX, async {
-            let Some(handover) = node.handover().await else {
-                return Ok(None);
-            };
+            let handover = node.handover().await?;
             tokio::task::spawn_blocking(move || self.launch(&handover)).await?
         });
         match launched.await {
-            Ok(Ok(None)) => {}
-            Ok(Ok(Some(pid))) => tracing::info!(pid, seconds, "a stand-in watches the tasks"),
-            Ok(Err(error)) => tracing::warn!("no stand-in watches the tasks: {error:#}"),
-            Err(_) => tracing::warn!("the stand-in is not ready in time"),
+            Ok(Ok(pid)) => tracing::info!(pid, seconds, "started the keep-alive process"),
+            Ok(Err(error)) if error.is::<NoHandover>() => log_none(&error.to_string()),
+            Ok(Err(error)) => tracing::warn!("cannot start the keep-alive process: {error:#}"),
+            Err(_) => tracing::warn!("the keep-alive process is not ready in time"),
         }
     }
 
-    /// The id of the stand-in once it is ready; `None` where the machine goes down.
-    fn launch(&self, handover: &Handover) -> anyhow::Result<Option<u32>> {
-        if machine_goes_down() {
-            return Ok(None);
-        }
+    /// The id of the stand-in once it is ready.
+    fn launch(&self, handover: &Handover) -> anyhow::Result<u32> {
         let dir = std::path::absolute(&self.state_dir)?;
         let spawn = |program: &str| self.spawn(program, &dir);
         let from_copy = |copy: File| spawn(&format!("/proc/self/fd/{}", copy.as_raw_fd()));
@@ -95,7 +95,7 @@ impl Absence {
         let mut output = child.stderr.take().context("it has no output")?;
         output.read_to_string(&mut why)?;
         ensure!(why.is_empty(), "{}", why.trim_end());
-        Ok(Some(child.id()))
+        Ok(child.id())
     }
 
     fn spawn(&self, program: &str, dir: &Path) -> io::Result<Child> {
@@ -121,12 +121,8 @@ fn program_copy() -> io::Result<File> {
     Ok(copy)
 }
 
-/// Whether systemd stops the daemon because it shuts the machine down. The engine comes next, and
-/// its containers may take their time to end.
-fn machine_goes_down() -> bool {
-    let ask = || Command::new("systemctl").arg("is-system-running").output();
-    std::env::var_os("INVOCATION_ID").is_some()
-        && ask().is_ok_and(|said| said.stdout.trim_ascii() == b"stopping")
+fn log_none(reason: &str) {
+    tracing::info!(reason, "stopping without a keep-alive process");
 }
 
 /// Tells the stand-in of a state directory, if there is one, that it is not needed any more.

@@ -295,6 +295,10 @@ impl Quorum for Trusting {
     fn transfer(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), String>> {
         self.0.transfer(to)
     }
+
+    fn reports(&self) -> manager::survey::Reports {
+        self.0.reports()
+    }
 }
 
 /// A manager's view of its cluster, perhaps one in which the first leader leads for ever.

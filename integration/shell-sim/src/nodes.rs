@@ -299,6 +299,14 @@ impl Connect for SimulatedConnect {
             connected.map_err(Into::into)
         })
     }
+
+    fn local(&self) -> Option<Channel> {
+        None
+    }
+
+    fn machine(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// An agent, for as long as the simulation runs.

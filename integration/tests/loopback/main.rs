@@ -31,6 +31,7 @@ mod seed;
 mod services;
 mod settings;
 mod shortages;
+mod shutdown;
 mod stacks;
 mod stalls;
 mod stored_state;

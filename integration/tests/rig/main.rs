@@ -16,6 +16,7 @@ mod machines;
 mod network;
 mod overlay;
 mod power;
+mod restarts;
 mod run_anywhere;
 mod scheduling;
 mod stack;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use types::node::Platform;
 use types::service::PortConfig;
 use types::task::ContainerStatus;
 use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskStatus};
@@ -28,10 +29,19 @@ pub enum Input {
         /// How it went.
         outcome: CommandOutcome,
     },
-    /// Tasks of which the executor found something when the agent started.
+    /// Tasks of which the executor found something when the agent started. No task starts before
+    /// this input.
     Found(Vec<TaskId>),
-    /// Those of them that were running: what becomes of them from now on, this agent sees.
+    /// Those of them that were running: what becomes of them from now on, this agent sees. Comes
+    /// before [`Input::Found`].
     Adopted(Vec<TaskId>),
+    /// What templates in the names of volumes can say about this node.
+    Described {
+        /// Host name.
+        hostname: String,
+        /// Operating system and architecture.
+        platform: Platform,
+    },
     /// A report was answered.
     Reported {
         /// Report.

@@ -6,6 +6,7 @@
 //!
 //! - A task is stopped only because a manager said so. Lost sessions, restarts of the agent and
 //!   failing executors leave it running.
+//! - No task starts while a task of its slot, or one that writes to the same volume, is stopping.
 //! - One command per task is under way at a time; answers to older ones are ignored.
 //! - Observed states only rise, also over a crash at any point.
 //! - What a node no longer has to run is stopped, removed and then forgotten, in this order.
@@ -14,6 +15,7 @@
 //! Secrets and configs are kept in memory only and never reach a database write.
 
 mod input;
+mod interlock;
 pub mod limits;
 mod machine;
 mod objects;

@@ -6,6 +6,7 @@
 //!     \_________\__________\__________/            |            |
 //!          fatal error: REJECTED             fatal error: FAILED
 //!
+//! a conflicting task is still there: no start, see `interlock`
 //! desired >= SHUTDOWN, in any state: stop, then SHUTDOWN
 //! its engine or machine went down, or an earlier agent left it and it is lost: SHUTDOWN
 //! no longer assigned: stop, remove, forget
@@ -18,6 +19,7 @@ use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
 use crate::input::{Attempt, Command, CommandOutcome, Ended, Failure, Started};
+use crate::interlock::Presence;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
 use crate::objects::{Absent, Objects};
 
@@ -44,9 +46,26 @@ pub(crate) struct Machine {
     /// It is certain that nothing of it runs.
     stopped: bool,
     /// This agent prepared or started it, or found it running: no reboot has taken it.
-    pub(crate) watched: bool,
+    watched: bool,
     /// Waits for a secret or config.
     pub(crate) holding: bool,
+    /// This agent found it running.
+    adopted: bool,
+    /// This agent's last command to start it.
+    last_start: Option<Attempt>,
+    /// It was killed, and the executor could not confirm its end.
+    pub(crate) survived_kill: bool,
+}
+
+/// Whether a task that is due to start may do so.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Clearance {
+    /// Nothing is in its way.
+    Granted,
+    /// The executor has yet to list what runs on the node.
+    Pending,
+    /// It has to wait, for this reason.
+    Denied(String),
 }
 
 /// What goes on with a task.
@@ -127,7 +146,15 @@ impl Machine {
             stopped: false,
             watched: false,
             holding: false,
+            adopted: false,
+            last_start: None,
+            survived_kill: false,
         }
+    }
+
+    /// Notes that it was found running when the agent started.
+    pub(crate) fn adopt(&mut self) {
+        (self.watched, self.adopted) = (true, true);
     }
 
     /// Takes what a manager says now; true if the order differs from the one before.
@@ -146,6 +173,16 @@ impl Machine {
         let is_new = self.order.as_ref().is_none_or(|old| {
             old.desired_state != task.desired_state || !same_but_status(old, &task)
         });
+        // The change may have removed the cause of the last failure.
+        if let (
+            true,
+            Activity::Resting {
+                goal: Goal::Run, ..
+            },
+        ) = (is_new, self.step)
+        {
+            self.step = Activity::Idle;
+        }
         self.order = Some(task);
         is_new
     }
@@ -172,11 +209,31 @@ impl Machine {
         }
     }
 
+    /// What it may have running on the node.
+    pub(crate) fn presence(&self) -> Presence {
+        match self.status.state {
+            _ if self.stopped => Presence::Absent,
+            _ if self.goal() != Goal::Run => Presence::Stopping,
+            state if self.adopted || state >= TaskState::Running => Presence::Running,
+            TaskState::Starting => Presence::Starting(self.last_start),
+            _ => Presence::Absent,
+        }
+    }
+
+    /// Whether its next step is to start, for which it needs a [`Clearance`].
+    pub(crate) fn is_due_to_start(&self, now: Timestamp) -> bool {
+        matches!(self.status.state, TaskState::Ready | TaskState::Starting)
+            && self.desired() > TaskState::Ready
+            && self.goal() == Goal::Run
+            && self.may_act(Goal::Run, now)
+    }
+
     /// Goes as far as possible without the executor; the command that is needed next, if any.
     pub(crate) fn advance(
         &mut self,
         now: Timestamp,
         objects: &Objects,
+        clearance: Clearance,
         attempt: Attempt,
     ) -> Option<Command> {
         self.holding = false;
@@ -184,8 +241,12 @@ impl Machine {
         if !self.may_act(goal, now) {
             return None;
         }
+        // The pause is over even if no command follows. Its alarm would otherwise stay due.
+        if matches!(self.step, Activity::Resting { .. }) {
+            self.step = Activity::Idle;
+        }
         let (doing, command) = match goal {
-            Goal::Run => match self.run(now, objects) {
+            Goal::Run => match self.run(now, objects, clearance) {
                 // What can never run is stopped: something of it may be there.
                 None if self.goal() == Goal::Stop => self.stop(now),
                 next => next?,
@@ -206,6 +267,9 @@ impl Machine {
             !self.status.state.is_terminal() || !matches!(doing, Doing::Prepare | Doing::Start),
             "what has ended never runs again"
         );
+        if doing == Doing::Start {
+            self.last_start = Some(attempt);
+        }
         self.step = Activity::Busy { attempt, doing };
         Some(command)
     }
@@ -239,7 +303,12 @@ impl Machine {
     }
 
     /// The way up.
-    fn run(&mut self, now: Timestamp, objects: &Objects) -> Option<(Doing, Command)> {
+    fn run(
+        &mut self,
+        now: Timestamp,
+        objects: &Objects,
+        clearance: Clearance,
+    ) -> Option<(Doing, Command)> {
         if self.status.state < TaskState::Accepted {
             self.move_to(TaskState::Accepted, "accepted", now);
         }
@@ -255,6 +324,12 @@ impl Machine {
             TaskState::Ready if self.desired() <= TaskState::Ready => None,
             TaskState::Ready | TaskState::Starting => {
                 let run = self.gather(now, objects)?;
+                if clearance != Clearance::Granted {
+                    if let Clearance::Denied(reason) = clearance {
+                        self.explain(reason, now);
+                    }
+                    return None;
+                }
                 if self.status.state < TaskState::Starting {
                     self.move_to(TaskState::Starting, "starting", now);
                 }
@@ -292,7 +367,7 @@ impl Machine {
     }
 
     /// The grace period that a manager named last.
-    pub(crate) fn stop_grace_period(&self) -> Option<Duration> {
+    fn stop_grace_period(&self) -> Option<Duration> {
         Some(self.order.as_ref()?.spec().stop_grace_period())
     }
 
@@ -398,6 +473,7 @@ impl Machine {
     }
 
     fn failed(&mut self, doing: Doing, failure: Failure, now: Timestamp) -> bool {
+        self.survived_kill |= doing == Doing::Kill;
         let (text, is_final) = match failure {
             Failure::Retry(text) => (text, false),
             Failure::Fatal(text) => (text, true),

@@ -8,7 +8,8 @@ use types::{Task, TaskId, TaskStatus, Timers, Timestamp};
 use crate::input::{
     Assignments, Attempt, Change, CommandOutcome, Effect, Input, StoredTask, Write,
 };
-use crate::machine::Machine;
+use crate::interlock::{Conflict, Interlock, Presence, written};
+use crate::machine::{Clearance, Machine};
 use crate::objects::Objects;
 use crate::reports::Reports;
 
@@ -24,10 +25,18 @@ pub struct Worker {
     chain: Option<String>,
     /// A complete set was received since the agent started.
     is_complete: bool,
+    /// The executor has said what it found.
+    is_listed: bool,
     /// What the executor found and no manager has claimed yet.
     found: BTreeSet<TaskId>,
     /// What the executor found running, and of which no machine knows that yet.
     adopted: BTreeSet<TaskId>,
+    /// Found tasks that no manager knows of. Their slots and volumes are not known either.
+    remains: BTreeSet<TaskId>,
+    interlock: Interlock,
+    /// Tasks that are due to start, by the task that they wait for; by `None` before the executor
+    /// has said what it found.
+    waiting: BTreeMap<Option<TaskId>, BTreeSet<TaskId>>,
     /// Tasks to be advanced.
     touched: BTreeSet<TaskId>,
     effects: Vec<Effect>,
@@ -39,6 +48,7 @@ impl Worker {
         let mut this = Self::default();
         for s in stored {
             let id = s.task.id;
+            this.interlock.add(&s.task);
             let machine = Machine::restored(s.task, s.status, s.assigned, s.incomplete);
             this.machines.insert(id, machine);
             this.touched.insert(id);
@@ -63,11 +73,14 @@ impl Worker {
                 attempt,
                 outcome,
             } => self.done(task, attempt, outcome, now),
-            Input::Found(tasks) => {
-                self.found.extend(tasks);
-                self.claim_remains();
+            Input::Found(tasks) => self.found(tasks),
+            Input::Adopted(tasks) => self.adopt(tasks),
+            Input::Described { hostname, platform } => {
+                self.interlock = Interlock::new(hostname, platform);
+                let orders = self.machines.values().filter_map(|m| m.order.as_ref());
+                orders.for_each(|task| self.interlock.add(task));
+                self.wake_all();
             }
-            Input::Adopted(tasks) => self.adopted.extend(tasks),
             Input::Reported { report, accepted } => {
                 let machines = &self.machines;
                 let revision = |id| machines.get(&id).map(|m| m.revision);
@@ -98,9 +111,9 @@ impl Worker {
         assigned.filter_map(|m| Some((m.order.as_ref()?, &m.status)))
     }
 
-    /// How long a task may take to end; `None` for remains that no manager knows of.
-    pub fn stop_grace_period(&self, task: TaskId) -> Option<std::time::Duration> {
-        self.machines.get(&task)?.stop_grace_period()
+    /// What a manager last said of a task; `None` for remains that no manager knows of.
+    pub fn order(&self, task: TaskId) -> Option<&Task> {
+        self.machines.get(&task)?.order.as_deref()
     }
 
     /// How many tasks are known, those being removed included.
@@ -111,6 +124,23 @@ impl Worker {
     /// Whether no task is known.
     pub fn is_empty(&self) -> bool {
         self.machines.is_empty()
+    }
+
+    fn found(&mut self, tasks: Vec<TaskId>) {
+        let is_unknown = |id: &TaskId| !self.machines.contains_key(id);
+        self.found.extend(tasks.into_iter().filter(is_unknown));
+        self.is_listed = true;
+        self.claim_remains();
+        self.wake_all();
+    }
+
+    fn adopt(&mut self, tasks: Vec<TaskId>) {
+        for id in tasks {
+            match self.machines.get_mut(&id) {
+                Some(machine) => machine.adopt(),
+                None => drop(self.adopted.insert(id)),
+            }
+        }
     }
 
     fn assignments(&mut self, message: Assignments) {
@@ -151,6 +181,7 @@ impl Worker {
                 self.unassign(id);
             }
             self.claim_remains();
+            self.wake_all();
         }
         if has_objects || message.complete {
             let holding = self.machines.iter().filter(|(_, m)| m.holding);
@@ -173,7 +204,7 @@ impl Worker {
         let id = task.id;
         self.found.remove(&id);
         self.touched.insert(id);
-        let machine = match self.machines.get_mut(&id) {
+        let mut machine = match self.machines.get_mut(&id) {
             Some(machine) if !machine.assigned => {
                 machine.again = Some(task);
                 return;
@@ -181,7 +212,10 @@ impl Worker {
             Some(machine) => {
                 let known = task.status.clone();
                 let before = machine.revision;
+                let old = machine.order.clone();
                 if machine.update(task.clone()) {
+                    old.inspect(|old| self.interlock.remove(old));
+                    self.interlock.add(&task);
                     self.effects.push(persist(task, true));
                 }
                 if machine.revision != before {
@@ -196,6 +230,10 @@ impl Worker {
             }
             None => Machine::new(task.clone()),
         };
+        if self.adopted.remove(&id) {
+            machine.adopt();
+        }
+        self.interlock.add(&task);
         self.machines.insert(id, machine);
         self.effects.push(persist(task, true));
     }
@@ -223,6 +261,8 @@ impl Worker {
         }
         for id in std::mem::take(&mut self.found) {
             self.touched.insert(id);
+            self.adopted.remove(&id);
+            self.remains.insert(id);
             self.machines.entry(id).or_insert_with(Machine::remains);
         }
     }
@@ -231,7 +271,6 @@ impl Worker {
         let Some(machine) = self.machines.get_mut(&id) else {
             return;
         };
-        machine.watched |= self.adopted.remove(&id);
         let before = machine.revision;
         let is_gone = machine.done(attempt, outcome, now);
         self.touched.insert(id);
@@ -248,7 +287,13 @@ impl Worker {
             self.machines.get(&id).is_none_or(|m| !m.assigned),
             "what is assigned is never forgotten"
         );
-        let again = self.machines.remove(&id).and_then(|m| m.again);
+        let (order, again) = match self.machines.remove(&id) {
+            Some(machine) => (machine.order, machine.again),
+            None => (None, None),
+        };
+        order.inspect(|task| self.interlock.remove(task));
+        self.remains.remove(&id);
+        self.wake(id);
         self.timers.clear(id);
         self.touched.remove(&id);
         self.reports.drop(id);
@@ -261,12 +306,14 @@ impl Worker {
     fn advance_all(&mut self, now: Timestamp) {
         self.objects.is_complete = self.chain.is_some();
         while let Some(id) = self.touched.pop_first() {
+            let clearance = self.clearance(id, now);
+            self.wake(id);
             let Some(machine) = self.machines.get_mut(&id) else {
                 continue;
             };
             let attempt = Attempt(self.attempts + 1);
             let before = machine.revision;
-            let command = machine.advance(now, &self.objects, attempt);
+            let command = machine.advance(now, &self.objects, clearance, attempt);
             self.timers.set(id, machine.alarm());
             let has_changed = machine.revision != before;
             if has_changed {
@@ -286,6 +333,60 @@ impl Worker {
                 });
             }
         }
+    }
+
+    /// Whether a task may start now. One that must wait is advanced again with the task that it
+    /// waits for.
+    fn clearance(&mut self, id: TaskId, now: Timestamp) -> Clearance {
+        let machine = self.machines.get(&id).filter(|m| m.is_due_to_start(now));
+        let task = machine.and_then(|m| m.order.as_ref());
+        let Some(task) = task.filter(|task| !task.is_unmanaged()) else {
+            return Clearance::Granted;
+        };
+        let (awaited, clearance) = match self.conflict(task) {
+            _ if !self.is_listed => (None, Clearance::Pending),
+            Some(conflict) => (Some(conflict.with), Clearance::Denied(conflict.reason)),
+            None => return Clearance::Granted,
+        };
+        self.waiting.entry(awaited).or_default().insert(id);
+        clearance
+    }
+
+    fn conflict(&self, task: &Task) -> Option<Conflict> {
+        let look_up = |id| {
+            let machine = self.machines.get(&id)?;
+            Some((machine.order.as_deref()?, machine.presence()))
+        };
+        let known = self.interlock.conflict(task, self.is_complete, look_up);
+        known.or_else(|| self.conflict_with_unknown(task))
+    }
+
+    /// A found task without a record may have any slot and any volume. If it cannot be killed, it
+    /// only holds back tasks that write to volumes, so that the node stays usable.
+    fn conflict_with_unknown(&self, task: &Task) -> Option<Conflict> {
+        let has_volumes = written(task).next().is_some();
+        let blocks = |id: &&TaskId| {
+            self.machines.get(id).is_some_and(|machine| {
+                machine.presence() == Presence::Stopping && (has_volumes || !machine.survived_kill)
+            })
+        };
+        let (with, what) = match self.found.first() {
+            Some(id) => (*id, "to be identified by a manager"),
+            None => (*self.remains.iter().find(blocks)?, "to stop"),
+        };
+        let reason = format!("waiting for task {with}, which was found on this node, {what}");
+        Some(Conflict { with, reason })
+    }
+
+    /// Advances the tasks that wait for this one.
+    fn wake(&mut self, id: TaskId) {
+        let waiting = self.waiting.remove(&Some(id));
+        self.touched.extend(waiting.into_iter().flatten());
+    }
+
+    fn wake_all(&mut self) {
+        let waiting = std::mem::take(&mut self.waiting);
+        self.touched.extend(waiting.into_values().flatten());
     }
 
     /// A status changed: keep it, and tell the managers if the task is still theirs.

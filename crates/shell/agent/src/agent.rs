@@ -15,7 +15,8 @@ use worker::Worker;
 
 use crate::clock::Clock;
 use crate::commands::CommandRunner;
-use crate::database::{Database, DatabaseError};
+use crate::database::{Database, DatabaseError, Writer};
+use crate::departure::Departure;
 use crate::limits::{OWNER_QUEUE_MAX, TAKE_DOWN_TIMEOUT};
 use crate::owner::{Message, Owner};
 use crate::peers::{Peer, Peers};
@@ -57,6 +58,7 @@ pub struct Agent {
     facts: watch::Receiver<Option<SessionFacts>>,
     state: watch::Receiver<AgentState>,
     reconnect: Arc<Notify>,
+    departure: Departure,
     owner: mpsc::Sender<Message>,
     stop: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
@@ -85,14 +87,7 @@ impl Agent {
     /// # Errors
     /// [`StartError`].
     pub fn start(config: Config) -> Result<Self, StartError> {
-        let (worker, writer) = match config.database {
-            None => (Worker::default(), None),
-            Some(db) => {
-                let database = Database::open(db)?;
-                let worker = Worker::new(database.load()?);
-                (worker, Some(database.writer()))
-            }
-        };
+        let (worker, writer) = restore(config.database)?;
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(StartError::Entropy)?;
         let (owner, inbox) = mpsc::channel(OWNER_QUEUE_MAX);
@@ -115,6 +110,11 @@ impl Agent {
             tasks_changed: changed,
             stop: stop.clone(),
         };
+        let departure = Departure {
+            connect: config.connect.clone(),
+            facts: facts.clone(),
+            begun: CancellationToken::new(),
+        };
         let sessions = Sessions {
             node: config.node,
             executor: config.executor.clone(),
@@ -130,12 +130,14 @@ impl Agent {
             reconnect: reconnect.clone(),
             stop: stop.clone(),
         };
-        let tasks = vec![tokio::spawn(owned.run()), tokio::spawn(sessions.run())];
+        let sessions = until_departure(sessions, departure.begun.clone());
+        let tasks = vec![tokio::spawn(owned.run()), tokio::spawn(sessions)];
         Ok(Self {
             executor: config.executor,
             facts,
             state,
             reconnect,
+            departure,
             owner,
             stop,
             tasks,
@@ -155,6 +157,11 @@ impl Agent {
     /// The way to ask for the processes of its tasks.
     pub fn processes(&self) -> Processes {
         Processes(self.owner.downgrade())
+    }
+
+    /// The way to announce that the machine shuts down.
+    pub fn departure(&self) -> Departure {
+        self.departure.clone()
     }
 
     /// Ends the present session, if there is one, and opens another: with a new certificate, or
@@ -201,6 +208,26 @@ impl Agent {
                 tracing::error!(error, "a part of the agent failed by a bug");
             }
         }
+    }
+}
+
+/// A worker with the tasks that the database kept, and where its writes go.
+fn restore(db: Option<LocalDb>) -> Result<(Worker, Option<Writer>), DatabaseError> {
+    let Some(db) = db else {
+        return Ok((Worker::default(), None));
+    };
+    let database = Database::open(db)?;
+    let worker = Worker::new(database.load()?);
+    Ok((worker, Some(database.writer())))
+}
+
+/// Keeps sessions until a departure begins. They are suspended then and not dropped, because the
+/// node would take the end of their channels for a failure of the agent.
+async fn until_departure(sessions: Sessions, begun: CancellationToken) {
+    let stop = sessions.stop.clone();
+    let mut run = Box::pin(sessions.run());
+    if begun.run_until_cancelled(&mut run).await.is_none() {
+        stop.cancelled().await;
     }
 }
 

@@ -7,8 +7,32 @@ use std::time::Duration;
 use executor::{ExecError, Executor, Exit, ExitCause, NodeFacts, TaskObjects, TaskRun};
 use futures_util::FutureExt;
 use tokio::sync::watch;
-use types::{Config, ConfigId, Secret, SecretId, TaskId, TaskReason};
+use types::task::RestartCondition;
+use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 use worker::{Command, CommandOutcome, Ended, Failure, Run, Started};
+
+/// What a command needs to know of its task's spec.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Terms {
+    /// How long it may take to stop.
+    grace: Option<Duration>,
+    /// Whether to report its end without waiting for an absent engine to tell the exit code.
+    ends_early: bool,
+}
+
+impl Terms {
+    pub(crate) fn of(task: &Task) -> Self {
+        let has_ports = task.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
+        let gets_requests = has_ports || !task.networks.is_empty();
+        // A task that ends early is replaced, so it must not be one that is to run only once.
+        let restart = task.spec().restart.as_ref().map(|policy| policy.condition);
+        let runs_once = task.job_iteration.is_some() || restart == Some(RestartCondition::None);
+        Self {
+            grace: Some(task.spec().stop_grace_period()),
+            ends_early: gets_requests && !runs_once && !task.is_unmanaged(),
+        }
+    }
+}
 
 /// What all commands of an agent need.
 #[derive(Clone)]
@@ -24,28 +48,28 @@ impl CommandRunner {
         &mut self,
         task: TaskId,
         command: Command,
-        grace: Option<Duration>,
+        terms: Terms,
     ) -> CommandOutcome {
-        let work = AssertUnwindSafe(self.call(task, command, grace)).catch_unwind();
+        let work = AssertUnwindSafe(self.call(task, command, terms)).catch_unwind();
         work.await.unwrap_or_else(|_| {
             let text = format!("executor {} failed by a bug", self.executor.name());
             CommandOutcome::Failed(Failure::Retry(text))
         })
     }
 
-    async fn call(
-        &mut self,
-        task: TaskId,
-        command: Command,
-        grace: Option<Duration>,
-    ) -> CommandOutcome {
+    async fn call(&mut self, task: TaskId, command: Command, terms: Terms) -> CommandOutcome {
         let result = match command {
             Command::Prepare(run) => self.prepare(run).await,
             Command::Start(run) => self.start(run).await,
+            Command::Wait if terms.ends_early => tokio::select! {
+                biased;
+                exit = self.executor.wait(task) => exit.map(ended),
+                exit = self.executor.vanished(task) => Ok(ended(exit)),
+            },
             Command::Wait => self.executor.wait(task).await.map(ended),
             Command::Stop => self
                 .executor
-                .stop_within(task, grace)
+                .stop_within(task, terms.grace)
                 .await
                 .map(|()| CommandOutcome::Stopped),
             Command::Kill => self
@@ -127,5 +151,37 @@ fn failed(error: ExecError) -> CommandOutcome {
         ExecError::Rejected(text) => CommandOutcome::Failed(Failure::Fatal(text)),
         ExecError::Retry(text) => CommandOutcome::Failed(Failure::Retry(text)),
         ExecError::NotFound(_) => CommandOutcome::Failed(Failure::Missing(error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::service::{Endpoint, PortConfig};
+    use types::task::RestartPolicy;
+
+    use super::*;
+
+    #[test]
+    fn only_a_task_that_gets_requests_and_may_run_again_ends_without_its_exit_code() {
+        let task = |condition| {
+            let mut task = executor::testing::task_of("web", |spec| {
+                spec.task.restart = Some(RestartPolicy {
+                    condition,
+                    ..RestartPolicy::default()
+                });
+            });
+            task.endpoint = Some(Arc::new(Endpoint {
+                ports: vec![PortConfig::default()],
+                ..Endpoint::default()
+            }));
+            task
+        };
+        assert!(Terms::of(&task(RestartCondition::Any)).ends_early);
+        assert!(Terms::of(&task(RestartCondition::OnFailure)).ends_early);
+        assert!(!Terms::of(&task(RestartCondition::None)).ends_early);
+        let mut job = task(RestartCondition::OnFailure);
+        job.job_iteration = Some(1);
+        assert!(!Terms::of(&job).ends_early);
+        assert!(!Terms::of(&executor::testing::task("cron", |_| {})).ends_early);
     }
 }

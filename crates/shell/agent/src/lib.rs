@@ -16,6 +16,7 @@ mod clock;
 mod commands;
 mod convert;
 mod database;
+mod departure;
 mod exec;
 mod fleet;
 mod known;
@@ -29,6 +30,7 @@ mod sessions;
 
 pub use agent::{Agent, Config, Processes, StartError};
 pub use database::DatabaseError;
+pub use departure::Departure;
 pub use fleet::Fleet;
 pub use peers::Peer;
 pub use session::SessionError;

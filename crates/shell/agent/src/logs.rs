@@ -412,8 +412,14 @@ mod tests {
     }
 
     impl Executor for Tape {
+        executor::without_engine!();
+
         fn name(&self) -> &'static str {
             "tape"
+        }
+
+        fn is_local(&self) -> bool {
+            false
         }
 
         fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
@@ -440,11 +446,27 @@ mod tests {
             Box::pin(pending())
         }
 
+        fn stop_within(
+            &self,
+            task: TaskId,
+            _: Option<std::time::Duration>,
+        ) -> BoxFuture<'_, Result<(), ExecError>> {
+            self.stop(task)
+        }
+
         fn kill(&self, _: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
             Box::pin(pending())
         }
 
         fn remove(&self, _: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+            Box::pin(pending())
+        }
+
+        fn command(
+            &self,
+            _: TaskId,
+            _: executor::Command,
+        ) -> BoxFuture<'_, Result<executor::RunningCommand, ExecError>> {
             Box::pin(pending())
         }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use executor::NodeFacts;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep_until;
@@ -11,7 +12,7 @@ use types::{Task, TaskId, TaskState, TaskStatus};
 use worker::{Assignments, Attempt, Command, CommandOutcome, Effect, Input, Worker};
 
 use crate::clock::Clock;
-use crate::commands::CommandRunner;
+use crate::commands::{CommandRunner, Terms};
 use crate::database::Writer;
 use crate::limits::OUTCOME_QUEUE_MAX;
 
@@ -187,6 +188,19 @@ impl Running {
     }
 
     fn input(&mut self, input: Input) {
+        let facts = &mut self.owner.runner.facts;
+        let has_changed = facts.has_changed().unwrap_or_default();
+        let facts = has_changed.then(|| facts.borrow_and_update().clone());
+        if let Some(NodeFacts {
+            hostname, platform, ..
+        }) = facts.flatten()
+        {
+            self.feed(Input::Described { hostname, platform });
+        }
+        self.feed(input);
+    }
+
+    fn feed(&mut self, input: Input) {
         let now = self.owner.clock.now();
         let mut writes = Vec::new();
         for effect in self.owner.worker.handle(input, now) {
@@ -225,12 +239,13 @@ impl Running {
         }
         let mut runner = self.owner.runner.clone();
         let outcomes = self.outcomes.clone();
-        let grace = self.owner.worker.stop_grace_period(task);
+        let order = self.owner.worker.order(task);
+        let terms = order.map(Terms::of).unwrap_or_default();
         let work = async move {
             if let Some(older) = older {
                 let _abandoned = older.await;
             }
-            let outcome = runner.execute(task, command, grace).await;
+            let outcome = runner.execute(task, command, terms).await;
             // The owner is gone only when the agent stops.
             let _gone = outcomes.send((task, attempt, outcome)).await;
         };

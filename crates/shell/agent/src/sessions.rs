@@ -33,14 +33,10 @@ pub trait Connect: Send + Sync + 'static {
 
     /// A channel to this node's own manager, while it has one: the shortest way, and one that
     /// works before the manager is known elsewhere. Each has a connection of its own.
-    fn local(&self) -> Option<Channel> {
-        None
-    }
+    fn local(&self) -> Option<Channel>;
 
     /// What tells this machine from one that runs on a copy of its identity.
-    fn machine(&self) -> Option<u64> {
-        None
-    }
+    fn machine(&self) -> Option<u64>;
 }
 
 /// What a manager says of this node and the cluster. Always complete; the latest replaces all

@@ -321,6 +321,10 @@ impl Connect for WithOwnManager {
     fn local(&self) -> Option<Channel> {
         Some(self.own.clone())
     }
+
+    fn machine(&self) -> Option<u64> {
+        None
+    }
 }
 
 #[tokio::test]
@@ -437,8 +441,14 @@ impl Flaky {
 }
 
 impl Executor for Flaky {
+    executor::without_engine!();
+
     fn name(&self) -> &'static str {
         "flaky"
+    }
+
+    fn is_local(&self) -> bool {
+        false
     }
 
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
@@ -465,12 +475,28 @@ impl Executor for Flaky {
         self.answer(self.inner.stop(task))
     }
 
+    fn stop_within(
+        &self,
+        task: TaskId,
+        _: Option<std::time::Duration>,
+    ) -> BoxFuture<'_, Result<(), ExecError>> {
+        self.stop(task)
+    }
+
     fn kill(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
         self.answer(self.inner.kill(task))
     }
 
     fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
         self.answer(self.inner.remove(task))
+    }
+
+    fn command(
+        &self,
+        task: TaskId,
+        command: executor::Command,
+    ) -> BoxFuture<'_, Result<executor::RunningCommand, ExecError>> {
+        self.answer(self.inner.command(task, command))
     }
 
     fn logs(
@@ -518,6 +544,14 @@ struct Nobody;
 impl Connect for Nobody {
     fn connect<'a>(&'a self, _: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
         Box::pin(async { Err("nobody is there".into()) })
+    }
+
+    fn local(&self) -> Option<Channel> {
+        None
+    }
+
+    fn machine(&self) -> Option<u64> {
+        None
     }
 }
 

@@ -30,7 +30,11 @@ pub(crate) fn addresses() -> Result<Vec<Ipv4Addr>, CommandError> {
 pub(crate) fn mtu_at(address: Ipv4Addr) -> Option<u16> {
     let address = address.to_string();
     let shown = Tool::Ip.run(&["-o", "addr", "show", "to", &address]).ok()?;
-    let device = shown.split_whitespace().nth(1)?;
+    mtu_of(shown.split_whitespace().nth(1)?)
+}
+
+/// The MTU of a link.
+pub(crate) fn mtu_of(device: &str) -> Option<u16> {
     let link = Tool::Ip.run(&["-o", "link", "show", "dev", device]).ok()?;
     word_after(&link, "mtu")?.parse().ok()
 }

@@ -29,12 +29,19 @@ const SOMEWHERE_ELSE: &str = "192.0.2.1";
 /// What a tunnel adds to a packet.
 const VXLAN_BYTES: u16 = 50;
 
+/// The loose mode of reverse-path filtering.
+const LOOSE: &str = "2";
+
 /// What the kernel holds of the mesh.
 #[derive(Debug, Default)]
 pub(crate) struct Gateway {
     /// Nothing is left of the mesh.
     is_clean: bool,
     own: Option<Device>,
+    /// The address that the tunnels start from.
+    host: Option<Ipv4Addr>,
+    /// The device was set up since [`Self::take_opened`] was last called.
+    was_opened: bool,
     tunnels: Tunnels,
     rules: String,
     /// Where UDP flows may lead; `None` if they were not looked at yet.
@@ -84,11 +91,13 @@ impl Gateway {
         if self.own != Some(own) {
             open(own, gate.host, wanted.clone()).await?;
             self.own = Some(own);
+            self.was_opened = true;
             self.tunnels.clear();
             self.rules.clear();
             self.udp = None;
             self.is_clean = false;
         }
+        self.host = gate.host;
         dig(own.address, &self.tunnels, &wanted).await?;
         self.tunnels = wanted;
         self.find(told, running).await;
@@ -131,16 +140,22 @@ impl Gateway {
         }
     }
 
-    /// Finds out whether others have removed what the kernel was told; if so, the next
-    /// [`follow`](Self::follow) tells it again.
+    /// Whether the device was set up since the last call.
+    pub(crate) fn take_opened(&mut self) -> bool {
+        std::mem::take(&mut self.was_opened)
+    }
+
+    /// Corrects the settings of the device, and finds out whether others have removed what the
+    /// kernel was told; if so, the next [`follow`](Self::follow) tells it again.
     pub(crate) async fn look(&mut self) {
         let Some(own) = self.own else { return };
-        let tunnels = self.tunnels.len();
+        let (tunnels, host) = (self.tunnels.len(), self.host);
         let look = move || {
             let ways_back = Tool::Ip.run(&["-4", "rule", "show"])?;
             let ours = format!("{RULE_PRIORITY}:");
             let ways_back = ways_back.lines().filter(|line| line.starts_with(&ours));
             Ok(own.is_there()
+                && own.tune(host).is_ok()
                 && ways_back.count() >= tunnels * BRIDGES.len()
                 && Tool::Nft
                     .run(&["list", "table", "ip", "swarmd_mesh"])
@@ -215,6 +230,23 @@ impl Device {
             && link.is_ok_and(|text| text.contains(&vni) && text.contains(&port))
     }
 
+    /// Corrects the settings that other programs of the machine change, or that follow its link.
+    fn tune(&self, host: Option<Ipv4Addr>) -> Result<(), CommandError> {
+        // Not every link passes fragments.
+        if let Some(link) = host.and_then(host::mtu_at) {
+            let mtu = self.mtu.min(link.saturating_sub(VXLAN_BYTES));
+            if host::mtu_of(TUNNEL) != Some(mtu) {
+                Tool::Ip.script(&format!("link set {TUNNEL} mtu {mtu}\n"))?;
+            }
+        }
+        // Clients are somewhere else than the way to them seems to say.
+        let setting = format!("ipv4/conf/{TUNNEL}/rp_filter");
+        match std::fs::read_to_string(format!("/proc/sys/net/{setting}")) {
+            Ok(value) if value.trim() == LOOSE => Ok(()),
+            _ => set(&setting, LOOSE),
+        }
+    }
+
     fn make(&self) -> Result<(), CommandError> {
         Tool::Ip.try_script(&format!("link del {TUNNEL}\n"));
         let Self {
@@ -240,13 +272,7 @@ async fn open(own: Device, host: Option<Ipv4Addr>, wanted: Tunnels) -> Result<()
         if !own.is_there() {
             own.make()?;
         }
-        // Not every link passes fragments.
-        if let Some(link) = host.and_then(host::mtu_at) {
-            let mtu = own.mtu.min(link.saturating_sub(VXLAN_BYTES));
-            Tool::Ip.script(&format!("link set {TUNNEL} mtu {mtu}\n"))?;
-        }
-        // Clients are somewhere else than the way to them seems to say.
-        set(&format!("ipv4/conf/{TUNNEL}/rp_filter"), "2")?;
+        own.tune(host)?;
         if !is_let_through()? {
             let_through("-I")?;
         }

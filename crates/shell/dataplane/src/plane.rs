@@ -30,6 +30,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// network managers remove what is not theirs.
 const LOOK_PERIOD: Duration = Duration::from_secs(30);
 
+/// The first look after the mesh's device was made: udev applies the machine's `sysctl.d` to each
+/// new device, a moment after it appears.
+const FIRST_LOOK_DELAY: Duration = Duration::from_secs(2);
+
 /// Pause between two rounds of probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(3);
 
@@ -308,7 +312,7 @@ async fn keep(
     let mut open: BTreeMap<NetworkId, Open> = BTreeMap::new();
     let mut gateway = Gateway::default();
     let mut is_clean = false;
-    let mut looks = interval(LOOK_PERIOD);
+    let (mut looks, mut has_looked) = (interval(LOOK_PERIOD), false);
     loop {
         let attached = told.borrow_and_update().clone();
         let mut is_done = true;
@@ -328,15 +332,21 @@ async fn keep(
             });
             let error = gateway.follow(mesh, &running).await.err();
             is_done &= error.is_none();
+            // A device that is set up again after a look must not cause a look every two seconds.
+            if gateway.take_opened() && !has_looked {
+                looks.reset_after(FIRST_LOOK_DELAY);
+            }
             let text = error.map(|error| format!("published ports are not up to date: {error}"));
             troubles.set(Topic::Mesh, text);
         }
+        has_looked = false;
         let changed = tokio::select! {
             () = stop.cancelled() => false,
             changed = told.changed() => changed.is_ok(),
             changed = runs.changed() => changed.is_ok(),
             () = sleep(RETRY_PAUSE), if !is_done || !is_clean => true,
             _ = looks.tick() => {
+                has_looked = true;
                 gateway.look().await;
                 look_at_machine(&told, troubles.clone()).await;
                 true

@@ -21,6 +21,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -95,6 +96,10 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
 const PREDECESSOR_LOOK_PERIOD: Duration = Duration::from_millis(20);
 
+/// How the answer of the placeholder begins, and how long it may take on a machine that boots.
+const PLACEHOLDER_STATUS: &[u8; 12] = b"HTTP/1.1 503";
+const PLACEHOLDER_WAIT_MAX: Duration = Duration::from_secs(20);
+
 /// Why the engine cannot be offered the driver.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
@@ -134,11 +139,28 @@ async fn is_taken(path: &Path) -> bool {
             Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
         };
         let server = stream.peer_cred().ok().and_then(|peer| peer.pid());
-        if server != i32::try_from(std::process::id()).ok() || Instant::now() >= deadline {
+        if server != i32::try_from(std::process::id()).ok() {
+            return !is_placeholder(stream).await;
+        }
+        if Instant::now() >= deadline {
             return true;
         }
         tokio::time::sleep(PREDECESSOR_LOOK_PERIOD).await;
     }
+}
+
+/// Whether the server is `packaging/swarmd-driver.socket`, which refuses every call until the
+/// daemon has started. A driver never answers with that status.
+async fn is_placeholder(mut stream: UnixStream) -> bool {
+    let mut status = [0; PLACEHOLDER_STATUS.len()];
+    let ask = async {
+        stream
+            .write_all(b"POST /Plugin.Activate HTTP/1.1\r\nHost: plugin\r\n\r\n")
+            .await?;
+        stream.read_exact(&mut status).await
+    };
+    let answered = tokio::time::timeout(PLACEHOLDER_WAIT_MAX, ask).await;
+    matches!(answered, Ok(Ok(_))) && status == *PLACEHOLDER_STATUS
 }
 
 /// Takes the socket at which the engine looks for the driver.

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
-use bollard::models::OciPlatform;
+use bollard::models::{CreateImageInfo, OciPlatform};
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use executor::{ExecError, ResolvedImage};
 use futures_util::StreamExt;
+use tokio::time::timeout_at;
 use types::ContainerSpec;
 use types::container::PullOptions;
 use types::node::Platform;
@@ -20,6 +21,22 @@ use crate::engine::{Engine, is_not_found, words};
 /// How long a registry is waited for by somebody who is about to create a service, and can do
 /// without.
 const RESOLVE_MAX: Duration = Duration::from_secs(8);
+
+/// How long a pull may make no progress before it is canceled.
+const STALL_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// How engines quote a registry that answered with 429 or a status from 500 on.
+const REGISTRY_BUSY: [&str; 9] = [
+    "toomanyrequests",
+    "HTTP 429",
+    "Too Many Requests",
+    "HTTP status: 5",
+    "HTTP 5",
+    "Internal Server Error",
+    "Bad Gateway",
+    "Service Unavailable",
+    "Gateway Time",
+];
 
 /// When images are pulled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -191,19 +208,65 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
             .docker()
             .create_image(Some(options), None, credentials),
     );
-    while let Some(step) = progress.next().await {
+    let mut layers = Layers::default();
+    let mut deadline = tokio::time::Instant::now() + STALL_TIME_MAX;
+    loop {
+        let step = match timeout_at(deadline, progress.next()).await {
+            Ok(Some(step)) => step,
+            Ok(None) => return Ok(()),
+            // A slow disk is silent for long, and a new pull would not be faster.
+            Err(_) if layers.is_extracting() => {
+                deadline += STALL_TIME_MAX;
+                continue;
+            }
+            Err(_) => return Err(stalled(&spec.image)),
+        };
         let step = step.map_err(|error| match engine.failed("pulling the image", &error) {
-            ExecError::Rejected(_) => ExecError::rejected(words(&error)),
+            ExecError::Rejected(_) => refused(&spec.image, words(&error)),
             broke_off => broke_off,
         })?;
         if let Some(detail) = step.error_detail {
             let why = detail.message;
-            return Err(ExecError::rejected(
-                why.unwrap_or_else(|| "the registry gave no reason".to_owned()),
-            ));
+            let why = why.unwrap_or_else(|| "the registry gave no reason".to_owned());
+            return Err(refused(&spec.image, why));
+        }
+        if layers.advance(step) {
+            deadline = tokio::time::Instant::now() + STALL_TIME_MAX;
         }
     }
-    Ok(())
+}
+
+/// The last status and byte count of each layer of a pull.
+#[derive(Debug, Default)]
+struct Layers(HashMap<Option<String>, (Option<String>, Option<i64>)>);
+
+impl Layers {
+    /// Returns whether the step is progress: newer engines repeat their last report.
+    fn advance(&mut self, step: CreateImageInfo) -> bool {
+        let bytes = step.progress_detail.and_then(|detail| detail.current);
+        let now = (step.status, bytes);
+        self.0.insert(step.id, now.clone()) != Some(now)
+    }
+
+    fn is_extracting(&self) -> bool {
+        let mut statuses = self.0.values().map(|(status, _)| status.as_deref());
+        statuses.any(|status| status == Some("Extracting"))
+    }
+}
+
+fn stalled(image: &str) -> ExecError {
+    let secs = STALL_TIME_MAX.as_secs();
+    ExecError::retry(format!(
+        "the pull of image {image:?} made no progress for {secs} s; retrying"
+    ))
+}
+
+/// The engine reports the status of a registry only as text.
+fn refused(image: &str, why: String) -> ExecError {
+    match REGISTRY_BUSY.iter().any(|words| why.contains(words)) {
+        true => ExecError::retry(format!("cannot pull image {image:?}; retrying: {why}")),
+        false => ExecError::rejected(why),
+    }
 }
 
 /// Name and tag or digest of a reference; without either the tag is `latest`, as an empty one
@@ -301,6 +364,23 @@ mod tests {
         ] {
             assert_eq!(split_reference(image), parts, "{image}");
         }
+    }
+
+    #[test]
+    fn a_repeated_report_of_a_layer_is_no_progress() {
+        let step = |id: &str, status: &str, current: i64| {
+            let step = serde_json::json!({
+                "id": id, "status": status, "progressDetail": { "current": current },
+            });
+            serde_json::from_value(step).unwrap()
+        };
+        let mut layers = Layers::default();
+        assert!(layers.advance(step("a", "Downloading", 20)));
+        assert!(layers.advance(step("b", "Downloading", 20)));
+        assert!(!layers.advance(step("a", "Downloading", 20)));
+        assert!(layers.advance(step("a", "Downloading", 21)) && !layers.is_extracting());
+        assert!(layers.advance(step("a", "Extracting", 21)) && layers.is_extracting());
+        assert!(layers.advance(step("a", "Pull complete", 0)) && !layers.is_extracting());
     }
 
     fn login(registry_auth: &str) -> PullOptions {

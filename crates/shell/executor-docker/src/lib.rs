@@ -19,6 +19,7 @@ mod engine;
 mod files;
 mod held;
 mod image;
+mod info;
 mod inspect;
 mod lifecycle;
 mod logs;
@@ -31,6 +32,7 @@ mod spec;
 mod standalone;
 mod tasks;
 mod time;
+mod volumes;
 mod watch;
 
 use std::path::PathBuf;
@@ -41,7 +43,8 @@ use executor::{
     Attacher, BoxFuture, Command, EngineProxy, EngineRequest, ExecError, Executor, Exit, Found,
     LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
 };
-use futures_util::future::join;
+use futures_util::FutureExt;
+use futures_util::future::{join, try_join};
 use overlay::Attached;
 use tokio_util::task::AbortOnDropHandle;
 use types::container::PullOptions;
@@ -142,9 +145,9 @@ impl Executor for DockerExecutor {
 
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
         Box::pin(async move {
-            let info = self.lifecycle.info().await?;
             let images = self.held.names(&self.engine);
-            let (images, drivers) = join(images, self.plugins.drivers(&self.engine)).await;
+            let lists = join(images, self.plugins.drivers(&self.engine)).map(Ok);
+            let (info, (images, drivers)) = try_join(self.lifecycle.info(), lists).await?;
             let is_rootless = describe::is_rootless(&info);
             let mut description = describe::description(info, images, drivers);
             self.networks.describe(&mut description.engine, is_rootless);
@@ -178,6 +181,10 @@ impl Executor for DockerExecutor {
                 ended => ended,
             }
         })
+    }
+
+    fn vanished(&self, task: TaskId) -> BoxFuture<'_, Exit> {
+        Box::pin(self.lifecycle.vanished(task))
     }
 
     fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {

@@ -1,6 +1,7 @@
 //! The life of a task's container: created, started, watched, stopped, removed.
 
 mod ends;
+mod vanish;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -25,6 +26,7 @@ use futures_util::{StreamExt, stream};
 use nix::unistd::geteuid;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
+use types::container::Mount;
 use types::naming::task_name;
 use types::task::ContainerStatus;
 use types::{NodeId, TaskId, defaults};
@@ -33,11 +35,12 @@ use crate::attach::{self, Proxy};
 use crate::engine::{Engine, is_conflict, is_not_found, words};
 use crate::files::FileStore;
 use crate::image::{self, Images, PullPolicy};
+use crate::info::Info;
 use crate::inspect::{Phase, task_of};
 use crate::networks::Networks;
 use crate::places::Places;
 use crate::tasks::{Entry, Seen, TaskTable};
-use crate::{command, describe, logs, spec};
+use crate::{command, describe, logs, spec, volumes};
 
 /// Containers inspected at a time when the agent starts.
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
@@ -75,6 +78,7 @@ pub(crate) struct Lifecycle {
     engine: Engine,
     tasks: Arc<TaskTable>,
     images: Images,
+    info: Info,
     pull: PullPolicy,
     files: FileStore,
     places: Places,
@@ -104,6 +108,7 @@ impl Lifecycle {
             engine,
             tasks: Arc::default(),
             images: Images::default(),
+            info: Info::default(),
             pull,
             files: FileStore::new(files_dir),
             places: Places::default(),
@@ -119,8 +124,7 @@ impl Lifecycle {
     }
 
     pub(crate) async fn info(&self) -> Result<SystemInfo, ExecError> {
-        let info = self.engine.docker().info().await;
-        let info = info.map_err(|error| self.engine.unclear("cannot describe the node", &error))?;
+        let info = Arc::unwrap_or_clone(self.info.get(&self.engine).await?);
         let has_selinux = describe::has_selinux(&info);
         self.has_selinux.store(has_selinux, Ordering::Relaxed);
         self.nano_cpus
@@ -178,7 +182,7 @@ impl Lifecycle {
             .images
             .refresh(&self.engine, &expanded, self.pull)
             .await;
-        match self.create(run, body.clone()).await? {
+        match Box::pin(self.create(run, &expanded.mounts, body.clone())).await? {
             Created::Yes => return Ok(()),
             Created::ImageMissing(engine_words) => {
                 if let Some(error) = pull_error {
@@ -188,7 +192,7 @@ impl Lifecycle {
             }
         }
         self.images.fetch(&self.engine, &expanded).await?;
-        match self.create(run, body).await? {
+        match Box::pin(self.create(run, &expanded.mounts, body)).await? {
             Created::Yes => Ok(()),
             Created::ImageMissing(error) => Err(image::not_here(&expanded.image, &error)),
         }
@@ -214,8 +218,11 @@ impl Lifecycle {
     async fn create(
         self: &Arc<Self>,
         run: &TaskRun,
+        mounts: &[Mount],
         body: ContainerCreateBody,
     ) -> Result<Created, ExecError> {
+        // Before each attempt: a volume can be removed during a pull.
+        volumes::check(&self.engine, mounts).await?;
         let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
         let entry = self.tasks.entry(run.id());
         let turn = entry.turn().await;
@@ -294,6 +301,7 @@ impl Lifecycle {
                 .ok_or(ExecError::NotFound(run.id()))?;
             match phase {
                 Phase::Running(started) => {
+                    self.note_process(&entry, &started.container);
                     let process = (started.container.pid, Stage::Listening);
                     self.networks.runs(run.id(), Some(process));
                     return Ok(started);
@@ -412,6 +420,7 @@ impl Lifecycle {
                     absent_since = None;
                     entry.seen().is_watched = true;
                     last_seen = container_of(phase).or(last_seen);
+                    last_seen.iter().for_each(|c| self.note_process(&entry, c));
                     let pid = last_seen.as_ref().map(|container| container.pid);
                     self.networks.runs(task, pid.zip(Some(Stage::Listening)));
                 }

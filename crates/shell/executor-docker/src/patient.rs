@@ -1,6 +1,7 @@
 //! An engine that need not answer yet: for a node that went on with Docker and comes up before it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use executor::{
     Attacher, BoxFuture, Command, EngineProxy, EngineRequest, ExecError, Executor, Exit, Found,
@@ -13,6 +14,9 @@ use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
 use crate::{DockerConfig, DockerExecutor, networks};
+
+/// Pause between connection attempts of a call that cannot fail.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Connects with the first call that finds the engine answering; until then every call may be
 /// repeated, and says why.
@@ -46,6 +50,10 @@ impl Executor for PatientDocker {
         "docker"
     }
 
+    fn is_local(&self) -> bool {
+        self.config.address.is_local()
+    }
+
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
         Box::pin(async { self.get().await?.describe().await })
     }
@@ -66,6 +74,17 @@ impl Executor for PatientDocker {
         Box::pin(async move { self.get().await?.wait(task).await })
     }
 
+    fn vanished(&self, task: TaskId) -> BoxFuture<'_, Exit> {
+        Box::pin(async move {
+            loop {
+                match self.get().await {
+                    Ok(docker) => return docker.vanished(task).await,
+                    Err(_) => tokio::time::sleep(RECONNECT_PAUSE).await,
+                }
+            }
+        })
+    }
+
     fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
         Box::pin(async move { self.get().await?.stop(task).await })
     }
@@ -73,7 +92,7 @@ impl Executor for PatientDocker {
     fn stop_within(
         &self,
         task: TaskId,
-        grace: Option<std::time::Duration>,
+        grace: Option<Duration>,
     ) -> BoxFuture<'_, Result<(), ExecError>> {
         Box::pin(async move { self.get().await?.stop_within(task, grace).await })
     }
@@ -163,6 +182,7 @@ mod tests {
             address: address.parse().unwrap(),
             ..DockerConfig::default()
         });
+        assert!(docker.is_local());
         let error = docker.describe().await.unwrap_err();
         assert!(error.is_temporary(), "{error}");
         let text = error.to_string();

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
+use types::task::ContainerStatus;
 use types::{TaskId, Timestamp};
 
 /// The tasks this executor was asked about.
@@ -29,6 +30,8 @@ pub(crate) struct Seen {
     pub(crate) stopped_at: Option<Timestamp>,
     /// It is stopped for its health check, which said this.
     pub(crate) unhealthy: Option<String>,
+    /// Its main process, if that was seen on this machine.
+    pub(crate) process: Option<ContainerStatus>,
     /// Its task has ended.
     pub(crate) is_over: bool,
 }

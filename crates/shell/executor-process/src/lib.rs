@@ -77,6 +77,8 @@ impl ProcessExecutor {
 }
 
 impl Executor for ProcessExecutor {
+    executor::without_engine!();
+
     fn name(&self) -> &'static str {
         "process"
     }
@@ -125,6 +127,15 @@ impl Executor for ProcessExecutor {
 
     fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
         Box::pin(self.lifecycle.remove(task))
+    }
+
+    fn command(
+        &self,
+        _: TaskId,
+        _: executor::Command,
+    ) -> BoxFuture<'_, Result<executor::RunningCommand, ExecError>> {
+        let why = "the process executor runs no commands in tasks";
+        Box::pin(std::future::ready(Err(ExecError::rejected(why))))
     }
 
     fn logs(

@@ -90,8 +90,14 @@ impl SimExecutor {
 }
 
 impl Executor for SimExecutor {
+    executor::without_engine!();
+
     fn name(&self) -> &'static str {
         "sim"
+    }
+
+    fn is_local(&self) -> bool {
+        false
     }
 
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
@@ -131,6 +137,14 @@ impl Executor for SimExecutor {
             self.engine.stop(task).await;
             Ok(())
         })
+    }
+
+    fn stop_within(
+        &self,
+        task: TaskId,
+        _: Option<std::time::Duration>,
+    ) -> BoxFuture<'_, Result<(), ExecError>> {
+        self.stop(task)
     }
 
     fn kill(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {

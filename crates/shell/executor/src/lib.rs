@@ -19,6 +19,8 @@
 mod attach;
 mod command;
 pub mod conformance;
+#[doc(hidden)]
+pub mod engineless;
 mod error;
 mod expand;
 mod labels;
@@ -63,14 +65,15 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 ///
 /// The usual order for a task is `prepare`, `start`, `wait`, then `remove`; `stop` and `kill` may
 /// come at any time, also before `prepare`.
+///
+/// No method has a default, so a wrapper that forgets one does not compile. An executor that has
+/// no Docker Engine uses [`without_engine!`].
 pub trait Executor: Send + Sync + 'static {
     /// Short name for logs, for example `docker`.
     fn name(&self) -> &'static str;
 
     /// Whether the process ids of its tasks are those of processes of this machine.
-    fn is_local(&self) -> bool {
-        false
-    }
+    fn is_local(&self) -> bool;
 
     /// What this node is and has.
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>>;
@@ -111,6 +114,11 @@ pub trait Executor: Send + Sync + 'static {
     /// not die.
     fn wait(&self, task: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>>;
 
+    /// Completes when the process of a task that was seen running is gone while its
+    /// engine does not answer. The exit code is not known then. While the engine answers, this
+    /// never completes, and `wait` tells how the task ended.
+    fn vanished(&self, task: TaskId) -> BoxFuture<'_, Exit>;
+
     /// Asks the task to end with its stop signal, waits its grace period, then kills it. Returns
     /// when it has ended. A task that is not there has ended.
     ///
@@ -128,10 +136,8 @@ pub trait Executor: Send + Sync + 'static {
     fn stop_within(
         &self,
         task: TaskId,
-        _grace: Option<std::time::Duration>,
-    ) -> BoxFuture<'_, Result<(), ExecError>> {
-        self.stop(task)
-    }
+        grace: Option<std::time::Duration>,
+    ) -> BoxFuture<'_, Result<(), ExecError>>;
 
     /// Ends the task at once. Returns when it has ended. A task that is not there has ended.
     ///
@@ -168,12 +174,9 @@ pub trait Executor: Send + Sync + 'static {
     /// run, or nothing can be run in tasks here.
     fn command(
         &self,
-        _task: TaskId,
-        _command: Command,
-    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
-        let why = format!("the {} executor runs no commands in tasks", self.name());
-        Box::pin(std::future::ready(Err(ExecError::Rejected(why))))
-    }
+        task: TaskId,
+        command: Command,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
 
     /// Passes a request to the engine that has a task's container; without a task, to the node's
     /// engine. The input up to its end is the body; after an answer of 101 what follows, up to a
@@ -186,12 +189,9 @@ pub trait Executor: Send + Sync + 'static {
     /// operation is not [`offered`], or there is no engine here.
     fn request(
         &self,
-        _task: Option<TaskId>,
-        _request: EngineRequest,
-    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
-        let why = format!("the {} executor has no Docker Engine", self.name());
-        Box::pin(std::future::ready(Err(ExecError::Rejected(why))))
-    }
+        task: Option<TaskId>,
+        request: EngineRequest,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
 
     /// Asks the registry of an image what its name means now. `None` where what runs here comes
     /// from no registry.
@@ -201,11 +201,9 @@ pub trait Executor: Send + Sync + 'static {
     /// In one sentence, why the registry did not tell.
     fn resolve<'a>(
         &'a self,
-        _image: &'a str,
-        _login: &'a PullOptions,
-    ) -> BoxFuture<'a, Result<Option<ResolvedImage>, ExecError>> {
-        Box::pin(std::future::ready(Ok(None)))
-    }
+        image: &'a str,
+        login: &'a PullOptions,
+    ) -> BoxFuture<'a, Result<Option<ResolvedImage>, ExecError>>;
 
     /// Removes what was set up on this machine for the cluster as a whole, by this process or an
     /// earlier one: the node leaves. Comes after the removal of the tasks, and nothing follows it.
@@ -213,23 +211,17 @@ pub trait Executor: Send + Sync + 'static {
     /// # Errors
     ///
     /// What is left; the rest is removed all the same.
-    fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+    fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>>;
 
     /// Where to put who is on the networks that this node's tasks are on, each time all of it; it
     /// holds nothing until then. `None` where tasks cannot be on networks of the cluster.
-    fn networks(&self) -> Option<&watch::Sender<Option<Attached>>> {
-        None
-    }
+    fn networks(&self) -> Option<&watch::Sender<Option<Attached>>>;
 
     /// Tells whom to ask for containers that are no tasks, in place of whom it asked before.
-    fn attach_through(&self, _managers: Arc<dyn Attacher>) {}
+    fn attach_through(&self, managers: Arc<dyn Attacher>);
 
     /// The way for clients' requests to its Docker Engine, if it has reached one.
-    fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
-        None
-    }
+    fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>>;
 }
 
 impl std::fmt::Debug for dyn Executor {

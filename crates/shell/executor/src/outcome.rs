@@ -28,7 +28,7 @@ pub struct Started {
 /// How a task ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Exit {
-    /// Exit code; 128 + number for a signal.
+    /// Exit code; 128 + number for a signal, -1 if it is not known.
     pub code: i32,
     /// What ended it.
     pub cause: ExitCause,
@@ -60,6 +60,9 @@ impl fmt::Display for Exit {
             }
             ExitCause::Unhealthy => f.write_str("its health check failed")?,
             ExitCause::Stopped => f.write_str("its container was told to stop")?,
+            ExitCause::Interrupted if self.code < 0 => {
+                f.write_str("ended by a restart of its engine or machine")?;
+            }
             ExitCause::Interrupted => write!(
                 f,
                 "ended by a restart of its engine or machine ({})",

@@ -33,9 +33,7 @@ pub trait Quorum: Send + Sync + 'static {
     fn standing(&self) -> RaftStatus;
 
     /// What the members say of themselves, this one included.
-    fn reports(&self) -> crate::survey::Reports {
-        crate::survey::Reports::new()
-    }
+    fn reports(&self) -> crate::survey::Reports;
 
     /// Lets a node's manager in at `addr` and returns its id in the log. It receives the log at
     /// once and votes when it has caught up.

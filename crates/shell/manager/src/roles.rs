@@ -179,6 +179,10 @@ mod tests {
         fn transfer(&self, _: Option<u64>) -> BoxFuture<'_, Result<(), String>> {
             Box::pin(async { Err("nobody takes it".into()) })
         }
+
+        fn reports(&self) -> crate::survey::Reports {
+            crate::survey::Reports::new()
+        }
     }
 
     #[tokio::test]

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 use transport::{Credentials, Dialer};
+use types::container::MountKind;
 use types::node::{ABSENCE_LEFT, ABSENCE_OVER, ABSENCE_TASKS_RUN};
 use types::{NodeId, Task};
 use wire::api::HeartbeatRequest;
@@ -55,13 +56,33 @@ pub struct Handover {
     networks: Vec<Vec<u8>>,
 }
 
+/// Why a node that stops leaves no stand-in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NoHandover {
+    /// There is nothing to watch.
+    #[error("no task runs on this node")]
+    NoTasks,
+    /// The processes cannot be watched.
+    #[error("the tasks are not processes of this machine")]
+    NotLocal,
+    /// Nobody would notice the absence.
+    #[error("this node is the only manager, and its tasks use no overlay network")]
+    NotMissed,
+}
+
 impl Handover {
     pub(crate) fn of(
         credentials: &Credentials,
         executor: &dyn Executor,
         managers: Vec<(Option<NodeId>, String)>,
         tasks: &[(Arc<Task>, i32)],
-    ) -> Option<Self> {
+    ) -> Result<Self, NoHandover> {
+        if tasks.is_empty() {
+            return Err(NoHandover::NoTasks);
+        }
+        if !executor.is_local() {
+            return Err(NoHandover::NotLocal);
+        }
         let attached = executor.networks().and_then(|told| told.borrow().clone());
         let directories = attached.iter().flat_map(|all| all.networks.values());
         let news = directories.flat_map(|directory| News::of(directory));
@@ -70,8 +91,8 @@ impl Handover {
             .collect();
         let own = Some(credentials.identity().node_id);
         let is_missed = managers.iter().any(|(node, _)| *node != own);
-        if !executor.is_local() || tasks.is_empty() || (!is_missed && networks.is_empty()) {
-            return None;
+        if !is_missed && networks.is_empty() {
+            return Err(NoHandover::NotMissed);
         }
         let process = |(task, pid): &(Arc<Task>, i32)| TaskProcess {
             pid: *pid,
@@ -79,7 +100,7 @@ impl Handover {
         };
         let current = credentials.current();
         let node = current.node();
-        Some(Self {
+        Ok(Self {
             processes: tasks.iter().map(process).collect(),
             roots: node.roots.pem().to_vec(),
             chain: node.chain.pem().to_owned(),
@@ -170,6 +191,36 @@ impl StandIn {
     pub fn has_session(&self) -> bool {
         self.shared.has_session.load(Ordering::Relaxed)
     }
+}
+
+/// Why the managers are not told that a machine shuts down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Unannounced {
+    /// The node has had no session.
+    #[error("no manager is known")]
+    NoManager,
+    /// A cluster without a quorum replaces nothing, so the tasks restart here, with their data.
+    #[error(
+        "the cluster has no quorum without this node, and tasks here have volumes or bind mounts"
+    )]
+    KeepsData,
+}
+
+/// See [`crate::Node::announce_shutdown`].
+pub(crate) async fn announce_shutdown(
+    departure: &agent::Departure,
+    own: NodeId,
+    managers: &[(Option<NodeId>, String)],
+    tasks: &[(Arc<Task>, i32)],
+) -> Result<(), Unannounced> {
+    let ends_quorum = managers.len() < 3 && managers.iter().any(|(node, _)| *node == Some(own));
+    let containers = tasks.iter().filter_map(|(task, _)| task.spec().container());
+    let mut mounts = containers.flat_map(|container| &container.mounts);
+    if ends_quorum && mounts.any(|mount| mount.kind != MountKind::Tmpfs && !mount.readonly) {
+        return Err(Unannounced::KeepsData);
+    }
+    let is_heard = departure.announce("the machine is shutting down").await;
+    is_heard.then_some(()).ok_or(Unannounced::NoManager)
 }
 
 /// Tells the managers that this node leaves, so that it can be removed before they miss it. They

@@ -31,7 +31,7 @@ mod serve;
 mod skew;
 mod supervisor;
 
-pub use absence::{Handover, StandIn, TaskProcess};
+pub use absence::{Handover, NoHandover, StandIn, TaskProcess, Unannounced};
 pub use addresses::Addresses;
 pub use audit::AUDIT_TARGET;
 pub use config::{AddressPool, Memory, NodeConfig, Runner, Start};

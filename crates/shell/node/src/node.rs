@@ -81,6 +81,7 @@ pub struct Node {
     vault: storage::Vault,
     executor: Arc<dyn executor::Executor>,
     processes: agent::Processes,
+    departure: agent::Departure,
     founded: bool,
     resumed: bool,
 }
@@ -374,6 +375,7 @@ impl Node {
         let stop = CancellationToken::new();
         let (state, bearing) = (agent.state(), supervisor.bearing());
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
+        let departure = agent.departure();
         let supervised = Box::pin(supervisor.run(agent, stop.clone()));
         let task = tokio::spawn(beside(supervised, metrics));
         Ok(Self {
@@ -388,6 +390,7 @@ impl Node {
             vault,
             executor: config.executor.clone(),
             processes,
+            departure,
             founded: matches!(config.start, Start::Init),
             resumed,
         })
@@ -511,11 +514,28 @@ impl Node {
         }
     }
 
-    /// What a stand-in needs while this node is stopped; `None` if it would have nothing to do.
-    pub async fn handover(&self) -> Option<Handover> {
+    /// What a stand-in needs while this node is stopped.
+    ///
+    /// # Errors
+    /// Why it would have nothing to do.
+    pub async fn handover(&self) -> Result<Handover, crate::NoHandover> {
         let (executor, managers) = (self.executor.as_ref(), self.handle().managers());
         let tasks = self.processes.list().await;
         Handover::of(&self.credentials, executor, managers, &tasks)
+    }
+
+    /// Has the managers mark this node as down because its machine shuts down, which takes its
+    /// tasks out of load balancing. Tries until a leader confirms it.
+    ///
+    /// # Errors
+    /// Why it is not announced.
+    pub async fn announce_shutdown(&self) -> Result<(), crate::Unannounced> {
+        let (own, tasks) = (
+            self.credentials.identity().node_id,
+            self.processes.list().await,
+        );
+        crate::absence::announce_shutdown(&self.departure, own, &self.handle().managers(), &tasks)
+            .await
     }
 
     /// Waits until the node ends by itself.

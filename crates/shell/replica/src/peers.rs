@@ -16,7 +16,7 @@ pub trait Peers: Send + Sync + 'static {
     fn membership(&self, membership: &Membership);
 
     /// Calls a member without a message, where there are calls.
-    fn greet(&self, _member: RaftId) {}
+    fn greet(&self, member: RaftId);
 
     /// Sends messages to one member, in order. What cannot be sent is dropped and the member is
     /// reported unreachable.

@@ -399,6 +399,10 @@ impl LogStore for HeldLog {
     fn last_index(&self) -> u64 {
         self.log.last_index()
     }
+
+    fn reseal(&mut self) -> std::io::Result<()> {
+        self.log.reseal()
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

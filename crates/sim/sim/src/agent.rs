@@ -288,7 +288,7 @@ impl World {
             return self.agent_later(at, SEC, AgentEvent::Found);
         }
         if self.bug == Some(Bug::ForgetRemains) && self.agents[at].db.is_empty() {
-            return;
+            return self.work(at, Input::Found(Vec::new()));
         }
         let found = self.agents[at].things.keys().copied().collect();
         self.work(at, Input::Found(found));

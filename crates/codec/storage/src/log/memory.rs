@@ -158,4 +158,8 @@ impl LogStore for MemoryLog {
             .last()
             .map_or(content.snapshot.index, |e| e.index)
     }
+
+    fn reseal(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
 }

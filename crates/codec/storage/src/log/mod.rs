@@ -67,9 +67,7 @@ pub trait LogStore: Send {
 
     /// Leaves nothing on the disk in clear or under a former key. After an error the log goes on as
     /// it was, or refuses the next batch. A log without files has nothing to do.
-    fn reseal(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    fn reseal(&mut self) -> io::Result<()>;
 
     /// Whether `bytes` of new entries may be accepted. Asked before accepting, so that the log goes
     /// read-only while there is still room for hard state.

@@ -7,7 +7,7 @@ use super::rig::*;
 use crate::*;
 
 #[derive(Debug, Clone)]
-enum Op {
+pub(super) enum Op {
     Assign(u128, bool),
     Start(u128),
     Shutdown(u128),
@@ -25,7 +25,7 @@ enum Op {
     LoseDatabase,
 }
 
-fn op() -> impl Strategy<Value = Op> {
+pub(super) fn op() -> impl Strategy<Value = Op> {
     let id = 0..6u128;
     prop_oneof![
         4 => (id.clone(), any::<bool>()).prop_map(|(t, r)| Op::Assign(t, r)),
@@ -46,7 +46,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-fn run(rig: &mut Rig, used: &mut u128, op: Op) {
+pub(super) fn run(rig: &mut Rig, used: &mut u128, op: Op) {
     // Ids are never used again: each assignment of a slot of this test is a new task.
     let newest = |rig: &Rig, n: u128| {
         let ids = rig.tasks.keys().filter(move |id| (id.get() - 1) % 6 == n);
@@ -93,7 +93,7 @@ fn check_always(rig: &Rig, seen: &mut std::collections::BTreeMap<types::TaskId, 
 }
 
 /// What must hold once everything went well for a while.
-fn check_end(rig: &Rig) {
+pub(super) fn check_end(rig: &Rig) {
     let known: Vec<_> = rig.worker.tasks().map(|(t, _)| t.id).collect();
     let wanted: Vec<_> = rig.tasks.keys().copied().collect();
     assert_eq!(known, wanted);

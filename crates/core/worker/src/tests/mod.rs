@@ -1,6 +1,7 @@
 //! Tests of the worker: the way of one task, and any history with crashes.
 
 mod history;
+mod interlock;
 mod rig;
 
 use std::time::Duration;
@@ -126,6 +127,23 @@ fn a_passing_error_is_tried_again_ever_slower_and_its_reason_is_seen() {
     assert_eq!(pauses, [1, 2, 4, 8, 16, 30, 30, 30]);
     rig.settle();
     assert_eq!(&*rig.status(id).err, "", "success ends the complaint");
+}
+
+#[test]
+fn a_pause_after_which_nothing_is_to_do_leaves_no_alarm() {
+    let mut rig = connected();
+    let mut held = task(task_id(1), &[]);
+    held.desired_state = Ready;
+    rig.assign(held.clone());
+    rig.fail(held.id, Failure::Retry("engine does not answer".into()));
+    // The managers heard from an earlier agent that it is prepared.
+    held.status.state = Ready;
+    rig.assign(held);
+    while rig.take_report() {}
+    rig.now = rig.now.plus(Duration::from_secs(2));
+    assert!(rig.worker.wake_at().is_some());
+    rig.input(Input::Tick);
+    assert_eq!(rig.worker.wake_at(), None);
 }
 
 #[test]
@@ -328,7 +346,7 @@ fn a_task_without_its_credentials_waits_for_a_manager_before_it_is_prepared() {
         assigned: true,
         incomplete: true,
     }]);
-    rig.input(Input::Tick);
+    rig.input(Input::Found(Vec::new()));
     assert!(rig.under_way.is_empty());
     rig.tasks.insert(known.id, known.into());
     rig.connect();

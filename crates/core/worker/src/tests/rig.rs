@@ -47,6 +47,10 @@ pub(super) struct Rig {
     pub late: Vec<(TaskId, Attempt, CommandOutcome)>,
     /// All commands ever, by name.
     pub commands: Vec<(TaskId, &'static str)>,
+    /// Whether the worker is told which of the found tasks run.
+    pub adopts: bool,
+    /// For each command to start a task that had not started: the tasks that ran then.
+    pub ran_at_start: Vec<(TaskId, Vec<TaskId>)>,
 }
 
 pub(super) fn task_id(n: u128) -> TaskId {
@@ -123,6 +127,8 @@ impl Rig {
             resyncs: 0,
             late: Vec::new(),
             commands: Vec::new(),
+            adopts: false,
+            ran_at_start: Vec::new(),
         };
         rig.boot();
         rig
@@ -135,7 +141,15 @@ impl Rig {
         self.is_connected = false;
         self.reports.clear();
         self.input(Input::Tick);
+        if self.adopts {
+            self.input(Input::Adopted(self.running()));
+        }
         self.input(Input::Found(self.things.keys().copied().collect()));
+    }
+
+    pub(super) fn running(&self) -> Vec<TaskId> {
+        let running = self.things.iter().filter(|(_, t)| **t == Thing::Running);
+        running.map(|(id, _)| *id).collect()
     }
 
     /// The agent dies: commands under way took effect or not, the latest writes are lost.
@@ -170,6 +184,11 @@ impl Rig {
 
     fn launch(&mut self, task: TaskId, new: UnderWay) {
         self.commands.push((task, name(&new.command)));
+        if matches!(new.command, Command::Start(_))
+            && self.things.get(&task) == Some(&Thing::Prepared)
+        {
+            self.ran_at_start.push((task, self.running()));
+        }
         if let Command::Prepare(run) | Command::Start(run) = &new.command {
             let spec = run.task.spec().container().unwrap();
             let allowed: BTreeSet<_> = spec.secrets.iter().map(|s| s.secret_id).collect();

@@ -340,4 +340,12 @@ impl Connect for Plain {
             Ok(endpoint.connect().await?)
         })
     }
+
+    fn local(&self) -> Option<Channel> {
+        None
+    }
+
+    fn machine(&self) -> Option<u64> {
+        None
+    }
 }

@@ -11,6 +11,7 @@ use types::container::{BindOptions, Mount, MountKind, Propagation, TmpfsOptions,
 use super::{map, some, text};
 use crate::engine::ApiVersion;
 use crate::files::PlacedFile;
+use crate::volumes::MUST_EXIST_LABEL;
 
 /// First API with a path within a volume.
 const API_SUBPATH: ApiVersion = ApiVersion(1, 45);
@@ -196,9 +197,11 @@ fn volume_options(volume: &VolumeOptions) -> MountVolumeOptions {
             name: text(&driver.name),
             options: Some(map(&driver.options)),
         });
+    let mut labels = map(&volume.labels);
+    labels.remove(MUST_EXIST_LABEL);
     MountVolumeOptions {
         no_copy: Some(volume.nocopy),
-        labels: Some(map(&volume.labels)),
+        labels: Some(labels),
         driver_config: driver,
         subpath: text(&volume.subpath),
     }

@@ -6,7 +6,9 @@
 mod fake;
 mod registry;
 mod rootless;
+mod slow;
 mod support;
+mod volumes;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

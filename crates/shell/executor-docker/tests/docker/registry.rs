@@ -7,6 +7,7 @@ use std::task::Context;
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::support::{head, serve_each};
@@ -19,11 +20,22 @@ const TAG: &str = "/v2/app/manifests/1";
 /// Type and bytes, by path.
 type Content = BTreeMap<String, (&'static str, Vec<u8>)>;
 
+/// What is wrong with a registry.
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    None,
+    /// It answers requests for manifests with this status.
+    Status(u16),
+    /// It never sends a layer; with whether one was asked for.
+    Stalls(bool),
+}
+
 /// Serves until it is dropped.
 pub(crate) struct Registry {
     /// The image by its tag.
     pub image: String,
     content: Arc<Mutex<Content>>,
+    fault: watch::Sender<Fault>,
     // Dropped with the registry, and with it every connection.
     _server: JoinSet<()>,
 }
@@ -36,13 +48,29 @@ impl Registry {
         let content = Arc::new(Mutex::new(content(layer)));
         let accept =
             move |cx: &mut Context<'_>| listener.poll_accept(cx).map_ok(|(stream, _)| stream);
-        let shared = Arc::clone(&content);
-        let server = serve_each(accept, move |stream| serve(stream, Arc::clone(&shared)));
+        let fault = watch::Sender::new(Fault::None);
+        let shared = (Arc::clone(&content), fault.clone());
+        let server = serve_each(accept, move |stream| {
+            serve(stream, shared.0.clone(), shared.1.clone())
+        });
         Self {
             image,
             content,
+            fault,
             _server: server,
         }
+    }
+
+    /// From now on requests for manifests fail.
+    pub(crate) fn answer_with(&self, status: u16) {
+        self.fault.send_replace(Fault::Status(status));
+    }
+
+    /// From now on layers never arrive; completes when one is asked for.
+    pub(crate) async fn stall_layers(&self) {
+        self.fault.send_replace(Fault::Stalls(false));
+        let mut fault = self.fault.subscribe();
+        fault.wait_for(|f| *f == Fault::Stalls(true)).await.unwrap();
     }
 
     /// From now on the image has its digest only.
@@ -81,7 +109,7 @@ fn content(layer: Vec<u8>) -> Content {
 }
 
 /// One call for each connection.
-async fn serve(stream: TcpStream, content: Arc<Mutex<Content>>) {
+async fn serve(stream: TcpStream, content: Arc<Mutex<Content>>, fault: watch::Sender<Fault>) {
     let mut stream = BufReader::new(stream);
     let Some(head) = head(&mut stream).await else {
         return;
@@ -90,11 +118,21 @@ async fn serve(stream: TcpStream, content: Arc<Mutex<Content>>) {
     let mut words = head.split(' ');
     let (method, path) = (words.next().unwrap(), words.next().unwrap());
     let found = content.lock().unwrap().get(path).cloned();
-    let status = if found.is_some() { 200 } else { 404 };
+    let now = *fault.borrow();
+    let (status, found) = match (now, found) {
+        (Fault::Status(status), Some((MANIFEST, _))) => (status, None),
+        (Fault::Stalls(_), Some((LAYER, _))) => {
+            fault.send_replace(Fault::Stalls(true));
+            return std::future::pending().await;
+        }
+        (_, None) => (404, None),
+        (_, found) => (200, found),
+    };
+    let status = http::StatusCode::from_u16(status).unwrap();
     let (kind, bytes) = found.unwrap_or(("application/json", b"{}".to_vec()));
     let (length, digest) = (bytes.len(), digest(&bytes));
     let head = format!(
-        "HTTP/1.1 {status} Said\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n\
+        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n\
          Docker-Content-Digest: {digest}\r\nConnection: close\r\n\r\n"
     );
     // Whoever asked may have gone away.

@@ -37,6 +37,8 @@ impl Peers for Nobody {
     fn send_snapshot(&self, _: RaftId, _: Message, _: SnapshotFile) {}
     fn tell_removed(&self, _: RaftId) {}
     fn close(&self) {}
+
+    fn greet(&self, _: RaftId) {}
 }
 
 /// Tasks in place of threads, so that all go by the test's clock.

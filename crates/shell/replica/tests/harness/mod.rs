@@ -120,6 +120,8 @@ impl Peers for NetPeers {
     }
 
     fn close(&self) {}
+
+    fn greet(&self, _: RaftId) {}
 }
 
 /// One replica of a test and its directory.

@@ -1,0 +1,39 @@
+//! What the daemon does when it is stopped because the machine shuts down.
+
+use std::process::Command;
+use std::time::Duration;
+
+use node::Node;
+use tokio::time::{sleep, timeout};
+
+/// How long the managers may take to confirm. The daemon has nine seconds to stop in all.
+const ANNOUNCE_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// One second for the other nodes to hear of it, and one for requests that are in progress.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
+
+/// How long systemd may take to say what it is doing.
+const SYSTEMD_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Whether systemd stops the daemon because it shuts the machine down. The engine comes next, and
+/// its containers may take their time to end.
+pub(crate) async fn is_under_way() -> bool {
+    if std::env::var_os("INVOCATION_ID").is_none() {
+        return false;
+    }
+    let ask = || Command::new("systemctl").arg("is-system-running").output();
+    let said = timeout(SYSTEMD_TIME_MAX, tokio::task::spawn_blocking(ask)).await;
+    matches!(said, Ok(Ok(Ok(said))) if said.stdout.trim_ascii() == b"stopping")
+}
+
+/// Takes the node's tasks out of load balancing while they still answer.
+pub(crate) async fn withdraw(node: &Node) {
+    match timeout(ANNOUNCE_TIME_MAX, node.announce_shutdown()).await {
+        Ok(Ok(())) => {
+            tracing::info!("the machine is shutting down; its tasks get no new connections");
+            sleep(DRAIN_TIME).await;
+        }
+        Ok(Err(reason)) => tracing::info!(%reason, "the machine is shutting down unannounced"),
+        Err(_) => tracing::warn!("the machine is shutting down, and no manager confirmed it"),
+    }
+}

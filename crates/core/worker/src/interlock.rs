@@ -1,0 +1,159 @@
+//! Decides when a task must not start because of another task on the same node.
+//!
+//! Two tasks conflict if they fill the same slot or mount the same named volume writable. A task
+//! waits for a conflicting task that is stopping. It waits for one that keeps running only if its
+//! mount is exclusive, or if no manager has said yet which tasks keep running.
+//!
+//! A task only waits for tasks of a higher [`Presence`], so waits cannot form a cycle.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use template::spec::{TemplateContext, expand_text};
+use types::container::{Mount, MountKind};
+use types::naming::task_name;
+use types::node::Platform;
+use types::{ServiceId, Task, TaskId};
+
+use crate::input::Attempt;
+
+/// Volume label with which a writable mount excludes all other writers on its node.
+pub(crate) const EXCLUSIVE_LABEL: &str = "swarm.volume.exclusive";
+
+/// What a task may have running on the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Presence {
+    /// Nothing: it has not started, or it has ended.
+    Absent,
+    /// Its start has begun, with this command if this agent gave one. A task that retries its start
+    /// thus waits for those that began since.
+    Starting(Option<Attempt>),
+    /// It has started or was found running, and is meant to keep running.
+    Running,
+    /// It has to stop, and the executor has not confirmed that it did.
+    Stopping,
+}
+
+/// Something that two tasks must not use at the same time.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Resource {
+    /// The name of a volume, with templates expanded.
+    Volume(String),
+    /// A slot of a service. On one node, all tasks of a global service have the same number.
+    Slot(ServiceId, u64),
+}
+
+/// Why a task cannot start yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Conflict {
+    /// The task that it waits for.
+    pub(crate) with: TaskId,
+    /// The sentence for its status.
+    pub(crate) reason: String,
+}
+
+/// The tasks of a node by the resources that they use.
+#[derive(Debug, Default)]
+pub(crate) struct Interlock {
+    hostname: String,
+    platform: Platform,
+    users: BTreeMap<Resource, BTreeSet<TaskId>>,
+}
+
+impl Interlock {
+    /// An empty index for a node. Volume names can depend on its host name and platform.
+    pub(crate) fn new(hostname: String, platform: Platform) -> Self {
+        Self {
+            hostname,
+            platform,
+            users: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, task: &Task) {
+        for (resource, _) in self.resources(task) {
+            self.users.entry(resource).or_default().insert(task.id);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, task: &Task) {
+        for (resource, _) in self.resources(task) {
+            let Some(users) = self.users.get_mut(&resource) else {
+                continue;
+            };
+            users.remove(&task.id);
+            if users.is_empty() {
+                self.users.remove(&resource);
+            }
+        }
+    }
+
+    /// The first task that keeps `task` from starting. `is_current` says whether a manager has
+    /// sent the node's tasks since the agent started: until then, any task may have been told to
+    /// stop.
+    pub(crate) fn conflict<'a>(
+        &self,
+        task: &Task,
+        is_current: bool,
+        look_up: impl Fn(TaskId) -> Option<(&'a Task, Presence)>,
+    ) -> Option<Conflict> {
+        let (_, own) = look_up(task.id)?;
+        let on = |(resource, is_exclusive): (Resource, bool)| {
+            let blocks = |(_, presence): &(&Task, Presence)| {
+                *presence > own && (*presence == Presence::Stopping || is_exclusive || !is_current)
+            };
+            let users = self.users.get(&resource)?.iter();
+            let (other, presence) = users.filter_map(|id| look_up(*id)).find(blocks)?;
+            Some(Conflict {
+                with: other.id,
+                reason: reason(&resource, is_exclusive, other, presence),
+            })
+        };
+        self.resources(task).into_iter().find_map(on)
+    }
+
+    /// The resources of a task, each with whether the task wants it exclusively.
+    fn resources(&self, task: &Task) -> Vec<(Resource, bool)> {
+        let volume = |mount: &Mount| {
+            let name = self.volume_name(task, mount)?;
+            Some((Resource::Volume(name), is_exclusive(mount)))
+        };
+        let slot = task
+            .service_id
+            .map(|service| (Resource::Slot(service, task.slot), false));
+        written(task).filter_map(volume).chain(slot).collect()
+    }
+
+    /// `None` for an invalid template, for which the executor rejects the task.
+    fn volume_name(&self, task: &Task, mount: &Mount) -> Option<String> {
+        let facts = TemplateContext::of(task, task.node_id, &self.hostname, &self.platform);
+        let name = expand_text(&mount.source, &facts).ok()?;
+        (!name.is_empty()).then_some(name)
+    }
+}
+
+/// The mounts through which a task can write to a named volume.
+pub(crate) fn written(task: &Task) -> impl Iterator<Item = &Mount> {
+    let mounts = task.spec().container().into_iter().flat_map(|c| &c.mounts);
+    mounts.filter(|m| m.kind == MountKind::Volume && !m.readonly && !m.source.is_empty())
+}
+
+fn is_exclusive(mount: &Mount) -> bool {
+    let label = mount.volume.as_ref().map(|v| v.labels.get(EXCLUSIVE_LABEL));
+    label.flatten().is_some_and(|value| value == "true")
+}
+
+fn reason(resource: &Resource, is_exclusive: bool, other: &Task, presence: Presence) -> String {
+    let other = task_name(other);
+    match (resource, presence) {
+        (Resource::Slot(..), Presence::Stopping) => {
+            format!("waiting for task {other}, which has the same slot, to stop")
+        }
+        (Resource::Volume(name), Presence::Stopping) => {
+            format!("waiting for task {other}, which writes to volume {name:?}, to stop")
+        }
+        (Resource::Volume(name), _) if is_exclusive => {
+            format!("waiting for exclusive volume {name:?}, which task {other} writes to")
+        }
+        _ => format!("waiting for a manager to confirm that task {other} keeps running"),
+    }
+}

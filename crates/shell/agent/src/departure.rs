@@ -1,0 +1,65 @@
+//! Tells the managers that this node is about to stop together with its tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use types::node::NodeDescription;
+
+use crate::peers::Peer;
+use crate::session::{SessionError, amended, knock};
+use crate::sessions::{Connect, SessionFacts, reach};
+
+/// Pause before a manager is asked again: it may know a leader by then.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// How the refusal of a leader begins that has marked the node as down. Its status code is also
+/// that of a manager without a leader.
+const NOTED: &str = "noted: ";
+
+/// Takes a node out of service without waiting for missed heartbeats.
+#[derive(Clone)]
+pub struct Departure {
+    pub(crate) connect: Arc<dyn Connect>,
+    pub(crate) facts: watch::Receiver<Option<SessionFacts>>,
+    /// Suspends the agent's sessions: a new one would make the node ready again.
+    pub(crate) begun: CancellationToken,
+}
+
+impl std::fmt::Debug for Departure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Departure").finish_non_exhaustive()
+    }
+}
+
+impl Departure {
+    /// Asks all managers to mark the node as down for `reason`, until one confirms it. Returns
+    /// false if no manager is known. The agent never opens a session again.
+    pub async fn announce(&self, reason: &str) -> bool {
+        self.begun.cancel();
+        let facts = self.facts.borrow().clone();
+        let managers = facts.iter().flat_map(|facts| &facts.managers);
+        let calls = managers.map(|(peer, _)| self.tell(peer, reason));
+        let mut calls: FuturesUnordered<_> = calls.collect();
+        calls.next().await.is_some()
+    }
+
+    async fn tell(&self, peer: &Peer, reason: &str) {
+        loop {
+            if let Ok(channel) = reach(self.connect.as_ref(), peer).await {
+                let description = amended(NodeDescription::default(), &|_| {});
+                let answer = knock(channel, description, self.connect.machine(), reason).await;
+                if let SessionError::Refused { status, .. } = answer
+                    && status.message().starts_with(NOTED)
+                {
+                    return;
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}

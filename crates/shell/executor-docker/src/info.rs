@@ -1,0 +1,80 @@
+//! The engine's `/info`, which can be slow although the engine works.
+//!
+//! Docker 20.10 holds it back while a pull waits for a name server. So a slow answer is replaced by
+//! the previous one for as long as the engine answers `/_ping`.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bollard::models::SystemInfo;
+use executor::ExecError;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use tokio::time::sleep;
+
+use crate::engine::Engine;
+
+/// How long a new answer is awaited before the previous one is used.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+type Answer = Result<Arc<SystemInfo>, ExecError>;
+type Call = Shared<BoxFuture<'static, Answer>>;
+
+/// The last answer of the engine, and the call that is in progress.
+#[derive(Debug, Default)]
+pub(crate) struct Info(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    last: Option<Arc<SystemInfo>>,
+    /// It outlives callers that give up, so that a slow engine gets one call at a time.
+    call: Option<Call>,
+}
+
+impl Info {
+    /// What the engine says now, or what it said last if it is slow but alive.
+    pub(crate) async fn get(&self, engine: &Engine) -> Answer {
+        let (call, last) = {
+            let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            // An answer that arrived after its caller gave up is too old to count as new.
+            if let Some(late) = state.call.clone().and_then(FutureExt::now_or_never) {
+                state.call = None;
+                state.last = late.ok().or(state.last.take());
+            }
+            let call = state.call.get_or_insert_with(|| ask(engine.clone()));
+            (call.clone(), state.last.clone())
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = call => answer,
+            Some(last) = if_alive(engine, last) => return Ok(last),
+        };
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.call = None;
+        state.last = answer.clone().ok().or(state.last.take());
+        answer
+    }
+}
+
+fn ask(engine: Engine) -> Call {
+    let call = tokio::spawn(async move {
+        let info = engine.docker().info().await;
+        info.map(Arc::new)
+            .map_err(|error| engine.unclear("cannot describe the node", &error))
+    });
+    let call = tokio_util::task::AbortOnDropHandle::new(call);
+    let aborted = |error| {
+        Err(ExecError::retry(format!(
+            "cannot describe the node: {error}"
+        )))
+    };
+    call.map(move |answer| answer.unwrap_or_else(aborted))
+        .boxed()
+        .shared()
+}
+
+async fn if_alive(engine: &Engine, last: Option<Arc<SystemInfo>>) -> Option<Arc<SystemInfo>> {
+    let last = last?;
+    sleep(PATIENCE).await;
+    engine.docker().ping().await.ok().map(|_| last)
+}

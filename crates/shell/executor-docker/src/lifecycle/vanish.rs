@@ -1,0 +1,73 @@
+//! Notices the end of a container whose engine cannot report it.
+//!
+//! An engine that restarts stops its containers and then does not answer for a while. Other nodes
+//! would keep sending requests to those tasks until it is back.
+
+use std::path::Path;
+use std::time::Duration;
+
+use executor::{Exit, ExitCause};
+use tokio::time::timeout;
+use types::TaskId;
+use types::task::ContainerStatus;
+
+use super::{Lifecycle, RECHECK_INTERVAL, nudged};
+use crate::tasks::Entry;
+
+/// Time between two looks at a process while the engine's events cannot be relied on.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long the engine may take to answer a ping. With socket activation, calls to an engine that
+/// restarts wait instead of failing.
+const PING_TIME_MAX: Duration = Duration::from_secs(2);
+
+impl Lifecycle {
+    /// Notes the process of a running container if this process can see it. With the engine on
+    /// another machine or in another PID namespace, the number means some other process here.
+    pub(super) fn note_process(&self, entry: &Entry, container: &ContainerStatus) {
+        let is_visible = || {
+            let groups = std::fs::read_to_string(format!("/proc/{}/cgroup", container.pid));
+            groups.is_ok_and(|groups| groups.contains(&container.container_id))
+        };
+        if entry.seen().process.is_none() && self.engine.address.is_local() && is_visible() {
+            entry.seen().process = Some(container.clone());
+        }
+    }
+
+    /// See [`executor::Executor::vanished`].
+    pub(crate) async fn vanished(&self, task: TaskId) -> Exit {
+        let entry = self.tasks.entry(task);
+        let mut nudges = entry.subscribe();
+        loop {
+            nudges.mark_unchanged();
+            let seen = entry.seen().clone();
+            let gone = seen.process.filter(|container| is_gone(container.pid));
+            let is_in_doubt = gone.is_some() || seen.is_signalled || !seen.is_watched;
+            if let Some(container) = gone
+                && !self.answers().await
+            {
+                self.close(task, &nudges);
+                return Exit {
+                    code: -1,
+                    cause: ExitCause::Interrupted,
+                    container,
+                    ..Exit::default()
+                };
+            }
+            let pause = match is_in_doubt {
+                true => POLL_INTERVAL,
+                false => RECHECK_INTERVAL,
+            };
+            nudged(&mut nudges, pause).await;
+        }
+    }
+
+    async fn answers(&self) -> bool {
+        let docker = self.engine.docker();
+        matches!(timeout(PING_TIME_MAX, docker.ping()).await, Ok(Ok(_)))
+    }
+}
+
+fn is_gone(pid: i32) -> bool {
+    matches!(Path::new(&format!("/proc/{pid}")).try_exists(), Ok(false))
+}
