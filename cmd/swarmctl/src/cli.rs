@@ -86,6 +86,9 @@ pub(crate) enum Command {
     /// Manage overlay networks
     #[command(subcommand)]
     Network(network::Command),
+    /// Manage volumes and the nodes that hold their data
+    #[command(subcommand)]
+    Volume(crate::volume::Command),
     /// Import services, networks, secrets, configs and node labels from a running Docker swarm
     Import(swarm_import::ImportArgs),
     /// Show the versions of swarmctl and the manager
@@ -226,6 +229,7 @@ impl Cli {
             }
             Command::Stack(command) => Box::pin(stack::run(&client, command)).await,
             Command::Network(command) => Box::pin(network::run(&client, command)).await,
+            Command::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
             Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
             Command::Version(_)
             | Command::Completion { .. }

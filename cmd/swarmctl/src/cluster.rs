@@ -20,7 +20,7 @@ pub(crate) enum Command {
     /// Show the settings of the cluster
     Inspect(InspectArgs),
     /// Update the settings of the cluster
-    Update(update::UpdateArgs),
+    Update(Box<update::UpdateArgs>),
     /// Show the quorum and the health of the managers; works without a leader
     Status(status::StatusArgs),
     /// Spread tasks evenly across the nodes and wait until they are running

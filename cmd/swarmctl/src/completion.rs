@@ -73,6 +73,10 @@ pub(crate) async fn names(client: &Client, words: &[String]) -> Result<()> {
         "service" | "task" | "logs" | "exec" => of(&list::services(client, <_>::default()).await?),
         "node" => of(&list::nodes(client, Vec::new()).await?),
         "network" => of(&list::networks(client, <_>::default()).await?),
+        "volume" => {
+            let all = crate::volume::list(client, <_>::default()).await?;
+            all.into_iter().map(|volume| volume.name).collect()
+        }
         "secret" => files(Kind::Secret).await?,
         "config" => files(Kind::Config).await?,
         "stack" => crate::stack::sizes(client).await?.into_keys().collect(),

@@ -17,6 +17,7 @@ mod service;
 mod stack;
 mod task;
 mod version;
+mod volume;
 
 use std::process::ExitCode;
 
@@ -34,7 +35,7 @@ async fn main() -> ExitCode {
         // It has said itself what went wrong.
         Err(error::CliError::Ended(code)) => ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)),
         Err(error) => {
-            out::note(&format!("swarmctl: {error}"));
+            out::note_with_hints(&format!("swarmctl: {error}"));
             ExitCode::from(error.exit_code())
         }
     }

@@ -7,6 +7,7 @@
 mod nodes;
 mod services;
 mod sources;
+mod volumes;
 
 use std::fs::File;
 use std::ops::Range;

@@ -22,3 +22,4 @@ mod scheduling;
 mod stack;
 mod stock_engine;
 mod support;
+mod volumes;

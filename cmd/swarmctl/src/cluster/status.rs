@@ -31,6 +31,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
     out::answer(&status, args.format.as_deref(), text, value)?;
     if status.has_quorum {
         crate::node::trouble::warn_of_all(client).await;
+        crate::volume::warn::of_cluster(client, pins_volumes(&status)).await;
     }
     Ok(())
 }
@@ -41,6 +42,10 @@ pub(super) async fn ask(client: &Client) -> Result<StatusResponse> {
         client.cluster().status(StatusRequest {}),
     )
     .await
+}
+
+fn pins_volumes(s: &StatusResponse) -> bool {
+    s.volume_policy() == wire::swarm::v1::VolumePolicy::Pin
 }
 
 fn text(s: &StatusResponse) -> String {
@@ -283,6 +288,7 @@ fn value(s: &StatusResponse) -> Value {
         "AppliedIndex": s.applied_index,
         "FeatureLevel": s.feature_level,
         "FeatureLevelWaitsFor": s.feature_level_waits_for,
+        "VolumePolicy": if pins_volumes(s) { "pin" } else { "warn" },
         "TablesDifferSince": Some(s.tables_differ_since).filter(|version| *version > 0),
         "Version": s.version,
         "Disk": disk,

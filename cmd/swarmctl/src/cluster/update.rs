@@ -7,12 +7,15 @@ use manager_client::root;
 use types::level::{POLICY_LABEL, Policy};
 use types::options::ClusterOptions;
 use wire::api::{self, ClusterSpec};
+use wire::swarm::v1::{SetVolumePolicyRequest, VolumePolicy};
 
 use super::{lock, the_cluster};
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::parse::{keyed, scalar};
+
+const UPDATED: &str = "Cluster updated.";
 
 /// Flags of `cluster update`, as `docker swarm update` has them.
 #[derive(Debug, Args)]
@@ -57,6 +60,10 @@ pub(crate) struct UpdateArgs {
     /// Whether tasks may evict those with a lower priority
     #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
     preemption: Option<String>,
+    /// What a task does when the node of its volume is unavailable: "pin" waits for the node,
+    /// "warn" starts elsewhere without the data
+    #[arg(long, value_name = "POLICY", value_parser = ["pin", "warn"])]
+    volumes: Option<String>,
     /// When the feature level rises: "auto" (ten minutes after all managers support the next one),
     /// "hold" (never, so that you can downgrade), or a number (to that level, once all support it)
     #[arg(long, value_name = "WHEN")]
@@ -74,12 +81,32 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     if let Some(Policy::UpTo(level)) = args.feature_level {
         check_level(client, level).await?;
     }
+    let has_new_policy = set_volume_policy(client, args).await?;
     let done = afresh(async || change(client, args).await).await?;
-    out::print(done)?;
+    out::print(if has_new_policy { UPDATED } else { done })?;
     if args.autolock == Some(true) {
         out::print(&lock::advice(&lock::the_key(client).await?))?;
     }
     Ok(())
+}
+
+/// Sets the volume policy if the flags name one. Returns whether it changed.
+async fn set_volume_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
+    let policy = match args.volumes.as_deref() {
+        None => return Ok(false),
+        Some("pin") => VolumePolicy::Pin,
+        Some(_) => VolumePolicy::Warn,
+    };
+    let before = super::status::ask(client).await?.volume_policy();
+    let request = SetVolumePolicyRequest {
+        policy: policy.into(),
+    };
+    call(
+        "set the volume policy",
+        client.volumes().set_policy(request),
+    )
+    .await?;
+    Ok(before != policy)
 }
 
 /// Refuses a level that the cluster cannot come to with the programs that it has.
@@ -113,7 +140,7 @@ async fn change(client: &Client, args: &UpdateArgs) -> Result<&'static str> {
         client.control().update_cluster(request),
     )
     .await?;
-    Ok("Cluster updated.")
+    Ok(UPDATED)
 }
 
 fn changed(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {

@@ -222,6 +222,10 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     if args.wait && !drains {
         return Err(CliError::Usage("--wait needs --availability drain".into()));
     }
+    if drains {
+        let id = resolve::node(client, &args.node).await?.id;
+        crate::volume::warn::of_drain(client, &[id]).await;
+    }
     let node = update(client, args).await?;
     if args.wait {
         let wait = WaitArgs {
@@ -250,6 +254,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
     for name in &args.nodes {
         ids.push(resolve::node(client, name).await?.id);
     }
+    crate::volume::warn::of_drain(client, &ids).await;
     for name in &args.nodes {
         let drained = UpdateArgs {
             availability: Some("drain".to_owned()),

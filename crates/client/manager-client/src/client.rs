@@ -18,6 +18,7 @@ use wire::swarm::v1::cluster_client::ClusterClient;
 use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::images_client::ImagesClient;
 use wire::swarm::v1::lock_client::LockClient;
+use wire::swarm::v1::volumes_client::VolumesClient;
 
 use crate::error::{CliError, Result};
 use crate::ssh::Remote;
@@ -106,6 +107,11 @@ impl Client {
     /// Status, progress, explanations.
     pub fn cluster(&self) -> ClusterClient<Channel> {
         ClusterClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Local volumes and their claims.
+    pub fn volumes(&self) -> VolumesClient<Channel> {
+        VolumesClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// What registries say, as the manager's machine hears it.

@@ -19,6 +19,9 @@ pub(crate) fn on(view: &State, task: &Task, seen: &Explanation) -> Vec<String> {
     {
         return on_order(task, &unmet).into_iter().collect();
     }
+    if let Some(hint) = crate::volume::hint(view, task) {
+        return vec![hint];
+    }
     if seen.suitable > 0 {
         return Vec::new();
     }
@@ -91,12 +94,12 @@ fn on_absence(view: &State, task: &Task) -> Option<String> {
     })
 }
 
-fn activate(host: &str) -> String {
+pub(crate) fn activate(host: &str) -> String {
     format!("`swarmctl node update --availability active {host}` lets {host} take tasks again")
 }
 
 /// A node in a command that people paste. Nodes choose their host names, shell syntax included.
-fn node_word(hostname: &str, id: NodeId) -> String {
+pub(crate) fn node_word(hostname: &str, id: NodeId) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     match hostname.starts_with(char::is_alphanumeric) && hostname.chars().all(is_plain) {
         true => hostname.to_owned(),
@@ -166,6 +169,8 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
     let expression = || nearest.expression.as_deref().map(quoted);
     Some(match nearest.filter {
         Filter::Volumes => "use a mount of type volume or bind instead".to_owned(),
+        // Only a task that has a node, or has ended, gets here.
+        Filter::Pinning => return None,
         Filter::Ready => format!(
             "{}see with `swarmctl node ls` which nodes are not ready and start swarmd there",
             join(", or ")

@@ -98,7 +98,7 @@ fn summary(view: &State, task: &Task, now: Timestamp) -> String {
         };
         return format!("{state}: waiting for {what}");
     }
-    let reason = progress::reason(task);
+    let reason = crate::task::stranded(view, task).unwrap_or_else(|| progress::reason(task));
     let node = task.node_id.and_then(|id| view.nodes().get(id));
     match state {
         _ if !reason.is_empty() => format!("{state}: {reason}"),
@@ -112,6 +112,7 @@ fn summary(view: &State, task: &Task, now: Timestamp) -> String {
 fn stage(state: &State, task: &Task) -> pb::Stage {
     let held = || allocator::unmet(state, &task.service_spec).is_some();
     match task.status.state {
+        _ if state.is_stranded(task) => pb::Stage::Agent,
         TaskState::New if held() => pb::Stage::Orchestrator,
         TaskState::New => pb::Stage::Allocator,
         TaskState::Pending => pb::Stage::Scheduler,

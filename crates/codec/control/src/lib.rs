@@ -4,6 +4,7 @@
 //!   [`filter`]; [`pages`] for lists of tasks that no message holds.
 //! - [`standalone`]: the tasks that stand for containers of `docker run`.
 //! - [`attachment`]: what nodes may ask for their containers that are no tasks.
+//! - [`volume`]: the claims and inventories of local volumes.
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
@@ -37,6 +38,7 @@ pub mod standalone;
 pub mod task;
 #[cfg(test)]
 mod testing;
+pub mod volume;
 pub mod watch;
 
 pub use error::ControlError;

@@ -199,6 +199,9 @@ pub fn remove(
         );
         return Err(ControlError::Precondition(text));
     }
+    if !force {
+        crate::volume::check_node_removal(draft.state(), &node)?;
+    }
     // One that is being demoted votes until it has left the log.
     check_quorum(&node, members)?;
     if !orphan_tasks(draft, &node, now)? {

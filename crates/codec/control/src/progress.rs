@@ -51,7 +51,13 @@ impl Progress {
             }
             Change::Service(diff) if diff.latest().id == self.id => *self = Self::new(self.id),
             // Tasks are judged by them.
-            Change::Node(_) | Change::Cluster(_) => self.counted = None,
+            Change::Node(diff) => {
+                self.counted = None;
+                // A task that is kept on a node that is down does not change.
+                let is_down = |node: &Arc<Node>| node.status.state == NodeState::Down;
+                self.has_news |= diff.old.iter().any(is_down) != diff.new.iter().any(is_down);
+            }
+            Change::Cluster(_) | Change::Claim(_) | Change::Inventory(_) => self.counted = None,
             _ => {}
         }
     }
@@ -302,6 +308,7 @@ impl<'a> Rows<'a> {
     fn row(&self, judge: &Judge<'_>, task: &Task) -> pb::TaskProgress {
         let node = task.node_id.and_then(|id| self.state.nodes().get(id));
         let slot = Slot {
+            state: self.state,
             service: self.service,
             records: &records(self.state, self.service, SlotKey::of(task)),
         };

@@ -17,6 +17,7 @@ use wire::api;
 use crate::crud;
 use crate::error::ControlError;
 use crate::filter::{Common, any};
+use crate::volume;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -50,6 +51,7 @@ pub fn create(
     check_level(draft.state(), &spec)?;
     validate::service_refs(draft.state(), None, &spec)?;
     validate::service_policies(draft.state(), None, &spec)?;
+    volume::check(draft.state(), None, &spec)?;
     warn(draft.state(), None, &spec);
     let job = JobStatus {
         iteration: 0,
@@ -123,6 +125,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
     validate::service_update(&old.spec, spec)
         .map_err(|e| ControlError::Unsupported(e.to_string()))?;
     validate::service_refs(state, Some(old.id), spec)?;
+    volume::check(state, Some(old), spec)?;
     Ok(validate::service_policies(state, Some(old), spec)?)
 }
 
@@ -151,7 +154,8 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
     let problems = validate::service_warnings(spec).into_iter();
     let problems = problems.chain(validate::doubtful(state, id, spec));
-    problems.map(|p| p.to_string()).collect()
+    let problems = problems.map(|p| p.to_string());
+    problems.chain(volume::warnings(state, id, spec)).collect()
 }
 
 /// SwarmKit's answers have no place for warnings.
@@ -315,7 +319,7 @@ impl Counts {
             let done = task.status.has_finished();
             let is_done = service.spec.mode.is_job() && done;
             wanted += u64::from(task.desired_state < TaskState::Shutdown && !is_done);
-            let running = task.status.state == TaskState::Running;
+            let running = task.status.state == TaskState::Running && !state.is_stranded(task);
             counts.running += u64::from(running && task.desired_state < TaskState::Shutdown);
             counts.completed += u64::from(done);
         }

@@ -1,5 +1,6 @@
 //! Tasks.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,6 +31,28 @@ pub fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
 pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let id = find(draft.state(), id)?.id;
     crud::run(draft, Action::Remove(Key::Task(id)))
+}
+
+/// Why a task that is kept on a node that is down does not run.
+pub fn stranded(state: &State, task: &Task) -> Option<String> {
+    let is_kept = task.service_id.is_some() && state.is_stranded(task);
+    let node = state.node_name(task.node_id.filter(|_| is_kept)?);
+    Some(match volumes::pinned_volume(state, task) {
+        Some(volume) => {
+            format!("waiting for node {node}, which is down and holds volume {volume:?}")
+        }
+        None => format!("waiting for node {node}, which is down; no other node can run the task"),
+    })
+}
+
+/// A task as clients see it. Its node reported its status, so that cannot say that the node is down.
+pub fn shown<'a>(state: &State, task: &'a Arc<Task>) -> Cow<'a, Arc<Task>> {
+    let Some(why) = stranded(state, task) else {
+        return Cow::Borrowed(task);
+    };
+    let mut shown = Task::clone(task);
+    shown.status.err = why.into();
+    Cow::Owned(Arc::new(shown))
 }
 
 /// Task filters, ready to match.
@@ -151,7 +174,7 @@ impl TaskFilter {
         let (count, mut bytes) = (found.len(), 0);
         let mut tasks = Vec::with_capacity(count);
         for task in found {
-            let task = api::Task::from(task.as_ref());
+            let task = api::Task::from(&**shown(state, task));
             bytes += task.encoded_len();
             if bytes > crate::ANSWER_BYTES_MAX {
                 return Err(ControlError::TooLarge(format!(

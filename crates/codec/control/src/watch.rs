@@ -150,6 +150,8 @@ fn shown(change: &Change) -> (Option<Shown>, Option<Shown>) {
         Change::Extension(d) => both(d, |e| Shown::Extension(e.into())),
         Change::Config(d) => both(d, |c| Shown::Config(c.into())),
         Change::Volume(d) => both(d, |v| Shown::Volume(v.into())),
+        // SwarmKit's messages have no form for these.
+        Change::Claim(_) | Change::Inventory(_) => (None, None),
     }
 }
 
@@ -181,6 +183,8 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::Volume(d) => of(d),
         Change::Extension(d) => of(d),
         Change::Resource(d) => of(d),
+        Change::Claim(d) => of(d),
+        Change::Inventory(d) => of(d),
     }
 }
 

@@ -53,7 +53,11 @@ impl View {
                 let filter = task_filter(state, filters)?;
                 let mut found = filter.select(state);
                 found.retain(|found| !is_leftover(state, found));
-                items(found, task)
+                let shown: Vec<_> = found
+                    .into_iter()
+                    .map(|t| control::task::shown(state, t))
+                    .collect();
+                items(shown.iter().map(AsRef::as_ref).collect(), task)
             }
             Kind::Secret => items(
                 named(state.secrets(), &filters.only("id label name names")?),
@@ -81,7 +85,7 @@ impl View {
                 };
                 service(control::service::get(state, &request).map_err(ApiError::invalid)?).done()
             }
-            Kind::Task => task(find::task(state, wanted)?),
+            Kind::Task => task(&control::task::shown(state, find::task(state, wanted)?)),
             Kind::Secret => secret(find::object(state.secrets(), wanted)?),
             Kind::Config => config(find::object(state.configs(), wanted)?),
         })

@@ -27,7 +27,7 @@ use crate::vault::Vault;
 
 /// The newest format of a state directory that this release reads. A directory has the feature
 /// level of the log in it as its format.
-pub const FORMAT_VERSION: u32 = 2;
+pub const FORMAT_VERSION: u32 = 3;
 
 /// The format of a directory without a log: every release reads it.
 const FIRST_FORMAT: u32 = 1;

@@ -6,6 +6,7 @@
 //! Generated types stop here: nothing but this crate and the code at an RPC boundary uses them.
 
 pub mod backup;
+mod claim;
 pub mod convert;
 pub mod labels;
 pub mod log;

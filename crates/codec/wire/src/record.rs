@@ -12,6 +12,7 @@ use types::task::{Eviction, Task, TaskStatus, message};
 use types::{Annotations, Cluster, Driver, Meta, NodeId, TaskId, TaskState, Timestamp};
 
 use crate::api;
+use crate::claim;
 use crate::convert::ConvertError;
 use crate::reason;
 use crate::swarm::v1::{self, ObjectKind, object_record};
@@ -110,6 +111,8 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::Volume(row) => Record::Volume(Box::new((&**row).into())),
         Object::Extension(row) => Record::Extension((&**row).into()),
         Object::Resource(row) => Record::Resource((&**row).into()),
+        Object::Claim(row) => Record::Claim(claim::claim(row)),
+        Object::Inventory(row) => Record::Inventory(claim::inventory(row)),
     };
     let origin = match object {
         Object::Service(row) => row.update_status.as_ref().and_then(|s| s.stated_origin),
@@ -163,6 +166,8 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Volume(row) => types::Volume::try_from(*row)?.into(),
         Record::Extension(row) => types::Extension::try_from(row)?.into(),
         Record::Resource(row) => types::Resource::try_from(row)?.into(),
+        Record::Claim(row) => claim::read_claim(row)?.into(),
+        Record::Inventory(row) => claim::read_inventory(row)?.into(),
     })
 }
 
@@ -186,13 +191,17 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
     v1::ClusterRecord {
         cluster: Some(cluster.into()),
         feature_level: cluster.feature_level,
+        volume_policy: v1::VolumePolicy::from(cluster.volume_policy).into(),
     }
 }
 
 fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     let cluster = record.cluster.ok_or(RecordError::Unknown("cluster"))?;
+    let policy = v1::VolumePolicy::try_from(record.volume_policy);
+    let policy = policy.map_err(|_| RecordError::Unknown("volume_policy"))?;
     Ok(Cluster {
         feature_level: record.feature_level,
+        volume_policy: policy.into(),
         ..Cluster::try_from(cluster)?
     })
 }
@@ -226,6 +235,8 @@ pub(crate) fn key(key: Key) -> v1::ObjectKey {
         Key::Volume(id) => (ObjectKind::Volume, id.to_bytes()),
         Key::Extension(id) => (ObjectKind::Extension, id.to_bytes()),
         Key::Resource(id) => (ObjectKind::Resource, id.to_bytes()),
+        Key::Claim(id) => (ObjectKind::Claim, id.to_bytes()),
+        Key::Inventory(id) => (ObjectKind::Inventory, id.to_bytes()),
     };
     v1::ObjectKey {
         kind: kind.into(),
@@ -249,6 +260,8 @@ pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
         ObjectKind::Volume => Key::Volume(id("id", bytes, types::VolumeId::from_bytes)?),
         ObjectKind::Extension => Key::Extension(id("id", bytes, types::ExtensionId::from_bytes)?),
         ObjectKind::Resource => Key::Resource(id("id", bytes, types::ResourceId::from_bytes)?),
+        ObjectKind::Claim => Key::Claim(id("id", bytes, types::ClaimId::from_bytes)?),
+        ObjectKind::Inventory => Key::Inventory(id("id", bytes, NodeId::from_bytes)?),
     })
 }
 

@@ -118,7 +118,18 @@ impl Allocator {
                     self.passed(diff.latest());
                 }
             }
-            Change::Node(diff) => _ = self.nodes.insert(diff.latest().id),
+            Change::Node(diff) => {
+                self.nodes.insert(diff.latest().id);
+                // The tasks that were kept on a node count again when it returns.
+                if diff
+                    .old
+                    .iter()
+                    .any(|old| old.status.state == types::NodeState::Down)
+                {
+                    let waiting = std::mem::take(&mut self.awaited).into_values().flatten();
+                    waiting.for_each(|id| self.look_again(id));
+                }
+            }
             Change::Network(_) => self.retry_refused(),
             _ => {}
         }

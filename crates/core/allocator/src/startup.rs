@@ -108,7 +108,7 @@ fn short_of(view: &State, service: &Service, goal: RangeInclusive<TaskState>) ->
         .of_service(service.id)
         .filter(|t| counts(service, t))
     {
-        if goal.contains(&task.status.state) {
+        if goal.contains(&task.status.state) && !view.is_stranded(task) {
             reached.insert(SlotKey::of(task));
         } else if task.desired_state <= TaskState::Complete || task.status.has_failed() {
             live.push(task);

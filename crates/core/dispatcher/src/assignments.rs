@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use store::State;
+use types::claim::MUST_EXIST_LABEL;
 use types::task::{ResourceKind, Task};
 use types::{NodeId, TaskId, TaskState, Timestamp};
 
@@ -206,6 +207,24 @@ impl AssignmentSet {
     }
 }
 
+/// Labels the mounts whose volumes the node must not create.
+fn mark_required_volumes(view: &State, task: &Task, told: &mut Arc<Task>) {
+    let required = volumes::must_exist(view, task);
+    if required.is_empty() {
+        return;
+    }
+    let spec = Arc::make_mut(&mut Arc::make_mut(told).service_spec);
+    let mounts = spec
+        .task
+        .container_mut()
+        .into_iter()
+        .flat_map(|c| &mut c.mounts);
+    for mount in mounts.filter(|mount| required.contains(&mount.source.as_str())) {
+        let labels = &mut mount.volume.get_or_insert_default().labels;
+        labels.insert(MUST_EXIST_LABEL.to_owned(), true.to_string());
+    }
+}
+
 /// A task as its node is told it: one that is to stop has the grace period that holds by now.
 fn as_told(view: &State, task: &Arc<Task>) -> Arc<Task> {
     let stops = task.desired_state >= TaskState::Shutdown && task.is_active();
@@ -219,6 +238,7 @@ fn as_told(view: &State, task: &Arc<Task>) -> Arc<Task> {
             container.stop_grace_period = grace;
         }
     }
+    mark_required_volumes(view, task, &mut told);
     told
 }
 

@@ -7,7 +7,7 @@ use store::{Change, Commit, Diff, State};
 use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
 use types::{Service, ServiceId, SlotKey, Task, TaskId, TaskState, Timestamp};
 
-use crate::{Verdict, access, must, networks, services, slots, stops, tasks};
+use crate::{Verdict, access, must, networks, services, slots, stops, tasks, volumes};
 
 /// Most tasks that may be made in one slot within a minute (O8): a service whose tasks end at once
 /// gets one a second, the rest is for what operators and lost nodes add.
@@ -76,6 +76,7 @@ impl Checker {
                 Change::Task(diff) => {
                     tasks::check(before, after, diff)?;
                     stops::check(around, diff)?;
+                    volumes::check_task(around, diff)?;
                     self.note_orders(diff);
                     if let (None, Some(task)) = (&diff.old, &diff.new) {
                         if slots::is_step(self, before, task) {
@@ -84,6 +85,7 @@ impl Checker {
                         self.birth(after, task, now)?;
                     }
                 }
+                Change::Claim(diff) => volumes::check_claim(before, diff)?,
                 Change::Node(diff) => access::role_follows(diff)?,
                 _ => {}
             }

@@ -297,6 +297,15 @@ fn satisfied(
             SlotCondition::Free
         });
     };
+    if let Some(kept) = wanted.iter().find(|t| t.is_active() && is_lost(state, t)) {
+        must!(
+            crate::volumes::may_be_kept(state, kept),
+            "L1",
+            "task {} is kept on a node that is down, although another could run it",
+            kept.id
+        );
+        return Ok(SlotCondition::Waiting);
+    }
     let waits = |t: &Arc<Task>| match t.status.state {
         TaskState::Pending => !a_node_fits(state, t),
         TaskState::New => a_port_is_taken(state, service),
@@ -382,7 +391,7 @@ fn a_node_fits(state: &State, task: &Task) -> bool {
     state.nodes().iter().any(|node| {
         let bound = task.node_id.is_none_or(|n| n == node.id);
         let open = node.accepts_tasks() && scheduler::constraint::check_all(&constraints, node);
-        bound && open && has_room(state, node, task)
+        bound && open && crate::volumes::allow(state, task, node) && has_room(state, node, task)
     })
 }
 

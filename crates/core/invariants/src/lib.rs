@@ -20,6 +20,7 @@ mod tables;
 mod tasks;
 #[cfg(test)]
 mod testing;
+mod volumes;
 
 pub use access::{Certificate, Certificates, Hearsay, Proof, admitted};
 pub use checker::Checker;

@@ -5,10 +5,13 @@ use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer};
 use scheduler::Scheduler;
 use store::{Change, Plan, State};
 use types::{Entropy, Timestamp};
+use volumes::ClaimKeeper;
 
 /// Which stage one is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StageKind {
+    /// Updates volume claims.
+    ClaimKeeper,
     /// Evicts tasks whose node no longer fits.
     Enforcer,
     /// Makes tasks of services.
@@ -42,6 +45,7 @@ impl StageKind {
     /// Name, for logs and figures.
     pub fn name(self) -> &'static str {
         match self {
+            Self::ClaimKeeper => "claim keeper",
             Self::Enforcer => "constraint enforcer",
             Self::Orchestrator => "orchestrator",
             Self::Rebalancer => "rebalancer",
@@ -71,6 +75,7 @@ macro_rules! stage {
     };
 }
 
+stage!(ClaimKeeper, entropy);
 stage!(Enforcer);
 stage!(Orchestrator, entropy);
 stage!(Rebalancer, entropy);
@@ -81,6 +86,7 @@ stage!(Reaper);
 /// All stages of a new leader. Tasks that one makes are seen by the next in the same pass.
 pub fn make(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
     vec![
+        Box::new(ClaimKeeper::new(view, now)),
         Box::new(Enforcer::new(view, now)),
         Box::new(Orchestrator::new(view, now)),
         Box::new(Rebalancer::new(view, now)),

@@ -95,6 +95,8 @@ impl Guarded {
                 Guard::Task { id, .. } => all.tasks.insert(id),
                 Guard::Node { id, .. } => all.nodes.insert(id),
                 Guard::Service { id, .. } => all.services.insert(id),
+                // Only the scheduler and the claim keeper use these.
+                Guard::Claim { .. } | Guard::Cluster { .. } => continue,
             };
         }
         all

@@ -101,6 +101,9 @@ pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
 /// with one placed task is then numbered among those of its node, and slots are kept in the order
 /// of that number. So the most crowded nodes lose tasks first, and slots that are not placed, or
 /// are in transition, go before all others. Those in which nothing is to run any more go first.
+///
+/// A service with claims gives up its highest slots instead. Scaling up fills the lowest ones, so
+/// scaling down and up again never exchanges a slot's data for an empty volume.
 pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Vec<SlotKey> {
     let ServiceMode::Replicated { replicas } = service_view.service.spec.mode else {
         return Vec::new();
@@ -113,6 +116,11 @@ pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
         .filter(|slot| slot_index.holds(slot.key))
         .map(|slot| Ranked::of(service_view, slot))
         .collect();
+    let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
+    if volumes::has_claims(&service_view.service.spec) {
+        ranked.sort_by_key(|r| r.key);
+        return ranked.into_iter().skip(keep).map(|r| r.key).collect();
+    }
     ranked.sort_by_key(|r| (!r.runs, r.key));
     let mut copies = BTreeMap::new();
     for slot in &mut ranked {
@@ -123,7 +131,6 @@ pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
         }
     }
     ranked.sort_by_key(|r| (r.ended, r.copy.unwrap_or(u64::MAX)));
-    let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
     ranked.into_iter().skip(keep).map(|r| r.key).collect()
 }
 

@@ -39,6 +39,11 @@ pub struct Orchestrator {
     /// Nodes whose change may matter to the tasks on them.
     nodes: BTreeSet<NodeId>,
     slot_indexes: BTreeMap<ServiceId, SlotIndex>,
+    /// Slots that wait for a task on a node that is down, or for the end of a task with a pinned
+    /// volume. Any node, claim or setting may end that wait.
+    stalled: BTreeSet<(ServiceId, SlotKey)>,
+    /// Whether one of those has changed.
+    is_stalled_stale: bool,
     /// When to look again at what waits for a moment and not for a change.
     alarms: Timers<Place>,
     /// What the latest plan was decided from: also a change of it that changes no decision counts.
@@ -69,9 +74,13 @@ impl Orchestrator {
             Change::Service(diff) => {
                 self.dirty.insert(diff.latest().id, Dirty::All);
             }
+            Change::Claim(_) | Change::Inventory(_) | Change::Cluster(_) => {
+                self.is_stalled_stale = true;
+            }
             Change::Node(diff)
                 if node_matters(diff) || self.planned.nodes.contains(&diff.latest().id) =>
             {
+                self.is_stalled_stale = true;
                 self.nodes.insert(diff.latest().id);
             }
             Change::Task(diff)
@@ -95,6 +104,11 @@ impl Orchestrator {
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.ring(now);
         self.look_at_nodes(view);
+        if std::mem::take(&mut self.is_stalled_stale) {
+            for (service, key) in std::mem::take(&mut self.stalled) {
+                self.mark(service, key);
+            }
+        }
         let grouped = self.first_look(view);
         let mut work = Work {
             view,
@@ -308,6 +322,9 @@ impl Orchestrator {
         let service = service_view.service.id;
         let place = (service, Some((service_view.run, slot.key)));
         let want = mode::want(service_view, slot.key);
+        if is_stalled(service_view, slot) {
+            self.stalled.insert((service, slot.key));
+        }
         if want == Want::Keep
             && let Some(facts) = SlotSummary::of_quiet(service_view, slot)
         {
@@ -452,6 +469,15 @@ impl Work<'_> {
         step.give_up();
         self.budget.push(step.finish());
     }
+}
+
+/// Whether a slot keeps a task on a node that is down, or holds a successor back for a volume.
+fn is_stalled(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
+    let mut active = slot.records.iter().filter(|task| task.is_active());
+    active.any(|task| match service_view.is_wanted(task) {
+        true => service_view.is_lost(task),
+        false => volumes::blocks_successor(service_view.view, task, &task.service_spec),
+    })
 }
 
 /// Whether a change of a task can change a decision. Tasks that come nearer to running cannot,

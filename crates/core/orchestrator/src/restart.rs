@@ -179,24 +179,28 @@ pub fn delayed_until(view: &State, task: &Task, now: Timestamp) -> Option<Timest
 }
 
 /// When a candidate may start, as things stand: after its delay, and after every other task of
-/// the slot has ended or has been waited for long enough.
+/// the slot has ended or has been waited for long enough. `None` while a task that may still write
+/// to its volumes has not ended.
 pub(crate) fn start_at(
     service_view: &ServiceView<'_>,
     slot: &Slot<'_>,
     candidate: &Candidate<'_>,
-) -> Timestamp {
+) -> Option<Timestamp> {
+    let others = || slot.records.iter().filter(|t| Some(t.id) != candidate.id);
+    if others().any(|t| volumes::blocks_successor(service_view.view, t, candidate.spec)) {
+        return None;
+    }
     let after_delay = candidate
         .created_at
         .plus(delay(service_view, candidate, slot));
-    let others = slot.records.iter();
-    let patience = others
-        .filter(|t| Some(t.id) != candidate.id && service_view.occupies(t))
+    let patience = others()
+        .filter(|t| service_view.occupies(t))
         .map(|t| wait_max(t, service_view.service))
         .max();
-    match patience {
+    Some(match patience {
         None => after_delay,
         Some(wait) => after_delay.max(candidate.created_at.plus(wait)),
-    }
+    })
 }
 
 /// How long a replacement waits for a task to end. SwarmKit waits one minute; a task whose stop

@@ -1,12 +1,15 @@
 //! What all decisions about one service are made from.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use store::State;
+use types::level::KEPT_TASKS;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp};
 
+use crate::fit;
 use crate::slot::iteration;
 use crate::spec_change::is_resumed;
 use crate::spec_diff::Difference;
@@ -26,6 +29,8 @@ pub(crate) struct ServiceView<'a> {
     /// The mode of that run, else of the service.
     pub(crate) mode: ServiceMode,
     differences: BTreeMap<u64, Difference>,
+    /// Whether any node could take a new task of the service.
+    has_node: OnceCell<bool>,
 }
 
 /// How a task that is meant to run stands.
@@ -53,6 +58,7 @@ impl<'a> ServiceView<'a> {
             run: iteration(service),
             mode: service.spec.mode,
             differences: BTreeMap::new(),
+            has_node: OnceCell::new(),
         }
     }
 
@@ -62,6 +68,7 @@ impl<'a> ServiceView<'a> {
             run: Some(run),
             mode,
             differences: self.differences.clone(),
+            has_node: self.has_node.clone(),
             ..*self
         }
     }
@@ -167,6 +174,22 @@ impl<'a> ServiceView<'a> {
         task.node_id.is_some() && gone(self.node_of(task))
     }
 
+    /// Whether a task stays although its node is down, because no replacement could run anywhere
+    /// else. If the node was only cut off, the task then continues without a restart.
+    pub(crate) fn is_kept(&self, task: &Task) -> bool {
+        let may_return = |node: &Node| gone(Some(node)) && !drains(node);
+        let has_node = || fit::has_available_node(self.view, &self.service.spec.task);
+        self.node_of(task).is_some_and(may_return)
+            && !self.service.spec.mode.is_global()
+            && self.view.feature_level() >= KEPT_TASKS
+            && (self.is_pinned(task) || !self.has_node.get_or_init(has_node))
+    }
+
+    /// Whether a volume keeps the task and its replacements on its node.
+    pub(crate) fn is_pinned(&self, task: &Task) -> bool {
+        volumes::pinned_volume(self.view, task).is_some()
+    }
+
     /// Whether the node that the task has is being drained.
     pub(crate) fn is_leaving(&self, task: &Task) -> bool {
         self.node_of(task).is_some_and(drains)
@@ -181,7 +204,7 @@ impl<'a> ServiceView<'a> {
             };
         }
         let node = self.node_of(task);
-        if task.node_id.is_some() && gone(node) {
+        if task.node_id.is_some() && gone(node) && !self.is_kept(task) {
             TaskCondition::Lost
         } else if node.is_some_and(drains) {
             TaskCondition::Leaving

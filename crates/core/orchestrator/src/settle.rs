@@ -216,11 +216,10 @@ impl Settler<'_, '_> {
         if task.desired_state >= self.service_view.goal() {
             return;
         }
-        let due = start_at(self.service_view, self.slot, &Candidate::task(task));
-        if due <= self.service_view.now {
-            self.step.start(task);
-        } else {
-            self.wake(due);
+        match start_at(self.service_view, self.slot, &Candidate::task(task)) {
+            Some(due) if due <= self.service_view.now => self.step.start(task),
+            Some(due) => self.wake(due),
+            None => {}
         }
     }
 
@@ -234,7 +233,9 @@ impl Settler<'_, '_> {
             return self.step.stop(task);
         }
         let version = version_after(self.service_view, task);
-        if !self.service_view.starts_first() || task.status.state != TaskState::Running {
+        // No replacement of a pinned task can start first: it needs the node that is drained.
+        let starts_first = self.service_view.starts_first() && !self.service_view.is_pinned(task);
+        if !starts_first || task.status.state != TaskState::Running {
             self.stop_all(gone);
             return self.follow(task, version);
         }

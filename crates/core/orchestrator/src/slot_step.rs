@@ -105,7 +105,8 @@ impl<'a, 'g> SlotStep<'a, 'g> {
             created_at: self.service_view.now,
             spec: &revision.spec,
         };
-        let due = start_at(self.service_view, self.slot, &candidate) <= self.service_view.now;
+        let start = start_at(self.service_view, self.slot, &candidate);
+        let due = start.is_some_and(|at| at <= self.service_view.now);
         let goal = self.service_view.goal();
         self.create_as(spec_version, if due { goal } else { TaskState::Ready });
     }

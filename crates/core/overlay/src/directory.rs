@@ -10,6 +10,7 @@ use types::{Network, NetworkId, NodeId, TaskId};
 use crate::mesh::Mesh;
 use crate::names::Meaning;
 use crate::news::News;
+use crate::reserved::OnNetwork;
 
 /// A task on a network, as nodes are told of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +55,7 @@ pub struct Directory {
     pub(crate) entries: OrdMap<Ipv4Addr, Entry>,
     /// Addresses that go by a name, in lower case.
     pub(crate) names: OrdMap<String, OrdMap<Ipv4Addr, Meaning>>,
+    pub(crate) reserved: OnNetwork,
 }
 
 /// All networks that the tasks of a node are on.
@@ -108,6 +110,18 @@ impl Attached {
                     directory.insert(address, entry);
                 }
             }
+            News::Reserved { network, services } => {
+                let Some(directory) = self.networks.get_mut(&network) else {
+                    return;
+                };
+                let reserved = &mut Arc::make_mut(directory).reserved;
+                for (service, names) in services {
+                    match names {
+                        Some(names) => reserved.insert(service, names),
+                        None => reserved.remove(&service),
+                    };
+                }
+            }
             News::Mesh(news) => {
                 let mesh = self.mesh.as_mut();
                 mesh.into_iter()
@@ -129,6 +143,7 @@ impl Directory {
             vxlan_port,
             entries: OrdMap::new(),
             names: OrdMap::new(),
+            reserved: OrdMap::new(),
         }
     }
 

@@ -10,6 +10,7 @@ mod mesh;
 mod names;
 mod news;
 mod registry;
+mod reserved;
 
 #[cfg(test)]
 mod tests;
@@ -22,3 +23,4 @@ pub use names::{
 };
 pub use news::{ENTRIES_PER_NEWS_MAX, News, Told};
 pub use registry::{Registry, VXLAN_PORT_DEFAULT};
+pub use reserved::{Reservation, ReservedNames};

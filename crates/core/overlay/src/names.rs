@@ -12,7 +12,8 @@
 //! Each also with the name of the network behind it: `web.front`. Names are told apart regardless
 //! of case. Where a name means several things, the asker's own stack comes first, then any other
 //! name before a host name, then the asker's own kind (task or not), then the network on which it
-//! is asked.
+//! is asked. A name of a service of the asker's stack never means another stack's service, even
+//! while the own one has no task.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -106,7 +107,16 @@ impl Attached {
                 (rank, found.answer())
             }));
         }
-        let best = ranked.iter().map(|(rank, _)| *rank).min()?;
+        let best = ranked.iter().map(|(rank, _)| *rank).min();
+        let is_foreign = best.is_none_or(|(is_foreign, ..)| is_foreign);
+        let reserves = |stack| {
+            self.networks_of(network, asker)
+                .any(|d| d.reserves(stack, &name))
+        };
+        if is_foreign && stack.map(String::as_str).is_some_and(reserves) {
+            return Some(Vec::new());
+        }
+        let best = best?;
         let meant = ranked.into_iter().filter(|(rank, _)| *rank == best);
         let meant: BTreeSet<_> = meant.filter_map(|(_, address)| address).collect();
         Some(meant.into_iter().collect())
@@ -154,6 +164,13 @@ impl Attached {
 }
 
 impl Directory {
+    /// Whether a service of a stack has a name, which is in lower case, on this network.
+    fn reserves(&self, stack: &str, name: &str) -> bool {
+        let name = name.strip_prefix("tasks.").unwrap_or(name);
+        let mut own = self.reserved.values().filter(|names| names.stack == stack);
+        own.any(|reserved| reserved.names.iter().any(|known| known == name))
+    }
+
     fn has_task_of(&self, entry: &Entry) -> bool {
         if entry.is_attachment() {
             let mut found = self.lookup(&entry.container);

@@ -10,6 +10,7 @@ use types::{Network, NetworkId, NodeId};
 use crate::directory::{Directory, Entry};
 use crate::mesh::{Mesh, MeshNews};
 use crate::registry::{Place, Registry, Roster};
+use crate::reserved::{self, OnNetwork, Reservation};
 
 /// Most entries told at a time; one is a few hundred bytes.
 pub const ENTRIES_PER_NEWS_MAX: usize = 1_000;
@@ -34,6 +35,13 @@ pub enum News {
         /// Addresses that nobody has any more.
         gone: Vec<Ipv4Addr>,
     },
+    /// Services of stacks reserved names on the network, or gave them up.
+    Reserved {
+        /// The network.
+        network: NetworkId,
+        /// The services whose names changed.
+        services: Vec<Reservation>,
+    },
     /// The mesh changed.
     Mesh(MeshNews),
     /// The node is not on this network any more.
@@ -42,7 +50,7 @@ pub enum News {
 
 impl News {
     /// What makes this network known to somebody who knows nothing of it.
-    pub fn of(directory: &Directory) -> [Self; 2] {
+    pub fn of(directory: &Directory) -> [Self; 3] {
         let entries = directory.entries().iter();
         [
             Self::Joined {
@@ -54,6 +62,10 @@ impl News {
                 entries: entries.map(|(at, entry)| (*at, entry.clone())).collect(),
                 gone: Vec::new(),
             },
+            Self::Reserved {
+                network: directory.network.id,
+                services: reserved::changes(&OnNetwork::new(), &directory.reserved),
+            },
         ]
     }
 }
@@ -63,6 +75,7 @@ impl News {
 pub struct Told {
     node: NodeId,
     rosters: BTreeMap<NetworkId, Arc<Roster>>,
+    reserved: BTreeMap<NetworkId, OnNetwork>,
     mesh: Option<Mesh>,
 }
 
@@ -72,6 +85,7 @@ impl Told {
         Self {
             node,
             rosters: BTreeMap::new(),
+            reserved: BTreeMap::new(),
             mesh: None,
         }
     }
@@ -108,8 +122,26 @@ impl Told {
             let changes = changes(*id, told.as_deref(), roster);
             news.extend(in_parts(*id, &changes));
         }
+        self.reserved_news(registry, &mut news);
         self.mesh_news(registry, &mut news);
         news
+    }
+
+    fn reserved_news(&mut self, registry: &Registry, news: &mut Vec<News>) {
+        self.reserved.retain(|id, _| self.rosters.contains_key(id));
+        for network in self.rosters.keys().copied() {
+            let known = registry.reserved.on(network);
+            let told = self.reserved.insert(network, known.clone());
+            let changes = reserved::changes(&told.unwrap_or_default(), &known);
+            news.extend(
+                changes
+                    .chunks(ENTRIES_PER_NEWS_MAX)
+                    .map(|part| News::Reserved {
+                        network,
+                        services: part.to_vec(),
+                    }),
+            );
+        }
     }
 
     fn mesh_news(&mut self, registry: &Registry, news: &mut Vec<News>) {

@@ -16,6 +16,7 @@ use types::{
 use crate::directory::Entry;
 use crate::mesh::{Backend, Gate, Mesh, MeshNews, put};
 use crate::names::SHORT_ID_LEN;
+use crate::reserved::Reservations;
 
 /// UDP port of the traffic between nodes where the cluster names none (IANA's for VXLAN).
 pub const VXLAN_PORT_DEFAULT: u16 = 4_789;
@@ -28,6 +29,7 @@ pub struct Registry {
     pub(crate) networks_of: OrdMap<NodeId, OrdSet<NetworkId>>,
     pub(crate) vxlan_port: u16,
     pub(crate) mesh: Option<Mesh>,
+    pub(crate) reserved: Reservations,
 }
 
 /// Who is on one network.
@@ -71,7 +73,11 @@ impl Registry {
             networks_of: OrdMap::new(),
             vxlan_port: port.filter(|p| *p != 0).unwrap_or(VXLAN_PORT_DEFAULT),
             mesh: None,
+            reserved: Reservations::default(),
         };
+        for service in view.services().iter() {
+            registry.reserved.set(service.id, Some(service), view);
+        }
         for task in view.tasks().iter() {
             registry.put(task, view);
         }
@@ -149,6 +155,9 @@ impl Registry {
                 diff.new.iter().for_each(|new| self.put(new, view));
                 true
             }
+            Change::Service(diff) => self
+                .reserved
+                .set(diff.latest().id, diff.new.as_deref(), view),
             Change::Node(diff) => {
                 let old = diff.old.as_deref().map(whereabouts);
                 let new = diff.new.as_deref().map(whereabouts);

@@ -397,3 +397,40 @@ proptest! {
         prop_assert_eq!(&attached, &known);
     }
 }
+
+#[test]
+fn the_name_of_a_waiting_service_never_means_another_stacks_service() {
+    let mut bench = Bench::new();
+    let front = Network::clone(&bench.networks[0]);
+    bench.apply(Action::Create(front.into()));
+    bench.run_in(1, ("shop", "shop_web"), "");
+    bench.run_in(2, ("blog", "db"), "");
+    let (mut told, mut known) = (Told::new(node(HERE)), Attached::new(node(HERE)));
+    let mut resolve = |bench: &Bench, asker: &str, name: &str| {
+        tell(&mut told, &bench.registry, &mut known);
+        known.resolve(bench.networks[0].id, ip(asker), name)
+    };
+    let foreign = addresses(&["10.0.0.102"]);
+    assert_eq!(resolve(&bench, "10.0.0.10", "db"), foreign);
+
+    let mut spec = ServiceSpec {
+        annotations: Annotations::named("shop_db"),
+        ..ServiceSpec::default()
+    };
+    spec.annotations.labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
+    spec.task.networks = vec![types::network::NetworkAttachmentConfig {
+        target: "front".to_owned(),
+        aliases: vec!["DB".to_owned()],
+        ..<_>::default()
+    }];
+    bench.apply(Action::Create(
+        types::Service::new(ServiceId::MAX, spec).into(),
+    ));
+    for name in ["db", "tasks.db", "shop_db"] {
+        assert_eq!(resolve(&bench, "10.0.0.10", name), addresses(&[]), "{name}");
+    }
+    assert_eq!(resolve(&bench, "10.0.0.11", "db"), foreign);
+
+    bench.apply(Action::Remove(store::Key::Service(ServiceId::MAX)));
+    assert_eq!(resolve(&bench, "10.0.0.10", "db"), foreign);
+}

@@ -157,6 +157,12 @@ pub const TABLE: &[Row] = rows! {
         // The service itself keeps a node to attachable networks and its own containers.
         MEMBERS Leader: Find Attach Detach;
     }
+    "swarm.v1.Volumes" {
+        OPERATORS Read: List;
+        OPERATORS Leader: Pin Release SetPolicy;
+        // A node reports only its own volumes: the service takes the node from the certificate.
+        MEMBERS Leader: Report;
+    }
     "swarm.v1.Images" {
         // It makes the engine of this machine speak to a registry.
         MACHINE Local: Resolve;

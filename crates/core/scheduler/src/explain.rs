@@ -20,6 +20,7 @@ use crate::failures::{Failures, penalty, spec_key};
 use crate::filter::{self, Constraints, Counts, Filter, has_plugin};
 use crate::images;
 use crate::index::occupied;
+use crate::pinning;
 use crate::preempt;
 use crate::requirements::{Load, Requirements};
 use crate::spread::{Rank, order, path};
@@ -56,6 +57,8 @@ pub struct Explanation {
     pub strategy: Strategy,
     /// Priority of its service.
     pub priority: u8,
+    /// Why it waits, if its volumes are the cause.
+    pub volume_reason: Option<String>,
 }
 
 /// Room that is on its way.
@@ -161,6 +164,9 @@ impl Explanation {
         if self.suitable > 0 {
             return String::new();
         }
+        if let Some(reason) = &self.volume_reason {
+            return reason.clone();
+        }
         let mut counts = Counts::default();
         for filtered in &self.filtered {
             counts.add(filtered.filter, filtered.nodes);
@@ -189,6 +195,7 @@ struct Look<'a> {
     task: &'a Task,
     asked: Requirements,
     constraints: Constraints,
+    binding: Result<volumes::Binding, volumes::Conflict>,
     failures: Failures,
     evaluated: usize,
     filtered: BTreeMap<Filter, Filtered>,
@@ -224,6 +231,7 @@ impl<'a> Look<'a> {
         }
         Self {
             constraints: filter::read_constraints(&asked),
+            binding: pinning::binding(view, task),
             view,
             task,
             asked,
@@ -242,6 +250,9 @@ impl<'a> Look<'a> {
 
     fn at(&mut self, node: &Node) {
         self.evaluated += 1;
+        if let Some(detail) = self.missing_volume(node) {
+            return self.fails(Filter::Pinning, node, detail);
+        }
         if let Some(failed) = filter::check_node(&self.asked, &self.constraints, node) {
             let detail = self.detail_of_node(failed, node);
             return self.fails(failed, node, detail);
@@ -301,6 +312,29 @@ impl<'a> Look<'a> {
             pulls: ranked.holds_image == Some(false),
         };
         ((counts, rank, node.id), ranked)
+    }
+
+    /// Why the volumes of the task exclude a node.
+    fn missing_volume(&self, node: &Node) -> Option<String> {
+        match &self.binding {
+            Ok(binding) => {
+                let required = binding.required.as_ref()?;
+                (!required.nodes.contains(&node.id)).then(|| required.describe(self.view))
+            }
+            Err(conflict) => Some(conflict.describe(self.view)),
+        }
+    }
+
+    /// Why the task waits, if its volumes are the cause.
+    fn volume_reason(&self, nearest: Option<&Nearest>) -> Option<String> {
+        let required = match &self.binding {
+            Ok(binding) => binding.required.as_ref()?,
+            Err(conflict) => return Some(pinning::blocked(self.view, conflict)),
+        };
+        let failed = nearest.map(|n| n.filter).filter(|f| *f != Filter::Pinning);
+        let node = *required.nodes.first()?;
+        let reason = || pinning::unavailable(self.view, required, node, failed);
+        self.suitable.is_empty().then(reason)
     }
 
     /// Soft expressions that do not hold on a node.
@@ -530,6 +564,7 @@ impl<'a> Look<'a> {
 
     fn finish(mut self) -> Explanation {
         let nearest = self.nearest();
+        let volume_reason = self.volume_reason(nearest.as_ref());
         self.suitable.sort_by(|(a, _), (b, _)| a.cmp(b));
         let suitable = self.suitable.len();
         self.suitable.truncate(RANKED_MAX);
@@ -549,6 +584,7 @@ impl<'a> Look<'a> {
             suitable,
             nearest,
             coming: self.coming,
+            volume_reason,
             strategy: self.strategy,
             priority: self.task.service_spec.options.priority,
         }

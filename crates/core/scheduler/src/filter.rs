@@ -16,6 +16,8 @@ use crate::requirements::{Plugin, Requirements, normal_arch};
 pub enum Filter {
     /// Cluster volumes are not supported.
     Volumes,
+    /// The node has the local volumes that the task must not start without.
+    Pinning,
     /// The node answers.
     Ready,
     /// The node is neither paused nor drained.
@@ -37,8 +39,9 @@ pub enum Filter {
 }
 
 /// All rules in order.
-pub const FILTERS: [Filter; 10] = [
+pub const FILTERS: [Filter; 11] = [
     Filter::Volumes,
+    Filter::Pinning,
     Filter::Ready,
     Filter::Availability,
     Filter::Platform,
@@ -55,6 +58,7 @@ impl Filter {
     pub fn name(self) -> &'static str {
         match self {
             Self::Volumes => "volumes",
+            Self::Pinning => "pinning",
             Self::Ready => "ready",
             Self::Availability => "availability",
             Self::Platform => "platform",
@@ -72,6 +76,7 @@ impl Filter {
         let plural = if nodes == 1 { "" } else { "s" };
         match self {
             Self::Volumes => "cluster volumes are not supported".to_owned(),
+            Self::Pinning => format!("volume not on {nodes} node{plural}"),
             Self::Ready => format!("{nodes} node{plural} not ready"),
             Self::Availability => format!("{nodes} node{plural} not available for new tasks"),
             Self::Platform => format!("unsupported platform on {nodes} node{plural}"),

@@ -10,6 +10,7 @@
 
 mod account;
 pub mod affinity;
+mod anchors;
 mod candidates;
 mod classes;
 pub mod constraint;
@@ -19,6 +20,7 @@ mod failures;
 mod filter;
 mod images;
 mod index;
+pub mod pinning;
 mod preempt;
 mod queue;
 mod ranking;

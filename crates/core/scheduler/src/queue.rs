@@ -72,6 +72,17 @@ enum Wait {
     Check(NodeId),
     /// Its end: it is not wanted any more and never had a node.
     End,
+    /// An operator: its volumes conflict.
+    Operator,
+}
+
+/// What its volumes make of a task that would otherwise be ranked with its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Anchor {
+    /// It runs on this node or waits.
+    Node(NodeId),
+    /// No node can run it.
+    Blocked,
 }
 
 /// Tasks that wait for the scheduler.
@@ -84,26 +95,49 @@ pub(crate) struct Queue {
     /// Nodes whose tasks are to be checked.
     unchecked: BTreeSet<NodeId>,
     unwanted: BTreeSet<TaskId>,
+    anchors: BTreeMap<TaskId, Anchor>,
     /// The group that a task left last. Those that are placed together leave together, and a look
     /// into it is cheaper than to work out again what a task asks.
     left: Option<GroupKey>,
 }
 
-fn wait_of(task: &Task) -> Option<Wait> {
-    if task.status.state != TaskState::Pending {
-        return None;
-    }
-    Some(match task.node_id {
-        _ if task.desired_state >= TaskState::Shutdown => Wait::End,
-        Some(node) => Wait::Check(node),
-        None => Wait::Node,
-    })
-}
-
 impl Queue {
+    fn wait_of(&self, task: &Task) -> Option<Wait> {
+        if task.status.state != TaskState::Pending {
+            return None;
+        }
+        let anchor = || self.anchors.get(&task.id).copied();
+        Some(match task.node_id.map(Anchor::Node).or_else(anchor) {
+            _ if task.desired_state >= TaskState::Shutdown => Wait::End,
+            Some(Anchor::Node(node)) => Wait::Check(node),
+            Some(Anchor::Blocked) => Wait::Operator,
+            None => Wait::Node,
+        })
+    }
+
+    /// Queues a waiting task again, under what its volumes ask for now.
+    pub(crate) fn set_anchor(
+        &mut self,
+        task: &Task,
+        anchor: Option<Anchor>,
+        classes: &mut Classes,
+    ) {
+        if let Some(wait) = self.wait_of(task) {
+            self.remove(task, wait, classes);
+        }
+        match anchor {
+            Some(anchor) => self.anchors.insert(task.id, anchor),
+            None => self.anchors.remove(&task.id),
+        };
+        if let Some(wait) = self.wait_of(task) {
+            self.insert(task, wait, classes);
+        }
+    }
+
     /// A task changed, appeared or went.
     pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>, classes: &mut Classes) {
-        let (was, is) = (old.and_then(wait_of), new.and_then(wait_of));
+        let was = old.and_then(|task| self.wait_of(task));
+        let is = new.and_then(|task| self.wait_of(task));
         if was.is_none() && is.is_none() {
             return;
         }
@@ -120,6 +154,9 @@ impl Queue {
         }
         if let (Some(task), Some(wait)) = (old, was) {
             self.remove(task, wait, classes);
+            if is.is_none() {
+                self.anchors.remove(&task.id);
+            }
         }
         if let (Some(task), Some(wait)) = (new, is) {
             self.insert(task, wait, classes);
@@ -238,6 +275,7 @@ impl Queue {
         grouped
             .chain(made_for)
             .chain(&self.unwanted)
+            .chain(self.anchors.keys())
             .copied()
             .collect()
     }
@@ -252,12 +290,13 @@ impl Queue {
                 }
             }
             Some(Wait::Check(node)) => self.set_unchecked(node),
-            Some(Wait::End) | None => {}
+            Some(Wait::End | Wait::Operator) | None => {}
         }
     }
 
     fn insert(&mut self, task: &Task, wait: Wait, classes: &mut Classes) {
         match wait {
+            Wait::Operator => {}
             Wait::End => {
                 self.unwanted.insert(task.id);
             }
@@ -278,6 +317,7 @@ impl Queue {
 
     fn remove(&mut self, task: &Task, wait: Wait, classes: &mut Classes) {
         match wait {
+            Wait::Operator => {}
             Wait::End => {
                 let was_queued = self.unwanted.remove(&task.id);
                 debug_assert!(was_queued, "an unwanted task waits for its end");

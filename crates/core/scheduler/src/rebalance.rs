@@ -157,6 +157,8 @@ pub enum Skip {
     /// It asks for or shuns what runs on a node, or another service does so with it: what one move
     /// does to the others is not foreseen.
     Affinity,
+    /// Its tasks stay with their volumes.
+    Volumes,
 }
 
 /// All that would be better elsewhere.
@@ -213,6 +215,9 @@ fn skip(view: &State, service: &Service) -> Option<Skip> {
     let ServiceMode::Replicated { .. } = service.spec.mode else {
         return Some(Skip::Mode);
     };
+    if volumes::has_claims(&service.spec) {
+        return Some(Skip::Volumes);
+    }
     let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);
     let own = service.spec.options.strategy;
     let strategy = own.or_else(of_cluster).unwrap_or_default();

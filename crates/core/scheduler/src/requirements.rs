@@ -129,7 +129,7 @@ impl Load {
 
 /// The priority of a task that may be displaced. Those of services with a task per node may not,
 /// nor those that nobody would put elsewhere: without a service, with a restart policy that forbids
-/// another one, or of a job whose runs go on beside one another.
+/// another one, or of a job whose runs go on beside one another. Nor may those with claims.
 pub(crate) fn displaceable(task: &Task) -> Option<u8> {
     let spec = &task.service_spec;
     let policy = spec.task.restart.as_ref();
@@ -137,6 +137,7 @@ pub(crate) fn displaceable(task: &Task) -> Option<u8> {
     let moves = task.service_id.is_some()
         && schedule.is_none_or(|s| s.concurrency != Concurrency::Allow)
         && !spec.mode.is_global()
+        && !volumes::has_claims(spec)
         && policy.is_none_or(|p| p.condition != RestartCondition::None)
         && task.desired_state <= TaskState::Complete;
     moves.then_some(spec.options.priority)

@@ -4,6 +4,7 @@
 //! it counts as taken follows only the changes it is shown: within one plan it counts its own
 //! choices on top, and takes them back at the end.
 
+mod anchored;
 mod made_for;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use types::{
     Timestamp,
 };
 
+use crate::anchors::Anchors;
 use crate::candidates::{Search, seed_of};
 use crate::classes::{ClassId, Classes, Verdict};
 use crate::failures::{Failures, SpecKey};
@@ -44,6 +46,7 @@ pub struct Scheduler {
     classes: Classes,
     ranking_cache: RankingCache,
     queue: Queue,
+    anchors: Anchors,
     failures: Failures,
     /// Classes in which groups wait because nothing fits.
     waiting: BTreeSet<ClassId>,
@@ -81,6 +84,9 @@ struct Run<'a> {
     displaced: BTreeSet<TaskId>,
     /// Tasks that room was looked for in this plan.
     preemptions: usize,
+    /// Volumes and slots whose claims this plan changes.
+    claimed: BTreeSet<(String, u64)>,
+    entropy: &'a mut dyn Entropy,
 }
 
 impl Scheduler {
@@ -91,6 +97,7 @@ impl Scheduler {
             classes: Classes::default(),
             ranking_cache: RankingCache::default(),
             queue: Queue::default(),
+            anchors: Anchors::default(),
             failures: Failures::default(),
             waiting: BTreeSet::new(),
             promises: BTreeMap::new(),
@@ -111,6 +118,7 @@ impl Scheduler {
     /// Follows a change. Every change after the view given to [`Scheduler::new`] must be shown,
     /// in order, those of its own plans too.
     pub fn observe(&mut self, change: &Change) {
+        self.anchors.observe(change);
         match change {
             Change::Task(diff) => self.task_changed(diff.old.as_deref(), diff.new.as_deref()),
             Change::Node(diff) => self.node_changed(diff),
@@ -138,8 +146,9 @@ impl Scheduler {
     /// reason for those that fit nowhere. `view` is the state after the last change observed.
     ///
     /// At most [`STEPS_MAX`] steps; if there is more to do, the plan asks to be woken at once.
-    /// Nothing is drawn from `entropy`: what the `random` strategy draws follows from task ids.
-    pub fn plan(&mut self, view: &State, now: Timestamp, _entropy: &mut dyn Entropy) -> Plan {
+    /// `entropy` gives only the IDs of claims: what the `random` strategy draws follows from
+    /// task ids.
+    pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.failures.expire(now);
         let mut run = Run {
             view,
@@ -154,10 +163,13 @@ impl Scheduler {
             options: view.cluster().map(|c| c.spec.options).unwrap_or_default(),
             displaced: BTreeSet::new(),
             preemptions: 0,
+            claimed: BTreeSet::new(),
+            entropy,
         };
         self.forgive(now);
         self.set_promises_aside(&mut run);
         self.wake(&mut run);
+        self.review_anchors(&mut run);
         self.end_unwanted(&mut run);
         self.place_careful(&mut run);
         self.check_made_for(&mut run);
@@ -203,6 +215,7 @@ impl Scheduler {
             }
         }
         self.failures.follow(old, new);
+        self.anchors.follow(old, new);
         self.queue.follow(old, new, &mut self.classes);
     }
 
@@ -212,6 +225,7 @@ impl Scheduler {
             None => {
                 // Another node may take its place in the index before the next plan.
                 self.queue.set_unchecked(diff.latest().id);
+                self.anchors.node_changed(diff.latest().id);
                 self.index.remove_node(diff.latest().id)
             }
         };
@@ -224,7 +238,9 @@ impl Scheduler {
     fn wake(&mut self, run: &mut Run) {
         let dirty = self.index.take_dirty();
         for place in &dirty {
-            self.queue.set_unchecked(self.index.entry(*place).id);
+            let node = self.index.entry(*place).id;
+            self.queue.set_unchecked(node);
+            self.anchors.node_changed(node);
         }
         for id in self.waiting.clone() {
             if !self.wake_class(id, &dirty, run) {
@@ -686,16 +702,17 @@ impl<'a> Run<'a> {
             task.node_id.is_none_or(|id| id == node.id),
             "a task that was made for a node goes there"
         );
-        self.plan.push(Step {
-            guards: [Guard::task(task), Guard::node(node)].into(),
-            actions: [Action::Assign {
-                task: task.id,
-                node: node.id,
-                generic,
-                volumes: Vec::new(),
-            }]
-            .into(),
+        let Some(mut step) = self.claims(task, node.id) else {
+            return;
+        };
+        step.guards.extend([Guard::task(task), Guard::node(node)]);
+        step.actions.push(Action::Assign {
+            task: task.id,
+            node: node.id,
+            generic,
+            volumes: Vec::new(),
         });
+        self.plan.push(step);
     }
 
     /// Writes why a task waits, unless its status says so already. Returns whether it is said.

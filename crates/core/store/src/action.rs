@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use types::task::VolumeAttachment;
 use types::{
-    Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId, GenericResource, Network,
-    NetworkId, Node, NodeId, Resource, ResourceId, Secret, SecretId, Service, ServiceId, Task,
-    TaskId, TaskState, TaskStatus, Timestamp, Volume, VolumeId,
+    Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId, GenericResource,
+    Inventory, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret, SecretId, Service,
+    ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume, VolumeId,
 };
 
 use crate::digest::Digest;
@@ -202,4 +202,6 @@ objects! {
     Volume(VolumeId),
     Extension(ExtensionId),
     Resource(ResourceId),
+    Claim(ClaimId),
+    Inventory(NodeId),
 }

@@ -137,6 +137,11 @@ impl<'a> Applying<'a> {
             diff.old.iter().for_each(|old| ports.remove(old));
             diff.new.iter().for_each(|new| ports.insert(new));
         }
+        if let Change::Claim(diff) = &change {
+            let index = &mut self.state.claim_index;
+            diff.old.iter().for_each(|old| index.remove(old));
+            diff.new.iter().for_each(|new| index.insert(new));
+        }
         self.changes.push(change);
     }
 
@@ -178,6 +183,11 @@ impl<'a> Applying<'a> {
                 state.check_kind(row)?;
                 created(&mut state.resources, row, stamp)?
             }
+            Object::Claim(row) => {
+                state.claim_index.check(row)?;
+                created(&mut state.claims, row, stamp)?
+            }
+            Object::Inventory(row) => created(&mut state.inventories, row, stamp)?,
         };
         self.changed(change);
         Ok(())
@@ -205,6 +215,11 @@ impl<'a> Applying<'a> {
             Object::Volume(row) => updated(&mut state.volumes, row, stamp)?,
             Object::Extension(row) => updated(&mut state.extensions, row, stamp)?,
             Object::Resource(row) => updated(&mut state.resources, row, stamp)?,
+            Object::Claim(row) => {
+                state.claim_index.check(row)?;
+                updated(&mut state.claims, row, stamp)?
+            }
+            Object::Inventory(row) => updated(&mut state.inventories, row, stamp)?,
         };
         self.changed(change);
         Ok(())
@@ -234,6 +249,8 @@ impl<'a> Applying<'a> {
             Key::Volume(id) => removed(&mut state.volumes, id)?,
             Key::Extension(id) => removed(&mut state.extensions, id)?,
             Key::Resource(id) => removed(&mut state.resources, id)?,
+            Key::Claim(id) => removed(&mut state.claims, id)?,
+            Key::Inventory(id) => removed(&mut state.inventories, id)?,
         };
         self.changed(change);
         Ok(())

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use types::{
-    Cluster, Config, Extension, Network, Node, Resource, Secret, Service, Task, Timestamp, Volume,
+    Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service, Task,
+    Timestamp, Volume,
 };
 
 use crate::digest::Digest;
@@ -100,6 +101,8 @@ changes! {
     Volume,
     Extension,
     Resource,
+    Claim,
+    Inventory,
 }
 
 impl Change {
@@ -110,6 +113,15 @@ impl Change {
             Self::Secret(diff) => diff.latest().spec.data.len(),
             Self::Config(diff) => diff.latest().spec.data.len(),
             Self::Resource(diff) => diff.latest().payload.len(),
+            Self::Inventory(diff) => {
+                let inventory = diff.latest();
+                inventory
+                    .local
+                    .iter()
+                    .chain(&inventory.shared)
+                    .map(String::len)
+                    .sum()
+            }
             _ => 0,
         };
         1 + bytes / PAYLOAD_BYTES_PER_CHANGE

@@ -27,6 +27,10 @@ pub enum Kind {
     Extension,
     /// A resource.
     Resource,
+    /// A volume claim.
+    Claim,
+    /// The volumes of a node.
+    Inventory,
 }
 
 impl Kind {
@@ -43,6 +47,8 @@ impl Kind {
             Self::Volume => "volume",
             Self::Extension => "extension",
             Self::Resource => "resource",
+            Self::Claim => "volume claim",
+            Self::Inventory => "volume inventory",
         }
     }
 }

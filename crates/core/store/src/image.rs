@@ -58,6 +58,8 @@ impl State {
             .chain(self.volumes.iter().cloned().map(Object::Volume))
             .chain(self.extensions.iter().cloned().map(Object::Extension))
             .chain(self.resources.iter().cloned().map(Object::Resource))
+            .chain(self.claims.iter().cloned().map(Object::Claim))
+            .chain(self.inventories.iter().cloned().map(Object::Inventory))
             .chain(self.tasks.iter().cloned().map(Object::Task));
         revisions.chain(objects.map(ImageItem::Object))
     }
@@ -121,6 +123,11 @@ impl Image {
             Object::Volume(row) => load!(volumes, row),
             Object::Extension(row) => load!(extensions, row),
             Object::Resource(row) => load!(resources, row),
+            Object::Claim(row) => {
+                state.claim_index.insert(&row);
+                load!(claims, row);
+            }
+            Object::Inventory(row) => load!(inventories, row),
         }
         Ok(())
     }

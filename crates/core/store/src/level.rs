@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use types::level::{NEWEST, OLDEST, PREVIOUS_KEYS, TYPED_EVICTIONS, TYPED_REASONS};
+use types::claim::VolumePolicy;
+use types::level::{NEWEST, OLDEST, PREVIOUS_KEYS, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS};
 use types::task::{DISPLACED, Eviction};
 use types::{Task, TaskStatus};
 
@@ -63,6 +64,10 @@ impl State {
                 if !node.certificate.previous_key.is_empty() =>
             {
                 PREVIOUS_KEYS..=NEWEST
+            }
+            Action::Create(Object::Claim(_) | Object::Inventory(_)) => VOLUME_CLAIMS..=NEWEST,
+            Action::Update(Object::Cluster(new)) if new.volume_policy != VolumePolicy::Warn => {
+                VOLUME_CLAIMS..=NEWEST
             }
             // No wildcard: a new action does not compile before it has a level.
             Action::Create(_)

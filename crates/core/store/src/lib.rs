@@ -14,6 +14,7 @@
 mod action;
 mod apply;
 mod change;
+mod claims;
 mod digest;
 mod error;
 mod image;

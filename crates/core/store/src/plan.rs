@@ -5,7 +5,7 @@
 //! the stage look again.
 
 use smallvec::{SmallVec, smallvec};
-use types::{Node, NodeId, Service, ServiceId, Task, TaskId, Timestamp};
+use types::{Claim, ClaimId, Node, NodeId, Service, ServiceId, Task, TaskId, Timestamp};
 
 use crate::action::{Action, Transaction};
 use crate::apply::Applying;
@@ -34,6 +34,18 @@ pub enum Guard {
     Node {
         /// Node.
         id: NodeId,
+        /// Version of its record.
+        version: u64,
+    },
+    /// The cluster object, which holds the settings, is still at this version.
+    Cluster {
+        /// Version of its record.
+        version: u64,
+    },
+    /// The volume claim is still at this version.
+    Claim {
+        /// Claim.
+        id: ClaimId,
         /// Version of its record.
         version: u64,
     },
@@ -123,6 +135,14 @@ impl Guard {
         }
     }
 
+    /// The volume claim is still as it is here.
+    pub fn claim(claim: &Claim) -> Self {
+        Self::Claim {
+            id: claim.id,
+            version: claim.meta.version,
+        }
+    }
+
     /// Whether the object is still at that version.
     pub fn holds(&self, state: &State) -> bool {
         match *self {
@@ -138,6 +158,11 @@ impl Guard {
                 .nodes()
                 .get(id)
                 .is_some_and(|n| n.meta.version == version),
+            Self::Cluster { version } => state.cluster().is_some_and(|c| c.meta.version == version),
+            Self::Claim { id, version } => state
+                .claims()
+                .get(id)
+                .is_some_and(|c| c.meta.version == version),
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::fmt::Display;
 
 use types::{
-    Annotations, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId, Meta, Network,
-    NetworkId, Node, NodeId, Resource, ResourceId, Secret, SecretId, Service, ServiceId, Task,
-    TaskId, Volume, VolumeId,
+    Annotations, Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId,
+    Inventory, Meta, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret, SecretId,
+    Service, ServiceId, Task, TaskId, Volume, VolumeId,
 };
 
 use crate::error::Kind;
@@ -49,7 +49,7 @@ pub trait Record: Clone + PartialEq {
 }
 
 macro_rules! record {
-    ($type:ident, $id:ident, $kind:ident, $unique:literal, $($path:ident).+) => {
+    ($type:ident, $id:ident, $kind:ident, $unique:literal $(, $($path:ident).+)?) => {
         impl Record for $type {
             type Id = $id;
             const KIND: Kind = Kind::$kind;
@@ -68,11 +68,11 @@ macro_rules! record {
             }
 
             fn name(&self) -> &str {
-                &self.$($path).+.name
+                self.annotations().map_or("", |annotations| &annotations.name)
             }
 
             fn annotations(&self) -> Option<&Annotations> {
-                Some(&self.$($path).+)
+                None$(.or(Some(&self.$($path).+)))?
             }
 
             fn id_number(&self) -> u128 {
@@ -94,6 +94,8 @@ record!(Config, ConfigId, Config, true, spec.annotations);
 record!(Volume, VolumeId, Volume, true, spec.annotations);
 record!(Extension, ExtensionId, Extension, true, annotations);
 record!(Resource, ResourceId, Resource, true, annotations);
+record!(Claim, ClaimId, Claim, false);
+record!(Inventory, NodeId, Inventory, false);
 
 impl Record for Node {
     type Id = NodeId;

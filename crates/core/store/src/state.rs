@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use types::{
-    Cluster, Config, ConfigId, Extension, Network, NetworkId, Node, NodeId, Resource, Secret,
-    SecretId, Service, ServiceId, ServiceSpec, Timestamp, Volume,
+    Claim, Cluster, Config, ConfigId, Extension, Inventory, Network, NetworkId, Node, NodeId,
+    Resource, Secret, SecretId, Service, ServiceId, ServiceSpec, Timestamp, Volume,
 };
 
+use crate::claims::ClaimIndex;
 use crate::digest::Digest;
 use crate::ports::PortIndex;
 use crate::table::Table;
@@ -39,8 +40,11 @@ pub struct State {
     pub(crate) volumes: Table<Volume>,
     pub(crate) extensions: Table<Extension>,
     pub(crate) resources: Table<Resource>,
+    pub(crate) claims: Table<Claim>,
+    pub(crate) inventories: Table<Inventory>,
     pub(crate) revisions: OrdMap<(ServiceId, u64), Revision>,
     pub(crate) ports: PortIndex,
+    pub(crate) claim_index: ClaimIndex,
 }
 
 impl State {
@@ -85,6 +89,21 @@ impl State {
         let name = self.nodes.get(id).map(|node| node.hostname());
         let name = name.filter(|name| !name.is_empty());
         name.map_or_else(|| id.to_string(), str::to_owned)
+    }
+
+    /// Whether a node is down or has been removed.
+    pub fn is_node_lost(&self, id: NodeId) -> bool {
+        let node = self.nodes.get(id);
+        node.is_none_or(|node| node.status.state == types::NodeState::Down)
+    }
+
+    /// Whether a task is still wanted on a node that is down. Its last reported state is stale.
+    pub fn is_stranded(&self, task: &types::Task) -> bool {
+        let node = task
+            .node_id
+            .filter(|_| task.is_active() && task.is_runnable());
+        let node = node.and_then(|id| self.nodes.get(id));
+        node.is_some_and(|node| node.status.state == types::NodeState::Down)
     }
 
     /// Services.

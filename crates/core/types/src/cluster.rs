@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::claim::VolumePolicy;
 use crate::id::ClusterId;
 use crate::meta::{Annotations, Driver, Labels, Meta};
 use crate::options::ClusterOptions;
@@ -103,6 +104,8 @@ pub struct Cluster {
     pub vxlan_udp_port: u32,
     /// The feature level that every manager supports; rises only when all do.
     pub feature_level: u32,
+    /// Whether tasks wait for the nodes of their volumes.
+    pub volume_policy: VolumePolicy,
 }
 
 impl Cluster {
@@ -122,6 +125,7 @@ impl Cluster {
             subnet_size: 0,
             vxlan_udp_port: 0,
             feature_level: 0,
+            volume_policy: VolumePolicy::default(),
         }
     }
 }

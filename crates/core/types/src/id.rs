@@ -171,6 +171,8 @@ ids! {
     ExtensionId,
     /// Names a resource.
     ResourceId,
+    /// Names a volume claim.
+    ClaimId,
 }
 
 #[cfg(test)]

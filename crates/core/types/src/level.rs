@@ -43,8 +43,14 @@ pub const ATTACHMENTS: u32 = 2;
 /// every update of such a service.
 pub const SPREAD_OVER_NODES: u32 = 2;
 
+/// The cluster stores volume claims, the volumes of each node and the volume policy.
+pub const VOLUME_CLAIMS: u32 = 3;
+
+/// A task on a node that is down is kept if no other node can replace it.
+pub const KEPT_TASKS: u32 = 3;
+
 /// The newest level that this program knows. New clusters begin with it.
-pub const NEWEST: u32 = TYPED_EVICTIONS;
+pub const NEWEST: u32 = VOLUME_CLAIMS;
 
 /// Label of the cluster that holds its [`Policy`]. It is not below `swarm.`, where programs of
 /// level 1 refuse keys that they do not know: it is set while they still run.

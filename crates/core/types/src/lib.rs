@@ -5,6 +5,7 @@
 //! reads a clock, draws a random number, does I/O or knows how a value travels on the wire.
 
 pub mod attachment;
+pub mod claim;
 pub mod cluster;
 pub mod config;
 pub mod container;
@@ -33,13 +34,14 @@ pub mod volume;
 pub mod waiting_labels;
 
 pub use attachment::Attachment;
+pub use claim::{Claim, Inventory};
 pub use cluster::{Cluster, ClusterSpec};
 pub use config::{Config, ConfigSpec};
 pub use container::ContainerSpec;
 pub use entropy::Entropy;
 pub use id::{
-    ClusterId, ConfigId, ExtensionId, NetworkId, NodeId, ParseIdError, ResourceId, SecretId,
-    ServiceId, TaskId, VolumeId,
+    ClaimId, ClusterId, ConfigId, ExtensionId, NetworkId, NodeId, ParseIdError, ResourceId,
+    SecretId, ServiceId, TaskId, VolumeId,
 };
 pub use meta::{Annotations, Driver, IndexEntry, Labels, Meta};
 pub use network::{Network, NetworkSpec};

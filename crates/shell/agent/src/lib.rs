@@ -19,6 +19,7 @@ mod database;
 mod departure;
 mod exec;
 mod fleet;
+mod inventory;
 mod known;
 mod limits;
 mod logs;

@@ -346,6 +346,7 @@ impl Sessions {
             lane: logs.lane.clone(),
         };
         let networks = networks::follow(logs.session.clone(), self.node, self.executor.as_ref());
+        let volumes = crate::inventory::report(logs.session.clone(), self.executor.as_ref());
         let peers = &mut self.peers;
         let publish = |facts: &SessionFacts| peers.replace(&facts.managers);
         let error = tokio::select! {
@@ -354,6 +355,7 @@ impl Sessions {
             () = logs.run() => SessionError::Stopping,
             () = commands.run() => SessionError::Stopping,
             () = networks => SessionError::Stopping,
+            () = volumes => SessionError::Stopping,
         };
         // The owner is gone only when the agent stops.
         let _gone = self.owner.send(Message::Disconnected { link }).await;

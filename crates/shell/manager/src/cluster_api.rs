@@ -208,6 +208,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
             applied_index: standing.applied,
             feature_level: state.cluster().map_or(0, |c| c.feature_level),
             feature_level_waits_for: level::waits_for(&state, &*self.quorum),
+            volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
             members: members.iter().map(shown).collect(),
             disk,
             version: env!("CARGO_PKG_VERSION").to_owned(),

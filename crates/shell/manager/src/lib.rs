@@ -42,6 +42,7 @@ pub mod seed;
 mod settings;
 pub mod survey;
 pub mod view;
+mod volumes;
 pub mod voter_progress;
 pub mod watch;
 

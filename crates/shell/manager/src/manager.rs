@@ -463,6 +463,8 @@ impl Manager {
         use pb::exec_server as exec;
         use pb::networks_server as networks;
         use pb::raft_transport_server as raft_transport;
+        use pb::volumes_server as volumes;
+        let volumes_api = crate::volumes::VolumesApi(s.control.clone());
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
         let (small, usual) = (CERTIFICATE_BYTES_MAX, MESSAGE_BYTES_MAX);
@@ -485,6 +487,7 @@ impl Manager {
             .with(server!(watch::WatchServer, s.watch, usual))
             .with(server!(exec::ExecServer, s.exec, usual))
             .with(server!(networks::NetworksServer, s.networks, usual))
+            .with(server!(volumes::VolumesServer, volumes_api, usual))
             .with(server!(
                 raft_transport::RaftTransportServer,
                 s.raft,

@@ -94,6 +94,7 @@ pub(crate) fn cluster(seed: &Seed) -> Cluster {
             last_forced_rotation: 0,
         },
         feature_level: types::level::NEWEST,
+        volume_policy: types::claim::VolumePolicy::Pin,
         default_address_pool: seed.address_pool.clone(),
         subnet_size: seed.subnet_size.into(),
         ..Cluster::new(seed.cluster_id, spec)

@@ -11,8 +11,7 @@ use types::entropy::SeededEntropy;
 use types::node::{EngineDescription, NodeDescription, NodeStatus, Platform, PluginDescription};
 use types::options::Rebalancing;
 use types::{
-    Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, Service, ServiceSpec,
-    TaskId,
+    Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec, TaskId,
 };
 
 use crate::agents::{Behaviour, Fate};
@@ -38,6 +37,8 @@ pub fn run(world: &mut World, line: &str) -> Outcome {
         "cluster" => cluster(world, rest),
         "image" => image(world, rest),
         "service" => on_service(world, rest),
+        "volume" => crate::volumes::run(world, rest),
+        "must-exist" => crate::volumes::must_exist(world, one(rest)?),
         "kill" => kill(world, one(rest)?),
         "wait" => wait(world, span(one(rest)?)?),
         "leader-change" => {
@@ -174,6 +175,7 @@ fn cluster(world: &mut World, words: &[String]) -> Outcome {
         match pair(word) {
             ("strategy", name) => cluster.spec.options.strategy = name.parse()?,
             ("preemption", switch) => cluster.spec.options.preemption = switch == "on",
+            ("level", n) => cluster.feature_level = number(n)?,
             ("history", n) => cluster.spec.task_history_retention_limit = number(n)?,
             (other, _) => return Err(format!("{other} is no setting")),
         }
@@ -238,12 +240,10 @@ fn changed(world: &World, name: &str, words: &[String]) -> Result<ServiceSpec, S
     Ok(declared.spec)
 }
 
-type Drafted = Result<Arc<Service>, ControlError>;
-
 /// Makes a change as the control API does.
-fn edit(
+pub(crate) fn edit<T>(
     world: &mut World,
-    change: impl FnOnce(&mut Draft, &mut SeededEntropy) -> Drafted,
+    change: impl FnOnce(&mut Draft, &mut SeededEntropy) -> Result<T, ControlError>,
 ) -> Result<(), String> {
     let mut draft = Draft::new(&world.state, world.now);
     change(&mut draft, &mut world.entropy).map_err(|e| e.to_string())?;

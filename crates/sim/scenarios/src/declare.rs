@@ -7,7 +7,7 @@ use types::service::{
     EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig, UpdateOrder,
 };
 use types::task::{Placement, PlacementPreference, RestartCondition, RestartPolicy};
-use types::{Annotations, ContainerSpec, Resources, Runtime, ServiceMode, ServiceSpec};
+use types::{Annotations, Resources, ServiceMode, ServiceSpec};
 
 use crate::words::{number, pair, span};
 
@@ -62,16 +62,19 @@ impl Declared {
     }
 
     fn image(&mut self, image: &str) {
-        self.spec.task.runtime = Runtime::Container(Box::new(ContainerSpec {
-            image: image.to_owned(),
-            ..ContainerSpec::default()
-        }));
+        if let Some(container) = self.spec.task.container_mut() {
+            image.clone_into(&mut container.image);
+        }
     }
 
     fn set_what(&mut self, key: &str, value: &str) -> Result<bool> {
         let mode = &mut self.spec.mode;
         match (key, value) {
             ("image", image) => self.image(image),
+            ("volume", word) => {
+                let container = self.spec.task.container_mut().ok_or("needs a container")?;
+                container.mounts.push(crate::volumes::mount(word));
+            }
             ("force", _) => self.spec.task.force_update += 1,
             ("replicas", n) => {
                 *mode = ServiceMode::Replicated {

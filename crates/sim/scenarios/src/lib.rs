@@ -12,6 +12,7 @@ mod command;
 mod declare;
 mod script;
 mod show;
+mod volumes;
 mod words;
 mod world;
 

@@ -95,7 +95,8 @@ fn line(world: &World, task: &Task) -> String {
         state if state > TaskState::Complete && !task.status.state.is_terminal() => " (stopping)",
         _ => "",
     };
-    let why = match &*task.status.err {
+    let stranded = control::task::stranded(&world.state, task);
+    let why = match stranded.as_deref().unwrap_or(&task.status.err) {
         "" => String::new(),
         err => format!(": {err}"),
     };

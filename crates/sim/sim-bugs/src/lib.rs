@@ -113,6 +113,10 @@ bugs! {
     AssignAnywhere,
     /// Tasks are placed without counting what others have reserved.
     Overbook,
+    /// A task whose volume is claimed is placed on another node.
+    LeaveVolume,
+    /// A pinned task that is told to stop is not waited for if its node is down.
+    SecondWriter,
     /// A port of the routing mesh is given to a second service.
     PortTwice,
     /// A port that was chosen is chosen anew when anything is allocated.

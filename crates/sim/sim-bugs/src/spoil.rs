@@ -1,5 +1,7 @@
 //! Plants bugs in the plans of the pipeline's stages.
 
+mod volumes;
+
 use std::sync::Arc;
 
 use leadership::stages::StageKind;
@@ -24,6 +26,7 @@ pub fn spoil(
         StageKind::Allocator => allocator(plan, head, bug),
         StageKind::Scheduler if bug == Bug::AssignAnywhere => scatter(plan, head, rng),
         StageKind::Scheduler if bug == Bug::Overbook => overbook(plan, head),
+        StageKind::Scheduler if bug == Bug::LeaveVolume => volumes::leave(plan, head),
         StageKind::Reaper => reaper(plan, head, bug),
         _ => {}
     }
@@ -56,6 +59,7 @@ fn orchestrator(plan: &mut Plan, head: &State, bug: Bug, rng: &mut dyn Entropy) 
             };
             plan.steps.retain(|s| !gone(s));
         }
+        Bug::SecondWriter => volumes::second_writer(plan, head),
         Bug::OneMoreInFlight => plan.steps.extend(one_more(plan, head, rng)),
         Bug::OneMoreOfJob => plan.steps.extend(one_more_of_job(plan, head, rng)),
         Bug::RestartForever => plan.steps.extend(once_more(head, rng)),

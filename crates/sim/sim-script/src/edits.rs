@@ -6,8 +6,11 @@ use std::time::Duration;
 use control::service::{self, Update};
 use control::{ControlError, cluster as settings, objects};
 use store::{Draft, State};
+use types::claim::VolumePolicy;
 use types::cluster::{CLUSTER_NAME, CaConfig};
-use types::container::{ConfigReference, ConfigTarget, FileTarget, PullOptions, SecretReference};
+use types::container::{
+    ConfigReference, ConfigTarget, FileTarget, Mount, MountKind, PullOptions, SecretReference,
+};
 use types::network::NetworkAttachmentConfig;
 use types::options::Rebalance;
 use types::secret::{SecretBytes, SecretSpec};
@@ -103,7 +106,30 @@ pub fn create(
     if preempts(draft.state()) {
         compete(&mut spec, rng);
     }
+    mount_volume(&mut spec, number);
+    if number.is_multiple_of(2) {
+        // It is refused below feature level 3, and while a task runs away from its claim.
+        let _refused = control::volume::set_policy(draft, VolumePolicy::Pin);
+    }
     service::create(draft, spec, now, rng).map(drop)
+}
+
+/// Gives some services a named volume: their own, one for each slot, or one that they share.
+fn mount_volume(spec: &mut ServiceSpec, number: u64) {
+    let source = match number % 7 {
+        0 => format!("data{number}"),
+        2 => format!("data{number}-{{{{.Task.Slot}}}}"),
+        4 => "shared".to_owned(),
+        _ => return,
+    };
+    if let Some(container) = spec.task.container_mut() {
+        container.mounts.push(Mount {
+            kind: MountKind::Volume,
+            source,
+            target: "/data".to_owned(),
+            ..Mount::default()
+        });
+    }
 }
 
 /// Whether urgent tasks may displace others.

@@ -67,6 +67,13 @@ fn object_template(format: &str) -> Result<Template> {
     Ok(Template::parse(&unescape(format))?.keeping_lines(is_read_by_script))
 }
 
+/// Prints an error, and each of its hints on a line of its own.
+pub fn note_with_hints(text: &str) {
+    let mut lines = text.split("\nhint: ");
+    lines.next().into_iter().for_each(note);
+    lines.for_each(|hint| note(&format!("hint: {hint}")));
+}
+
 /// Tells the user something beside the result, in one line. Whoever closed standard error does not
 /// want to know.
 pub fn note(text: &str) {

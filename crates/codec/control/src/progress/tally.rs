@@ -43,6 +43,7 @@ pub(super) enum Sign {
 
 /// The records of one slot.
 pub(super) struct Slot<'a> {
+    pub(super) state: &'a State,
     pub(super) service: &'a Service,
     pub(super) records: &'a [&'a Arc<Task>],
 }
@@ -67,7 +68,11 @@ impl Tally {
         let judge = Judge::new(state, service, &tasks);
         tasks.sort_by_key(|task| SlotKey::of(task));
         for records in tasks.chunk_by(|a, b| SlotKey::of(a) == SlotKey::of(b)) {
-            let slot = Slot { service, records };
+            let slot = Slot {
+                state,
+                service,
+                records,
+            };
             for task in slot.of_this_run() {
                 self.count_task(sign, &judge, &slot, task);
             }
@@ -87,7 +92,7 @@ impl Tally {
             let is_undecided = task.desired_state <= TaskState::Complete;
             return sign.count(&mut self.undecided, is_undecided);
         }
-        let runs = task.status.state == TaskState::Running;
+        let runs = task.status.state == TaskState::Running && !slot.state.is_stranded(task);
         match sign {
             Sign::Plus => self.live.insert((runs, task.slot, task.id)),
             Sign::Minus => self.live.remove(&(runs, task.slot, task.id)),
@@ -153,6 +158,9 @@ impl Slot<'_> {
     /// Why a task is not further. Where the one before it failed, that is what the user has to
     /// know: the task itself only waits for its turn to fail again.
     pub(super) fn reason(&self, task: &Task) -> String {
+        if let Some(why) = crate::task::stranded(self.state, task) {
+            return why;
+        }
         let waits = task.status.err.is_empty() && task.status.state != TaskState::Running;
         let failed = self.failures().max_by_key(|t| (t.status.timestamp, t.id));
         let Some(failed) = failed.filter(|_| waits) else {

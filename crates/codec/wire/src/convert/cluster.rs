@@ -251,6 +251,7 @@ impl TryFrom<api::Cluster> for Cluster {
             subnet_size: cluster.subnet_size,
             vxlan_udp_port: cluster.vxlanudp_port,
             feature_level: 0,
+            volume_policy: types::claim::VolumePolicy::default(),
         })
     }
 }

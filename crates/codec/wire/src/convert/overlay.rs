@@ -3,13 +3,13 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use overlay::{Backend, Entry, Gate, MeshNews, News};
+use overlay::{Backend, Entry, Gate, MeshNews, News, Reservation, ReservedNames};
 use types::service::{Endpoint, LOCALHOST_PORT, PortConfig};
 use types::{Attachment, Network, NodeId, TaskId};
 
 use super::{ConvertError, Problem, Result, id, list, message, required};
 use crate::api;
-use crate::swarm::v1::{self, mesh_changed, network_news::News as Told};
+use crate::swarm::v1::{self, mesh_changed, names_reserved, network_news::News as Told};
 
 /// Reads an address.
 fn addr<T: std::str::FromStr>(field: &str, text: &str) -> Result<T> {
@@ -168,6 +168,25 @@ fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend
     }
 }
 
+impl TryFrom<names_reserved::Service> for Reservation {
+    type Error = ConvertError;
+
+    fn try_from(service: names_reserved::Service) -> Result<Self> {
+        let (stack, names) = (service.stack, service.names);
+        let names = (!names.is_empty()).then(|| Arc::new(ReservedNames { stack, names }));
+        Ok((id("service_id", &service.service_id)?, names))
+    }
+}
+
+fn reservation((service, names): &Reservation) -> names_reserved::Service {
+    let names = names.as_deref();
+    names_reserved::Service {
+        service_id: service.to_string(),
+        stack: names.map(|known| known.stack.clone()).unwrap_or_default(),
+        names: names.map(|known| known.names.clone()).unwrap_or_default(),
+    }
+}
+
 /// Reads news; `None` where a message only says that nothing more follows.
 ///
 /// # Errors
@@ -185,6 +204,10 @@ pub fn network_news(message: v1::NetworkNews) -> Result<Option<News>> {
                 vxlan_port: port.try_into().map_err(range)?,
             }
         }
+        Some(Told::Reserved(reserved)) => News::Reserved {
+            network: id("reserved.network_id", &reserved.network_id)?,
+            services: list("reserved.services", reserved.services)?,
+        },
         Some(Told::Mesh(mesh)) => News::Mesh(MeshNews {
             nodes: list("mesh.gates", mesh.gates)?,
             backends: list("mesh.backends", mesh.backends)?,
@@ -218,6 +241,10 @@ impl From<&News> for v1::NetworkNews {
                 network_id: network.to_string(),
                 entries: entries.iter().map(entry).collect(),
                 gone: gone.iter().map(ToString::to_string).collect(),
+            }),
+            News::Reserved { network, services } => Told::Reserved(v1::NamesReserved {
+                network_id: network.to_string(),
+                services: services.iter().map(reservation).collect(),
             }),
             News::Mesh(mesh) => Told::Mesh(v1::MeshChanged {
                 gates: mesh.nodes.iter().map(gate).collect(),

@@ -403,7 +403,10 @@ pub struct ObjectRecord {
     /// Of a service that has an update status.
     #[prost(enumeration = "UpdateOrigin", tag = "50")]
     pub update_origin: i32,
-    #[prost(oneof = "object_record::Object", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40")]
+    #[prost(
+        oneof = "object_record::Object",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40, 41, 42"
+    )]
     pub object: ::core::option::Option<object_record::Object>,
 }
 /// Nested message and enum types in `ObjectRecord`.
@@ -445,6 +448,10 @@ pub mod object_record {
         /// In place of `node`, where that cannot say it all.
         #[prost(message, tag = "40")]
         NodeRecord(::prost::alloc::boxed::Box<super::NodeRecord>),
+        #[prost(message, tag = "41")]
+        Claim(super::ClaimRecord),
+        #[prost(message, tag = "42")]
+        Inventory(super::InventoryRecord),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -461,6 +468,50 @@ pub struct ClusterRecord {
     pub cluster: ::core::option::Option<super::super::docker::swarmkit::v1::Cluster>,
     #[prost(uint32, tag = "2")]
     pub feature_level: u32,
+    #[prost(enumeration = "VolumePolicy", tag = "3")]
+    pub volume_policy: i32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MetaRecord {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(fixed64, tag = "2")]
+    pub created_at_ns: u64,
+    #[prost(fixed64, tag = "3")]
+    pub updated_at_ns: u64,
+}
+/// Binds one copy of a local volume to a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<MetaRecord>,
+    #[prost(string, tag = "3")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub slot: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub node_id: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "6")]
+    pub pinned: bool,
+    #[prost(bool, tag = "7")]
+    pub created: bool,
+    /// Nodes that hold earlier data, one ID after the other.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub left_on_ids: ::prost::bytes::Bytes,
+}
+/// The named volumes of a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InventoryRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node_id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<MetaRecord>,
+    #[prost(string, repeated, tag = "3")]
+    pub local: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A node with what SwarmKit's message has no field for.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -605,6 +656,8 @@ pub enum ObjectKind {
     Volume = 8,
     Extension = 9,
     Resource = 10,
+    Claim = 11,
+    Inventory = 12,
 }
 impl ObjectKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -624,6 +677,8 @@ impl ObjectKind {
             Self::Volume => "OBJECT_KIND_VOLUME",
             Self::Extension => "OBJECT_KIND_EXTENSION",
             Self::Resource => "OBJECT_KIND_RESOURCE",
+            Self::Claim => "OBJECT_KIND_CLAIM",
+            Self::Inventory => "OBJECT_KIND_INVENTORY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -640,6 +695,37 @@ impl ObjectKind {
             "OBJECT_KIND_VOLUME" => Some(Self::Volume),
             "OBJECT_KIND_EXTENSION" => Some(Self::Extension),
             "OBJECT_KIND_RESOURCE" => Some(Self::Resource),
+            "OBJECT_KIND_CLAIM" => Some(Self::Claim),
+            "OBJECT_KIND_INVENTORY" => Some(Self::Inventory),
+            _ => None,
+        }
+    }
+}
+/// What happens to a task whose pinned volume is on a node that cannot run it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum VolumePolicy {
+    /// It starts on another node, and the cluster warns.
+    Warn = 0,
+    /// It waits.
+    Pin = 1,
+}
+impl VolumePolicy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Warn => "VOLUME_POLICY_WARN",
+            Self::Pin => "VOLUME_POLICY_PIN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "VOLUME_POLICY_WARN" => Some(Self::Warn),
+            "VOLUME_POLICY_PIN" => Some(Self::Pin),
             _ => None,
         }
     }
@@ -822,6 +908,8 @@ pub struct StatusResponse {
     /// Why the level is not the newest that the answering manager knows; empty where it is.
     #[prost(string, tag = "16")]
     pub feature_level_waits_for: ::prost::alloc::string::String,
+    #[prost(enumeration = "VolumePolicy", tag = "30")]
+    pub volume_policy: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Member {
@@ -4615,7 +4703,7 @@ pub struct NetworkNews {
     /// More of the same moment follows. What was told is of use only when nothing more does.
     #[prost(bool, tag = "4")]
     pub more: bool,
-    #[prost(oneof = "network_news::News", tags = "1, 2, 3, 5")]
+    #[prost(oneof = "network_news::News", tags = "1, 2, 3, 5, 6")]
     pub news: ::core::option::Option<network_news::News>,
 }
 /// Nested message and enum types in `NetworkNews`.
@@ -4631,6 +4719,8 @@ pub mod network_news {
         Left(::prost::alloc::string::String),
         #[prost(message, tag = "5")]
         Mesh(super::MeshChanged),
+        #[prost(message, tag = "6")]
+        Reserved(super::NamesReserved),
     }
 }
 /// A task of the node is on this network, or the node takes part in the mesh, if the network is that of
@@ -4653,6 +4743,27 @@ pub struct NetworkChanged {
     /// Addresses that nobody has any more.
     #[prost(string, repeated, tag = "3")]
     pub gone: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Names that the services of stacks keep on a network, also while they have no task.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NamesReserved {
+    #[prost(string, tag = "1")]
+    pub network_id: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<names_reserved::Service>,
+}
+/// Nested message and enum types in `NamesReserved`.
+pub mod names_reserved {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Service {
+        #[prost(string, tag = "1")]
+        pub service_id: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub stack: ::prost::alloc::string::String,
+        /// In lower case; empty if the service has left the network.
+        #[prost(string, repeated, tag = "3")]
+        pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
 }
 /// A task on a network.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6082,4 +6193,773 @@ pub struct SnapshotEnd {
     /// All items of the stream, to tell a whole one from one that was cut.
     #[prost(uint64, tag = "1")]
     pub items: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListLocalVolumesRequest {
+    /// Only the volume with exactly this name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Only volumes with problems.
+    #[prost(bool, tag = "2")]
+    pub problems_only: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LocalVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub locations: ::prost::alloc::vec::Vec<VolumeLocation>,
+    /// Names of the services that mount it.
+    #[prost(string, repeated, tag = "3")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// At most 10.
+    #[prost(message, repeated, tag = "4")]
+    pub problems: ::prost::alloc::vec::Vec<VolumeProblem>,
+}
+/// A node that holds a volume, or is supposed to.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeLocation {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
+    /// Whether the node is in the cluster and not down.
+    #[prost(bool, tag = "3")]
+    pub node_is_up: bool,
+    #[prost(enumeration = "volume_location::Status", tag = "4")]
+    pub status: i32,
+    /// Slots of the claims that name the node.
+    #[prost(uint64, repeated, tag = "5")]
+    pub slots: ::prost::alloc::vec::Vec<u64>,
+    /// Tasks on the node that depend on this copy, such as `db.1`; at most 10.
+    #[prost(string, repeated, tag = "6")]
+    pub tasks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `VolumeLocation`.
+pub mod volume_location {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Status {
+        Unspecified = 0,
+        /// The node has the volume, and no claim names the node.
+        Unclaimed = 1,
+        /// Replicas return to the node while it is available.
+        Preferred = 2,
+        /// Tasks wait for the node.
+        Pinned = 3,
+        /// Tasks would wait for the node if pinning were on.
+        Unprotected = 4,
+        /// The volume was created on the node, which no longer has it.
+        Missing = 5,
+        /// The volume belongs to a plugin or has options, and needs no claim.
+        Shared = 6,
+    }
+    impl Status {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATUS_UNSPECIFIED",
+                Self::Unclaimed => "UNCLAIMED",
+                Self::Preferred => "PREFERRED",
+                Self::Pinned => "PINNED",
+                Self::Unprotected => "UNPROTECTED",
+                Self::Missing => "MISSING",
+                Self::Shared => "SHARED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATUS_UNSPECIFIED" => Some(Self::Unspecified),
+                "UNCLAIMED" => Some(Self::Unclaimed),
+                "PREFERRED" => Some(Self::Preferred),
+                "PINNED" => Some(Self::Pinned),
+                "UNPROTECTED" => Some(Self::Unprotected),
+                "MISSING" => Some(Self::Missing),
+                "SHARED" => Some(Self::Shared),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeProblem {
+    /// For programs: waiting, missing, left-behind, diverged.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub hint: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PinVolumeRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node_id: ::prost::alloc::string::String,
+    /// 0 for a volume that has only one claim, or none.
+    #[prost(uint64, tag = "3")]
+    pub slot: u64,
+    /// Accept a node that does not have the volume.
+    #[prost(bool, tag = "4")]
+    pub allow_empty: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PinVolumeResponse {
+    /// Tasks that are replaced because of it.
+    #[prost(string, repeated, tag = "1")]
+    pub replaced_tasks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseVolumeRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Only the copy on this node.
+    #[prost(string, tag = "2")]
+    pub node_id: ::prost::alloc::string::String,
+    /// Also if a service mounts the volume or its node is down.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
+    /// Only check that it is allowed.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseVolumeResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetVolumePolicyRequest {
+    #[prost(enumeration = "VolumePolicy", tag = "1")]
+    pub policy: i32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetVolumePolicyResponse {}
+/// At most 4,096 names in all.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportVolumesRequest {
+    /// Named volumes of the local driver without options.
+    #[prost(string, repeated, tag = "1")]
+    pub local: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Volumes of plugins or with options.
+    #[prost(string, repeated, tag = "2")]
+    pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportVolumesResponse {}
+/// Generated client implementations.
+pub mod volumes_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct VolumesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl VolumesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> VolumesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> VolumesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            VolumesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The volumes that are claimed or that a node has reported, by name.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListLocalVolumesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LocalVolume>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Volumes/List");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Volumes", "List"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Binds a volume to a node. No data is copied. Tasks that use it elsewhere are replaced.
+        pub async fn pin(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PinVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PinVolumeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Volumes/Pin");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Volumes", "Pin"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends the claims of a volume. The caller deletes the data first.
+        pub async fn release(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReleaseVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReleaseVolumeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Volumes/Release");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Volumes", "Release"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Turns pinning on or off for the cluster.
+        pub async fn set_policy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetVolumePolicyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetVolumePolicyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Volumes/SetPolicy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Volumes", "SetPolicy"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the inventory of the calling node.
+        pub async fn report(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportVolumesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportVolumesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Volumes/Report");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Volumes", "Report"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod volumes_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with VolumesServer.
+    #[async_trait]
+    pub trait Volumes: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the List method.
+        type ListStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LocalVolume, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The volumes that are claimed or that a node has reported, by name.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListLocalVolumesRequest>,
+        ) -> std::result::Result<tonic::Response<Self::ListStream>, tonic::Status>;
+        /// Binds a volume to a node. No data is copied. Tasks that use it elsewhere are replaced.
+        async fn pin(
+            &self,
+            request: tonic::Request<super::PinVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PinVolumeResponse>,
+            tonic::Status,
+        >;
+        /// Ends the claims of a volume. The caller deletes the data first.
+        async fn release(
+            &self,
+            request: tonic::Request<super::ReleaseVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReleaseVolumeResponse>,
+            tonic::Status,
+        >;
+        /// Turns pinning on or off for the cluster.
+        async fn set_policy(
+            &self,
+            request: tonic::Request<super::SetVolumePolicyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetVolumePolicyResponse>,
+            tonic::Status,
+        >;
+        /// Replaces the inventory of the calling node.
+        async fn report(
+            &self,
+            request: tonic::Request<super::ReportVolumesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportVolumesResponse>,
+            tonic::Status,
+        >;
+    }
+    #[derive(Debug)]
+    pub struct VolumesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> VolumesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for VolumesServer<T>
+    where
+        T: Volumes,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarm.v1.Volumes/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Volumes>(pub Arc<T>);
+                    impl<
+                        T: Volumes,
+                    > tonic::server::ServerStreamingService<
+                        super::ListLocalVolumesRequest,
+                    > for ListSvc<T> {
+                        type Response = super::LocalVolume;
+                        type ResponseStream = T::ListStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListLocalVolumesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Volumes>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Volumes/Pin" => {
+                    #[allow(non_camel_case_types)]
+                    struct PinSvc<T: Volumes>(pub Arc<T>);
+                    impl<T: Volumes> tonic::server::UnaryService<super::PinVolumeRequest>
+                    for PinSvc<T> {
+                        type Response = super::PinVolumeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PinVolumeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Volumes>::pin(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PinSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Volumes/Release" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReleaseSvc<T: Volumes>(pub Arc<T>);
+                    impl<
+                        T: Volumes,
+                    > tonic::server::UnaryService<super::ReleaseVolumeRequest>
+                    for ReleaseSvc<T> {
+                        type Response = super::ReleaseVolumeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReleaseVolumeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Volumes>::release(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReleaseSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Volumes/SetPolicy" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetPolicySvc<T: Volumes>(pub Arc<T>);
+                    impl<
+                        T: Volumes,
+                    > tonic::server::UnaryService<super::SetVolumePolicyRequest>
+                    for SetPolicySvc<T> {
+                        type Response = super::SetVolumePolicyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetVolumePolicyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Volumes>::set_policy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetPolicySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Volumes/Report" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportSvc<T: Volumes>(pub Arc<T>);
+                    impl<
+                        T: Volumes,
+                    > tonic::server::UnaryService<super::ReportVolumesRequest>
+                    for ReportSvc<T> {
+                        type Response = super::ReportVolumesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportVolumesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Volumes>::report(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for VolumesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarm.v1.Volumes";
+    impl<T> tonic::server::NamedService for VolumesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
 }

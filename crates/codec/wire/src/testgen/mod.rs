@@ -196,6 +196,7 @@ impl Gen {
             subnet_size: self.half(),
             vxlan_udp_port: self.half(),
             feature_level: self.pick(&[types::level::OLDEST, types::level::NEWEST]),
+            volume_policy: types::claim::VolumePolicy::Warn,
         }
     }
 
@@ -298,6 +299,30 @@ impl Gen {
             meta: self.meta(),
             annotations: self.annotations(),
             description: self.text(),
+        }
+    }
+
+    /// A volume claim.
+    pub fn claim(&mut self) -> types::Claim {
+        types::Claim {
+            id: types::ClaimId::random(&mut self.0),
+            meta: self.meta(),
+            volume: self.text(),
+            slot: self.number(),
+            node: NodeId::random(&mut self.0),
+            pinned: self.flip(),
+            created: self.flip(),
+            left_on: self.list(|g| NodeId::random(&mut g.0)),
+        }
+    }
+
+    /// The volumes of a node.
+    pub fn inventory(&mut self) -> types::Inventory {
+        types::Inventory {
+            id: NodeId::random(&mut self.0),
+            meta: self.meta(),
+            local: self.texts().into_iter().collect(),
+            shared: self.texts().into_iter().collect(),
         }
     }
 

@@ -9,6 +9,7 @@ use protox::prost_reflect::{Kind, MessageDescriptor};
 const LEVELS: [&str; types::level::NEWEST as usize] = [
     include_str!("../../levels/1.txt"),
     include_str!("../../levels/2.txt"),
+    include_str!("../../levels/3.txt"),
 ];
 
 /// Adds the fields of a message and of all that it can hold.

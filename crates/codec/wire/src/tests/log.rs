@@ -4,6 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message;
 use store::{Action, Digest, Key, NewTask, Object, Transaction};
+use types::claim::VolumePolicy;
 use types::task::Eviction;
 use types::{ClusterId, NetworkId, NodeId, ServiceId, TaskId, TaskState, TaskStatus, Timestamp};
 
@@ -12,9 +13,13 @@ use crate::swarm::v1;
 use crate::testgen::Gen;
 
 fn object(g: &mut Gen) -> Object {
-    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
     match kind {
-        0 => g.cluster().into(),
+        0 => {
+            let mut cluster = g.cluster();
+            cluster.volume_policy = g.pick(&[VolumePolicy::Warn, VolumePolicy::Pin]);
+            cluster.into()
+        }
         1 => {
             let mut node = g.node();
             node.certificate.previous_key = node.certificate.csr.clone();
@@ -27,6 +32,8 @@ fn object(g: &mut Gen) -> Object {
         6 => g.config().into(),
         7 => g.volume().into(),
         8 => g.extension().into(),
+        9 => g.claim().into(),
+        10 => g.inventory().into(),
         _ => g.resource().into(),
     }
 }

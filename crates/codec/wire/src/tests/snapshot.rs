@@ -41,7 +41,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
             .into(),
         ));
     }
-    let others: [Object; 10] = [
+    let others: [Object; 12] = [
         g.cluster().into(),
         g.node().into(),
         service.into(),
@@ -52,6 +52,8 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.volume().into(),
         g.extension().into(),
         g.resource().into(),
+        g.claim().into(),
+        g.inventory().into(),
     ];
     others
         .into_iter()

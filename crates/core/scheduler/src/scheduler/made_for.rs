@@ -1,5 +1,6 @@
-//! Tasks that were made for a node, which are those of services with a task per node: each is
-//! placed there or says why not. An urgent one displaces others there and nowhere else.
+//! Tasks that were made for a node, which are those of services with a task per node, and tasks
+//! that are anchored to one by a volume: each is placed there or says why not. An urgent one
+//! displaces others there and nowhere else.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -7,18 +8,18 @@ use std::sync::Arc;
 use types::{NodeId, Task};
 
 use super::{Run, Scheduler};
-use crate::filter::{self, Constraints, Counts, Filter};
+use crate::filter::{self, Constraints, Filter};
 use crate::index::Place;
 use crate::preempt::{Preemption, Promise, ROOMS_PER_PLAN_MAX, WAITS};
 use crate::requirements::{Load, Requirements, displaceable};
 use crate::resolved_affinities::ResolvedAffinities;
 
 /// A task and what it asks of its node.
-struct Applicant<'a> {
-    task: &'a Arc<Task>,
+pub(super) struct Applicant<'a> {
+    pub(super) task: &'a Arc<Task>,
     asked: Requirements,
     constraints: Constraints,
-    affinities: ResolvedAffinities,
+    pub(super) affinities: ResolvedAffinities,
 }
 
 /// Whether an urgent task gets room that others have.
@@ -58,7 +59,7 @@ impl Scheduler {
     fn check_one(&mut self, task: &Arc<Task>, node: NodeId, run: &mut Run) -> bool {
         let place = self.index.place(node);
         let Some(place) = place.filter(|p| self.index.entry(*p).node.is_some()) else {
-            let text = format!("no suitable node (node {node} does not exist)");
+            let text = self.refusal(task, node, None, run);
             return run.tell(task, &text);
         };
         let mut applicant = Applicant::new(task);
@@ -85,15 +86,19 @@ impl Scheduler {
             PreemptionResult::Coming => run.tell(task, WAITS),
             PreemptionResult::Unknown => false,
             PreemptionResult::Denied => {
-                let mut counts = Counts::default();
-                counts.add(failed, 1);
-                run.tell(task, &counts.text())
+                let text = self.refusal(task, node, Some(failed), run);
+                run.tell(task, &text)
             }
         }
     }
 
     /// The first rule that the node fails.
-    fn objection(&self, applicant: &Applicant, place: Place, run: &Run) -> Option<Filter> {
+    pub(super) fn objection(
+        &self,
+        applicant: &Applicant,
+        place: Place,
+        run: &Run,
+    ) -> Option<Filter> {
         let entry = self.index.entry(place);
         let node = entry.node.as_ref()?;
         let asked = &applicant.asked;
@@ -180,7 +185,7 @@ impl Scheduler {
 }
 
 impl<'a> Applicant<'a> {
-    fn new(task: &'a Arc<Task>) -> Self {
+    pub(super) fn new(task: &'a Arc<Task>) -> Self {
         let asked = Requirements::of(task);
         let constraints = filter::read_constraints(&asked);
         let affinities = ResolvedAffinities::of(constraints.affinities.as_ref());

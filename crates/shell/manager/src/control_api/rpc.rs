@@ -107,9 +107,9 @@ impl Control for ControlApi {
     async fn get_task(&self, request: Request<api::GetTaskRequest>) -> Reply<api::GetTaskResponse> {
         let request = request.into_inner();
         self.view_of(1, |state| {
-            let found = task::find(state, &request.task_id)?;
+            let found = task::shown(state, task::find(state, &request.task_id)?);
             Ok(api::GetTaskResponse {
-                task: Some(found.as_ref().into()),
+                task: Some((&**found).into()),
             })
         })
         .await

@@ -88,7 +88,9 @@ impl FirstMessage {
             "Cluster/TransferLeadership"
             | "Cluster/RotateCertificate"
             | "Cluster/PlaceContainer"
-            | "Cluster/RenameContainer" => ById::decode(bytes).ok()?.id,
+            | "Cluster/RenameContainer"
+            | "Volumes/Pin"
+            | "Volumes/Release" => ById::decode(bytes).ok()?.id,
             "Authority/Admit" => pb::AdmitRequest::decode(bytes).ok()?.node_ids.join(","),
             "Cluster/Rebalance" => pb::RebalanceRequest::decode(bytes).ok()?.service_id,
             "Exec/Run" => match pb::ExecInput::decode(bytes).ok()?.input? {

@@ -1,0 +1,121 @@
+//! `volume …`: named volumes and the nodes that hold their data.
+
+mod rm;
+mod show;
+pub(crate) mod warn;
+
+use clap::{Args, Subcommand};
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, PinVolumeRequest};
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out::inspect::{self, InspectArgs};
+use crate::out::listing::ListArgs;
+use crate::{out, resolve};
+
+/// Commands for volumes.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List named volumes and the nodes that hold them
+    #[command(alias = "list")]
+    Ls {
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Display detailed information on volumes
+    Inspect {
+        /// Volume names
+        #[arg(required = true, value_name = "VOLUME")]
+        volumes: Vec<String>,
+        #[command(flatten)]
+        args: InspectArgs,
+    },
+    /// Pin a volume to a node and move its tasks there; no data is copied
+    Pin(PinArgs),
+    /// Delete volumes and their data
+    #[command(alias = "remove")]
+    Rm(rm::RmArgs),
+}
+
+/// Flags of `volume pin`.
+#[derive(Debug, Args)]
+pub(crate) struct PinArgs {
+    /// Slot of the replica whose copy to pin, if each replica has one
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    slot: Option<u64>,
+    /// Allow a node that does not have the volume; tasks start with an empty one
+    #[arg(long)]
+    allow_empty: bool,
+    /// Volume name
+    #[arg(value_name = "VOLUME")]
+    volume: String,
+    /// Hostname or ID of the node
+    #[arg(value_name = "NODE")]
+    node: String,
+}
+
+/// Runs one of the commands.
+///
+/// # Errors
+/// If it cannot be done.
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
+    match command {
+        Command::Ls { list } => show::ls(client, &list).await,
+        Command::Inspect { volumes, args } => {
+            let mut found = Vec::new();
+            for name in &volumes {
+                found.push(find(client, name).await.map(|volume| show::value(&volume)));
+            }
+            inspect::print(found, &args)
+        }
+        Command::Pin(args) => pin(client, args).await,
+        Command::Rm(args) => rm::run(client, &args).await,
+    }
+}
+
+/// The volumes that match a request, by name.
+///
+/// # Errors
+/// If the cluster does not answer.
+pub(crate) async fn list(
+    client: &Client,
+    request: ListLocalVolumesRequest,
+) -> Result<Vec<LocalVolume>> {
+    let all = async {
+        let mut stream = client.volumes().list(request).await?.into_inner();
+        let mut all = Vec::new();
+        while let Some(volume) = stream.message().await? {
+            all.push(volume);
+        }
+        Ok(tonic::Response::new(all))
+    };
+    call("list volumes", all).await
+}
+
+async fn find(client: &Client, name: &str) -> Result<LocalVolume> {
+    let request = ListLocalVolumesRequest {
+        name: name.to_owned(),
+        problems_only: false,
+    };
+    let mut found = list(client, request).await?.into_iter();
+    let found = found.find(|volume| volume.name == name);
+    found.ok_or_else(|| CliError::NoSuch {
+        kind: "volume",
+        wanted: name.to_owned(),
+    })
+}
+
+async fn pin(client: &Client, args: PinArgs) -> Result<()> {
+    let request = PinVolumeRequest {
+        name: args.volume.clone(),
+        node_id: resolve::node(client, &args.node).await?.id,
+        slot: args.slot.unwrap_or_default(),
+        allow_empty: args.allow_empty,
+    };
+    let attempt = format!("pin volume {}", args.volume);
+    let answer = call(&attempt, client.volumes().pin(request)).await?;
+    for task in answer.replaced_tasks {
+        out::note(&format!("task {task} will restart on node {}", args.node));
+    }
+    out::print(&args.volume)
+}

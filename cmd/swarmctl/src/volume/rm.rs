@@ -1,0 +1,141 @@
+//! `volume rm`: deletes the data on the nodes, then ends the claims. In this order, a failure never
+//! leaves data that no claim protects.
+
+use clap::Args;
+use tokio_stream::StreamExt;
+use tonic::{Response, Status};
+use wire::swarm::v1::exec_input::Input;
+use wire::swarm::v1::exec_output::Output;
+use wire::swarm::v1::{EngineRequest, ExecInput, ReleaseVolumeRequest, VolumeLocation};
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out;
+use crate::out::inspect::all_of;
+
+/// The oldest version of the Engine API that is supported is 1.41.
+const API_MINOR: u32 = 41;
+
+/// Flags of `volume rm`.
+#[derive(Debug, Default, Args)]
+pub(crate) struct RmArgs {
+    /// Delete only the copy on this node
+    #[arg(long, value_name = "NODE", conflicts_with = "all_nodes")]
+    node: Option<String>,
+    /// Delete the copies on all nodes
+    #[arg(long)]
+    all_nodes: bool,
+    /// Remove a volume that a service mounts, and forget one whose node is unavailable
+    #[arg(short, long)]
+    force: bool,
+    /// Volume names
+    #[arg(required = true, value_name = "VOLUME")]
+    volumes: Vec<String>,
+}
+
+pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
+    let mut errors = Vec::new();
+    for name in &args.volumes {
+        match remove(client, name, args).await {
+            Ok(()) => out::print(name)?,
+            Err(error) => errors.push(error),
+        }
+    }
+    all_of(errors)
+}
+
+async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
+    let attempt = format!("remove volume {name}");
+    let locations = selected(super::find(client, name).await?.locations, args)
+        .map_err(|why| CliError::Failed(format!("cannot {attempt}: {why}")))?;
+    let release = async |at: &VolumeLocation, dry_run| {
+        let request = ReleaseVolumeRequest {
+            name: name.to_owned(),
+            node_id: at.node_id.clone(),
+            force: args.force,
+            dry_run,
+        };
+        call(&attempt, client.volumes().release(request)).await
+    };
+    for at in &locations {
+        release(at, true).await?;
+    }
+    for at in &locations {
+        match call(&attempt, delete(client, name, at)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(why)) => {
+                let node = &at.hostname;
+                return Err(CliError::Failed(format!(
+                    "cannot {attempt} on node {node}: {why}"
+                )));
+            }
+            Err(_) if args.force => out::note(&format!(
+                "warning: the data of volume {name} was not deleted on node {}",
+                at.hostname
+            )),
+            Err(error) => return Err(error),
+        }
+        release(at, false).await?;
+    }
+    Ok(())
+}
+
+/// The copies that the flags select.
+fn selected(mut all: Vec<VolumeLocation>, args: &RmArgs) -> Result<Vec<VolumeLocation>, String> {
+    if let Some(node) = &args.node {
+        all.retain(|at| at.hostname == *node || at.node_id == *node);
+    }
+    match (all.len(), &args.node) {
+        (0, Some(node)) => Err(format!("node {node} does not have it")),
+        (0, None) => Err("no node has it".to_owned()),
+        (2.., Some(node)) => Err(format!(
+            "several nodes are named {node}\nhint: use the node ID"
+        )),
+        (nodes @ 2.., None) if !args.all_nodes => Err(format!(
+            "{nodes} nodes have a volume of this name\nhint: select one with --node, or all with \
+             --all-nodes"
+        )),
+        _ => Ok(all),
+    }
+}
+
+/// Asks the engine of a node to delete a volume. The inner error is the engine's refusal.
+async fn delete(
+    client: &Client,
+    name: &str,
+    at: &VolumeLocation,
+) -> Result<Response<Result<(), String>>, Status> {
+    if !at.node_is_up {
+        return Err(Status::unavailable("its node is unavailable"));
+    }
+    let request = Input::Request(EngineRequest {
+        method: "DELETE".to_owned(),
+        operation: format!("volumes/{name}"),
+        node_id: at.node_id.clone(),
+        api_minor: API_MINOR,
+        ..EngineRequest::default()
+    });
+    let inputs = [request, Input::End(true)].map(|input| ExecInput { input: Some(input) });
+    // The end of the stream would cancel the request.
+    let inputs = tokio_stream::iter(inputs).chain(tokio_stream::pending());
+    let mut outputs = client.exec().run(inputs).await?.into_inner();
+    let mut body = Vec::new();
+    while let Some(output) = outputs.message().await?.and_then(|message| message.output) {
+        match output {
+            Output::Answer(answer) if matches!(answer.status, 204 | 404) => {
+                return Ok(Response::new(Ok(())));
+            }
+            Output::Stdout(data) => body.extend_from_slice(&data),
+            Output::Failure(why) => return Err(Status::unavailable(why)),
+            Output::ExitCode(_) => return Ok(Response::new(Err(message_of(&body)))),
+            _ => {}
+        }
+    }
+    Err(Status::unavailable("the connection to its node was lost"))
+}
+
+fn message_of(body: &[u8]) -> String {
+    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let message = json["message"].as_str().unwrap_or("the engine refused");
+    out::escape::line(message).to_string()
+}

@@ -1,0 +1,82 @@
+//! `volume ls` and `volume inspect`.
+
+use serde_json::{Value, json};
+use wire::swarm::v1::{LocalVolume, VolumeLocation};
+
+use crate::client::Client;
+use crate::error::Result;
+use crate::out::listing::{ListArgs, Listing, Row};
+use crate::parse::filter::Filters;
+use crate::{out, show};
+
+fn status(location: &VolumeLocation) -> String {
+    show::dashed(location.status().as_str_name())
+}
+
+/// Prints one row for each node that holds a volume.
+pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
+    let given = Filters::parse(&args.filter, &["name", "node", "service", "status"])?;
+    let passes = |key: &str, matches: &dyn Fn(&str) -> bool| {
+        given.get(key).is_empty() || given.get(key).iter().any(|wanted| matches(wanted))
+    };
+    let mut volumes = super::list(client, <_>::default()).await?;
+    volumes.retain(|volume| {
+        passes("name", &|prefix| volume.name.starts_with(prefix))
+            && passes("service", &|name| volume.services.iter().any(|s| s == name))
+    });
+    let mut rows = Vec::new();
+    for volume in &mut volumes {
+        volume.locations.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+        let listed = volume.locations.iter().filter(|at| {
+            passes("node", &|node| {
+                at.hostname == node || at.node_id.starts_with(node)
+            }) && passes("status", &|wanted| status(at) == wanted)
+        });
+        let most = if args.quiet { 1 } else { usize::MAX };
+        rows.extend(listed.take(most).map(|at| row(volume, at)));
+    }
+    let listing = Listing {
+        columns: &[
+            ("Name", "VOLUME NAME"),
+            ("Node", "NODE"),
+            ("Status", "STATUS"),
+            ("Services", "SERVICES"),
+        ],
+        extra: &[("ID", "ID")],
+        table: None,
+        rows,
+    };
+    out::list(&listing, args)?;
+    super::warn::of_problems(&volumes);
+    Ok(())
+}
+
+fn row(volume: &LocalVolume, location: &VolumeLocation) -> Row {
+    let status = match location.node_is_up {
+        true => status(location),
+        false => format!("{} (node unavailable)", status(location)),
+    };
+    Row::from_iter([
+        // A volume is identified by its name, and `--quiet` prints this field.
+        ("ID".to_owned(), json!(volume.name)),
+        ("Name".to_owned(), json!(volume.name)),
+        ("Node".to_owned(), json!(location.hostname)),
+        ("Status".to_owned(), json!(status)),
+        ("Services".to_owned(), json!(volume.services.join(","))),
+    ])
+}
+
+/// A volume as `inspect` shows it.
+pub(super) fn value(volume: &LocalVolume) -> Value {
+    json!({
+        "Name": volume.name,
+        "Locations": show::each(&volume.locations, |at| json!({
+            "NodeID": at.node_id, "Hostname": at.hostname, "NodeAvailable": at.node_is_up,
+            "Status": status(at), "Slots": at.slots, "Tasks": at.tasks,
+        })),
+        "Services": volume.services,
+        "Problems": show::each(&volume.problems, |problem| json!({
+            "Kind": problem.kind, "Message": problem.message, "Hint": problem.hint,
+        })),
+    })
+}

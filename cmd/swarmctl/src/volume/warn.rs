@@ -1,0 +1,72 @@
+//! Warnings about volumes, beside the output of other commands.
+
+use std::time::Duration;
+
+use wire::swarm::v1::volume_location::Status;
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume};
+
+use crate::client::Client;
+use crate::out;
+
+/// Maximum number of problems that are printed.
+const PROBLEMS_MAX: usize = 10;
+
+/// The list needs a leader, and the commands that warn must not wait for one.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+const TURN_ON: &str = "hint: turn pinning on with `swarmctl cluster update --volumes pin`";
+
+/// The volumes, or none if the leader is slow or too old to know them.
+async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolume> {
+    let request = ListLocalVolumesRequest {
+        problems_only,
+        ..<_>::default()
+    };
+    let listed = tokio::time::timeout(LIST_TIMEOUT, super::list(client, request)).await;
+    listed.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// Prints the problems of these volumes, and says if any of them should be pinned and is not.
+pub(super) fn of_problems(volumes: &[LocalVolume]) {
+    let mut problems = volumes.iter().flat_map(|volume| &volume.problems);
+    for problem in problems.by_ref().take(PROBLEMS_MAX) {
+        out::note(&format!("warning: {}", problem.message));
+        out::note(&format!("hint: {}", problem.hint));
+    }
+    if let more @ 1.. = problems.count() {
+        out::note(&format!("warning: volumes have {more} more problems"));
+    }
+    let mut locations = volumes.iter().flat_map(|volume| &volume.locations);
+    if locations.any(|at| at.status() == Status::Unprotected) {
+        out::note("warning: volume pinning is off, so a task can fail over to an empty volume");
+        out::note(TURN_ON);
+    }
+}
+
+/// Prints the problems of all volumes.
+pub(crate) async fn of_cluster(client: &Client, is_pinning: bool) {
+    of_problems(&list(client, is_pinning).await);
+}
+
+/// Names the tasks that cannot take their data along when these nodes are drained.
+pub(crate) async fn of_drain(client: &Client, node_ids: &[String]) {
+    let mut is_unprotected = false;
+    for volume in list(client, false).await {
+        let drained = volume.locations.iter();
+        for at in drained.filter(|at| node_ids.contains(&at.node_id) && !at.tasks.is_empty()) {
+            let (name, node) = (&volume.name, &at.hostname);
+            let outcome = match at.status() {
+                Status::Pinned => format!("will stop and wait for node {node}, which holds"),
+                Status::Unprotected => format!("will leave node {node} without the data of"),
+                _ => continue,
+            };
+            is_unprotected |= at.status() == Status::Unprotected;
+            for task in &at.tasks {
+                out::note(&format!("warning: task {task} {outcome} volume {name:?}"));
+            }
+        }
+    }
+    if is_unprotected {
+        out::note(TURN_ON);
+    }
+}

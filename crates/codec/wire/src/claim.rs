@@ -1,0 +1,86 @@
+//! Volume claims and inventories in the form that the log and snapshots hold.
+
+use types::claim::VolumePolicy;
+use types::{Claim, ClaimId, Inventory, Meta, NodeId, Timestamp};
+
+use crate::record::{RecordError, Result, column, id, id_bytes, ids};
+use crate::swarm::v1;
+
+fn meta(meta: &Meta) -> Option<v1::MetaRecord> {
+    Some(v1::MetaRecord {
+        version: meta.version,
+        created_at_ns: meta.created_at.0,
+        updated_at_ns: meta.updated_at.0,
+    })
+}
+
+fn read_meta(record: Option<v1::MetaRecord>) -> Result<Meta> {
+    let record = record.ok_or(RecordError::Unknown("meta"))?;
+    Ok(Meta {
+        version: record.version,
+        created_at: Timestamp(record.created_at_ns),
+        updated_at: Timestamp(record.updated_at_ns),
+    })
+}
+
+pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
+    v1::ClaimRecord {
+        id: id_bytes(claim.id.to_bytes()),
+        meta: meta(&claim.meta),
+        volume: claim.volume.clone(),
+        slot: claim.slot,
+        node_id: id_bytes(claim.node.to_bytes()),
+        pinned: claim.pinned,
+        created: claim.created,
+        left_on_ids: column(claim.left_on.iter().map(|node| node.to_bytes())),
+    }
+}
+
+pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
+    Ok(Claim {
+        id: id("id", &record.id, ClaimId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        volume: record.volume,
+        slot: record.slot,
+        node: id("node_id", &record.node_id, NodeId::from_bytes)?,
+        pinned: record.pinned,
+        created: record.created,
+        left_on: ids("left_on_ids", &record.left_on_ids, NodeId::from_bytes)?,
+    })
+}
+
+pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
+    v1::InventoryRecord {
+        node_id: id_bytes(inventory.id.to_bytes()),
+        meta: meta(&inventory.meta),
+        local: inventory.local.iter().cloned().collect(),
+        shared: inventory.shared.iter().cloned().collect(),
+    }
+}
+
+pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
+    Ok(Inventory {
+        id: id("node_id", &record.node_id, NodeId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        local: record.local.into_iter().collect(),
+        shared: record.shared.into_iter().collect(),
+    })
+}
+
+impl From<VolumePolicy> for v1::VolumePolicy {
+    fn from(policy: VolumePolicy) -> Self {
+        match policy {
+            VolumePolicy::Warn => Self::Warn,
+            VolumePolicy::Pin => Self::Pin,
+        }
+    }
+}
+
+impl From<v1::VolumePolicy> for VolumePolicy {
+    fn from(policy: v1::VolumePolicy) -> Self {
+        match policy {
+            v1::VolumePolicy::Warn => Self::Warn,
+            v1::VolumePolicy::Pin => Self::Pin,
+        }
+    }
+}

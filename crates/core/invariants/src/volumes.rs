@@ -1,0 +1,153 @@
+//! A pinned task never starts away from its claim (V1), and never beside an earlier writer (V2).
+//!
+//! These rules know the volume names that the simulator uses: plain ones, and ones with the slot.
+
+use store::{Diff, State};
+use types::container::MountKind;
+use types::level::VOLUME_CLAIMS;
+use types::{Claim, Node, NodeId, ServiceMode, Task, TaskState};
+
+use crate::desired::constraints;
+use crate::{Verdict, must};
+
+const SLOT: &str = "{{.Task.Slot}}";
+
+/// The claim that a mount needs.
+struct Needed {
+    volume: String,
+    slot: u64,
+    /// Whether the task may not start without it.
+    is_pinned: bool,
+}
+
+fn needed(state: &State, task: &Task) -> Vec<Needed> {
+    let service = task.service_id.and_then(|id| state.services().get(id));
+    let mode = service.map_or(task.service_spec.mode, |service| service.spec.mode);
+    let is_single = !matches!(mode, ServiceMode::Replicated { replicas: 2.. });
+    let claim = |source: &str| {
+        let is_sole = is_single || source.contains(SLOT);
+        Needed {
+            volume: source.replace(SLOT, &task.slot.to_string()),
+            slot: if is_sole { 1 } else { task.slot },
+            is_pinned: is_sole && state.pins_volumes(),
+        }
+    };
+    sources(task).map(claim).collect()
+}
+
+/// The named volumes of a task that may have claims.
+pub(crate) fn sources(task: &Task) -> impl Iterator<Item = &str> {
+    let container = task.spec().container();
+    let container = container.filter(|_| !task.service_spec.mode.is_global());
+    let mounts = container.into_iter().flat_map(|c| &c.mounts);
+    let volumes = mounts.filter(|mount| mount.kind == MountKind::Volume);
+    volumes.map(|mount| mount.source.as_str())
+}
+
+fn claimed(state: &State, needed: &Needed) -> Option<NodeId> {
+    state.claim(&needed.volume, needed.slot).map(|c| c.node)
+}
+
+/// Whether a volume keeps a task on the node that it has.
+fn is_pinned_to_its_node(state: &State, task: &Task) -> bool {
+    let mut all = needed(state, task).into_iter();
+    task.node_id.is_some() && all.any(|one| one.is_pinned && claimed(state, &one) == task.node_id)
+}
+
+/// Whether the volumes of a task surely allow a node.
+pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
+    let mut pinned = needed(state, task).into_iter().filter(|one| one.is_pinned);
+    pinned.all(|one| match claimed(state, &one) {
+        Some(home) => home == node.id,
+        None => state.claims_of(&one.volume).all(|c| c.node == node.id),
+    })
+}
+
+/// Whether a task may stay wanted on a node that is down: nothing could replace it.
+pub(crate) fn may_be_kept(state: &State, task: &Task) -> bool {
+    let service = task.service_id.and_then(|id| state.services().get(id));
+    let asked = constraints(service.map_or(task.spec(), |s| &s.spec.task));
+    let mut open = state.nodes().iter().filter(|node| node.accepts_tasks());
+    is_pinned_to_its_node(state, task)
+        || !open.any(|node| scheduler::constraint::check_all(&asked, node))
+}
+
+/// V1: while pinning is on, only an operator moves or ends a claim whose volume has data.
+pub(crate) fn check_claim(before: &State, diff: &Diff<Claim>) -> Verdict {
+    let protected = diff.old.as_ref().filter(|old| old.pinned && old.created);
+    let Some(old) = protected.filter(|_| before.pins_volumes()) else {
+        return Ok(());
+    };
+    let stays = |new: &Claim| new.node == old.node && new.pinned && new.created;
+    must!(
+        diff.new.as_deref().is_some_and(stays),
+        "V1",
+        "the claim of volume {} on node {} became {:?}",
+        old.volume,
+        old.node,
+        diff.new
+    );
+    Ok(())
+}
+
+/// V1 and V2 for a change of a task.
+pub(crate) fn check_task((before, after): (&State, &State), diff: &Diff<Task>) -> Verdict {
+    let Some(task) = diff.new.as_ref() else {
+        return Ok(());
+    };
+    if before.feature_level() < VOLUME_CLAIMS || sources(task).next().is_none() {
+        return Ok(());
+    }
+    let old = diff.old.as_deref();
+    let was_pending = old.is_some_and(|old| old.status.state == TaskState::Pending);
+    if was_pending && task.status.state == TaskState::Assigned {
+        is_at_its_claims(after, task)?;
+    }
+    let may_start =
+        |t: &Task| (TaskState::Running..=TaskState::Complete).contains(&t.desired_state);
+    if may_start(task) && !old.is_some_and(may_start) {
+        is_the_only_writer((before, after), task)?;
+    }
+    Ok(())
+}
+
+fn is_at_its_claims(state: &State, task: &Task) -> Verdict {
+    for one in needed(state, task) {
+        let home = claimed(state, &one);
+        must!(
+            home.is_some() && (!one.is_pinned || home == task.node_id),
+            "V1",
+            "task {} is assigned to {:?}, and volume {} is claimed on {home:?}",
+            task.id,
+            task.node_id,
+            one.volume
+        );
+    }
+    Ok(())
+}
+
+/// A task that was told to stop may write until its node reports the end, even if that node is down.
+fn is_the_only_writer((before, after): (&State, &State), task: &Task) -> Verdict {
+    // Start-first runs two on purpose, and warns about it.
+    let service = task.service_id.and_then(|id| after.services().get(id));
+    let Some(service) = service.filter(|service| !crate::slots::may_start_first(service)) else {
+        return Ok(());
+    };
+    let shares = |other: &Task| sources(other).any(|a| sources(task).any(|b| a == b));
+    // The step may be older than the claim, or than the setting, which other stages write.
+    let is_pinned = |other: &Task| {
+        [before, after]
+            .iter()
+            .all(|s| is_pinned_to_its_node(s, other))
+    };
+    let mut slot = after.tasks().of_slot(service.id, task.slot);
+    let writer = slot.find(|t| t.id != task.id && t.is_active() && shares(t) && is_pinned(t));
+    must!(
+        writer.is_none(),
+        "V2",
+        "task {} may start while {:?} may still write to its volume",
+        task.id,
+        writer.map(|writer| writer.id)
+    );
+    Ok(())
+}

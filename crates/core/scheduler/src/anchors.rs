@@ -1,0 +1,113 @@
+//! Waiting tasks whose volumes may decide their node, and what makes them worth another look.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use store::Change;
+use types::{NodeId, Task, TaskId, TaskState};
+
+/// What the latest review of a task was decided from.
+#[derive(Debug, Default)]
+pub(crate) struct Review {
+    /// Nodes whose availability or room may change the result.
+    pub(crate) nodes: BTreeSet<NodeId>,
+    /// Volumes whose claims may change the result.
+    pub(crate) volumes: Vec<String>,
+    /// The volume for which the task must wait for its node, if any.
+    pub(crate) required: Option<volumes::Required>,
+}
+
+/// Waiting tasks with named volumes.
+#[derive(Debug, Default)]
+pub(crate) struct Anchors {
+    reviews: BTreeMap<TaskId, Review>,
+    by_node: BTreeSet<(NodeId, TaskId)>,
+    by_volume: BTreeSet<(String, TaskId)>,
+    stale: BTreeSet<TaskId>,
+    stale_volumes: BTreeSet<String>,
+    is_all_stale: bool,
+}
+
+impl Anchors {
+    /// Follows a change of anything but a task.
+    pub(crate) fn observe(&mut self, change: &Change) {
+        match change {
+            _ if self.reviews.is_empty() => {}
+            Change::Claim(diff) => _ = self.stale_volumes.insert(diff.latest().volume.clone()),
+            Change::Cluster(_) | Change::Inventory(_) => self.is_all_stale = true,
+            Change::Node(diff) => self.is_all_stale |= diff.old.is_none(),
+            Change::Service(diff) => {
+                let mut specs = diff.old.iter().chain(&diff.new).map(|s| &s.spec);
+                self.is_all_stale |= specs.any(|s| volumes::named_volumes(s).next().is_some());
+            }
+            _ => {}
+        }
+    }
+
+    /// Follows a task that changed, appeared or was removed.
+    pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>) {
+        match (old, new) {
+            (_, Some(task)) if waits(task) => _ = self.stale.insert(task.id),
+            (Some(task), _) if waits(task) => {
+                self.stale.remove(&task.id);
+                self.forget(task.id);
+            }
+            _ => {}
+        }
+    }
+
+    /// Something changed on a node.
+    pub(crate) fn node_changed(&mut self, node: NodeId) {
+        let watching = self
+            .by_node
+            .range((node, TaskId::MIN)..=(node, TaskId::MAX));
+        self.stale.extend(watching.map(|(_, task)| *task));
+    }
+
+    /// A task is to be reviewed in the next plan.
+    pub(crate) fn set_stale(&mut self, task: TaskId) {
+        self.stale.insert(task);
+    }
+
+    /// The tasks to review now.
+    pub(crate) fn take_stale(&mut self) -> BTreeSet<TaskId> {
+        let mut stale = std::mem::take(&mut self.stale);
+        if std::mem::take(&mut self.is_all_stale) {
+            stale.extend(self.reviews.keys());
+        }
+        for volume in std::mem::take(&mut self.stale_volumes) {
+            let users = (volume.clone(), TaskId::MIN)..=(volume, TaskId::MAX);
+            stale.extend(self.by_volume.range(users).map(|(_, task)| *task));
+        }
+        stale
+    }
+
+    /// Records the review of a task.
+    pub(crate) fn put(&mut self, task: TaskId, review: Review) {
+        self.forget(task);
+        self.by_node.extend(review.nodes.iter().map(|n| (*n, task)));
+        let volumes = review.volumes.iter();
+        self.by_volume.extend(volumes.map(|v| (v.clone(), task)));
+        self.reviews.insert(task, review);
+    }
+
+    /// The volume for which a task must wait for its node, if any.
+    pub(crate) fn required(&self, task: TaskId) -> Option<&volumes::Required> {
+        self.reviews.get(&task)?.required.as_ref()
+    }
+
+    fn forget(&mut self, task: TaskId) {
+        let review = self.reviews.remove(&task).unwrap_or_default();
+        for node in review.nodes {
+            self.by_node.remove(&(node, task));
+        }
+        for volume in review.volumes {
+            self.by_volume.remove(&(volume, task));
+        }
+    }
+}
+
+fn waits(task: &Task) -> bool {
+    task.status.state == TaskState::Pending
+        && task.desired_state < TaskState::Shutdown
+        && volumes::needs_review(task)
+}

@@ -1,0 +1,46 @@
+//! What volumes ask of a task's node, in the words of its status.
+
+use store::State;
+use types::{NodeId, Task};
+use volumes::{Binding, Conflict, Required};
+
+use crate::constraint;
+use crate::filter::Filter;
+
+/// What the volumes of a task ask of its node.
+///
+/// # Errors
+/// If no node can have all of its data.
+pub fn binding(view: &State, task: &Task) -> Result<Binding, Conflict> {
+    let placement = task.spec().placement.as_ref();
+    let is_allowed = |id: NodeId| {
+        let node = view.nodes().get(id);
+        placement.is_none_or(|p| node.is_some_and(|n| constraint::check_all(&p.constraints, n)))
+    };
+    volumes::binding(view, task, &is_allowed)
+}
+
+/// Why a task waits whose volumes conflict.
+pub(crate) fn blocked(view: &State, conflict: &Conflict) -> String {
+    format!("no suitable node ({})", conflict.describe(view))
+}
+
+/// Why a task waits for the node of its volume. `failed` is `None` if that node was removed.
+pub(crate) fn unavailable(
+    view: &State,
+    required: &Required,
+    node: NodeId,
+    failed: Option<Filter>,
+) -> String {
+    let known = view.nodes().get(node);
+    let why = match (failed, known) {
+        _ if required.nodes.len() > 1 => ", none of which can run the task".to_owned(),
+        (None, _) | (_, None) => ", which was removed".to_owned(),
+        (Some(Filter::Ready), Some(node)) => format!(", which is {}", node.status.state.name()),
+        (Some(Filter::Availability), Some(node)) => {
+            format!(", whose availability is {}", node.spec.availability.name())
+        }
+        (Some(other), _) => format!(": {}", other.reason(1)),
+    };
+    format!("no suitable node ({}{why})", required.describe(view))
+}

@@ -1,0 +1,181 @@
+//! Tasks with named volumes. Before anything is placed, each is anchored to the node that has its
+//! data, blocked, or left to the ranking. An anchored task is then placed like one that was made for
+//! its node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use store::Step;
+use types::{NodeId, NodeState, ServiceId, Task};
+use volumes::{Binding, Required};
+
+use super::made_for::Applicant;
+use super::{Run, Scheduler};
+use crate::anchors::Review;
+use crate::failures::{penalty, spec_key};
+use crate::filter::{Counts, Filter};
+use crate::pinning;
+use crate::queue::Anchor;
+
+/// How many tasks of each service this plan has spread over the nodes that have their volume.
+type Turns = BTreeMap<Option<ServiceId>, usize>;
+
+impl Scheduler {
+    /// Reviews the tasks for which a claim, a node or their service has changed.
+    pub(super) fn review_anchors(&mut self, run: &mut Run) {
+        let mut turns = Turns::new();
+        for id in self.anchors.take_stale() {
+            if let Some(task) = run.pending(id) {
+                let (anchor, review) = self.review(task, &mut turns, run);
+                self.queue.set_anchor(task, anchor, &mut self.classes);
+                self.anchors.put(id, review);
+            }
+        }
+    }
+
+    fn review(
+        &mut self,
+        task: &Arc<Task>,
+        turns: &mut Turns,
+        run: &mut Run,
+    ) -> (Option<Anchor>, Review) {
+        let volumes = volumes::uses(run.view, task).into_iter();
+        let mut review = Review {
+            volumes: volumes.map(|one| one.volume).collect(),
+            ..Review::default()
+        };
+        match pinning::binding(run.view, task) {
+            Ok(binding) => {
+                let node = self.choose(task, &binding, turns, run);
+                review.nodes.extend(binding.preferred);
+                let required = binding.required.iter();
+                review.nodes.extend(required.flat_map(|r| &r.nodes));
+                review.required = binding.required;
+                (node.map(Anchor::Node), review)
+            }
+            Err(conflict) => {
+                if !run.tell(task, &pinning::blocked(run.view, &conflict)) {
+                    self.anchors.set_stale(task.id);
+                }
+                let holders = review.volumes.iter().map(|v| volumes::holders(run.view, v));
+                review.nodes = holders.flatten().collect();
+                (Some(Anchor::Blocked), review)
+            }
+        }
+    }
+
+    /// The node that a task is anchored to; `None` leaves it to the ranking.
+    fn choose(
+        &self,
+        task: &Arc<Task>,
+        binding: &Binding,
+        turns: &mut Turns,
+        run: &Run,
+    ) -> Option<NodeId> {
+        if *binding == Binding::default() {
+            return None;
+        }
+        let mut applicant = Applicant::new(task);
+        applicant.affinities.learn(run.view);
+        let required = binding.required.as_ref();
+        let is_allowed = |node: &NodeId| required.is_none_or(|r| r.nodes.contains(node));
+        let mut preferred = binding.preferred.iter().copied().filter(is_allowed);
+        let home = preferred.find(|node| self.is_worth_waiting_for(&applicant, *node, run));
+        home.or_else(|| self.spread_over(&applicant, required?, turns, run))
+    }
+
+    /// Whether a node takes the task now or within moments.
+    fn is_worth_waiting_for(&self, applicant: &Applicant, node: NodeId, run: &Run) -> bool {
+        let Some(place) = self.index.place(node) else {
+            return false;
+        };
+        let entry = self.index.entry(place);
+        let Some(known) = &entry.node else {
+            return false;
+        };
+        if penalty(self.failures.of(spec_key(applicant.task)), node) > 0 {
+            return false;
+        }
+        match self.objection(applicant, place, run) {
+            None => true,
+            // A new leader has not heard from the node yet.
+            Some(Filter::Ready) => known.status.state == NodeState::Unknown,
+            // The task that it replaces may still hold the room.
+            Some(Filter::Resources | Filter::HostPorts) => entry.account.leaving().tasks > 0,
+            Some(_) => false,
+        }
+    }
+
+    /// One of the nodes that have a required volume: the least loaded ones in turn, or the first to
+    /// wait for. `None` if every node has the volume.
+    fn spread_over(
+        &self,
+        applicant: &Applicant,
+        required: &Required,
+        turns: &mut Turns,
+        run: &Run,
+    ) -> Option<NodeId> {
+        let nodes = &required.nodes;
+        if nodes.len() > 1 && run.view.nodes().iter().all(|n| nodes.contains(&n.id)) {
+            return None;
+        }
+        let service = applicant.task.service_id;
+        let ranked = |node: &NodeId| {
+            let place = self.index.place(*node)?;
+            let entry = self.index.entry(place);
+            let fits = entry.node.is_some() && self.objection(applicant, place, run).is_none();
+            let failures = penalty(self.failures.of(spec_key(applicant.task)), *node);
+            let tasks = self.index.service_tasks(service, place);
+            fits.then_some((failures, tasks, entry.account.active, *node))
+        };
+        let mut fitting: Vec<_> = nodes.iter().filter_map(ranked).collect();
+        fitting.sort_unstable();
+        let turn = turns.entry(service).or_default();
+        let chosen = turn.checked_rem(fitting.len()).map(|at| fitting[at].3);
+        *turn += 1;
+        chosen.or(nodes.first().copied())
+    }
+
+    /// Why a task cannot run on its node. `failed` is `None` if the node was removed.
+    pub(super) fn refusal(
+        &self,
+        task: &Task,
+        node: NodeId,
+        failed: Option<Filter>,
+        run: &Run,
+    ) -> String {
+        match (self.anchors.required(task.id), failed) {
+            (Some(required), _) => pinning::unavailable(run.view, required, node, failed),
+            (None, None) => format!("no suitable node (node {node} does not exist)"),
+            (None, Some(failed)) => {
+                let mut counts = Counts::default();
+                counts.add(failed, 1);
+                counts.text()
+            }
+        }
+    }
+}
+
+impl Run<'_> {
+    /// What must accompany the assignment of a task. `None` if this plan already changes one of its
+    /// claims: the next plan reviews the task with that change.
+    pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {
+        let all = volumes::uses(self.view, task);
+        if all.is_empty() {
+            return Some(Step::default());
+        }
+        let keys = || {
+            all.iter()
+                .filter_map(|one| Some((one.volume.clone(), one.slot?)))
+        };
+        if keys().any(|key| self.claimed.contains(&key)) {
+            self.full = true;
+            return None;
+        }
+        let step = volumes::claim_step(self.view, task, &all, node, self.entropy);
+        if !step.actions.is_empty() {
+            self.claimed.extend(keys());
+        }
+        Some(step)
+    }
+}

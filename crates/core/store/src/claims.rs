@@ -1,0 +1,79 @@
+//! The index of volume claims. Volume names are case-sensitive, unlike the names of other objects.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use smol_str::SmolStr;
+use types::claim::VolumePolicy;
+use types::{Claim, ClaimId, Inventory};
+
+use crate::error::{ApplyError, Kind};
+use crate::state::State;
+use crate::table::Table;
+
+/// Claims by volume name and slot.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct ClaimIndex(OrdMap<(SmolStr, u64), ClaimId>);
+
+impl ClaimIndex {
+    pub(crate) fn insert(&mut self, claim: &Claim) {
+        self.0.insert(key(&claim.volume, claim.slot), claim.id);
+    }
+
+    pub(crate) fn remove(&mut self, claim: &Claim) {
+        self.0.remove(&key(&claim.volume, claim.slot));
+    }
+
+    /// Refuses a second claim for one copy of a volume.
+    pub(crate) fn check(&self, claim: &Claim) -> Result<(), ApplyError> {
+        match self.0.get(&key(&claim.volume, claim.slot)) {
+            Some(other) if *other != claim.id => Err(ApplyError::NameTaken {
+                kind: Kind::Claim,
+                name: claim.volume.clone(),
+                by: other.to_string(),
+            }),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn key(volume: &str, slot: u64) -> (SmolStr, u64) {
+    (volume.into(), slot)
+}
+
+impl State {
+    /// Volume claims.
+    pub fn claims(&self) -> &Table<Claim> {
+        &self.claims
+    }
+
+    /// The claim of one copy of a volume.
+    pub fn claim(&self, volume: &str, slot: u64) -> Option<&Arc<Claim>> {
+        self.claims
+            .get(*self.claim_index.0.get(&key(volume, slot))?)
+    }
+
+    /// The claims of all copies of a volume, by slot.
+    pub fn claims_of(&self, volume: &str) -> impl Iterator<Item = &Arc<Claim>> + use<'_> {
+        let ids = self
+            .claim_index
+            .0
+            .range(key(volume, 0)..=key(volume, u64::MAX));
+        ids.filter_map(|(_, id)| self.claims.get(*id))
+    }
+
+    /// The volumes that each node has reported.
+    pub fn inventories(&self) -> &Table<Inventory> {
+        &self.inventories
+    }
+
+    /// What happens to a task whose pinned volume is on a node that cannot run it.
+    pub fn volume_policy(&self) -> VolumePolicy {
+        self.cluster().map(|c| c.volume_policy).unwrap_or_default()
+    }
+
+    /// Whether tasks wait for the nodes of their pinned volumes.
+    pub fn pins_volumes(&self) -> bool {
+        self.volume_policy() == VolumePolicy::Pin
+    }
+}

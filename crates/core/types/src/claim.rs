@@ -1,0 +1,107 @@
+//! Volume claims and inventories: which node holds the data of a local volume.
+
+use std::collections::BTreeSet;
+
+use crate::container::Mount;
+use crate::id::{ClaimId, NodeId};
+use crate::meta::Meta;
+
+/// Volume label: `true` makes tasks wait for the volume's node, `false` lets them start anywhere.
+pub const PIN_LABEL: &str = "swarm.volume.pin";
+
+/// Volume label: `true` allows only one writer at a time.
+pub const EXCLUSIVE_LABEL: &str = "swarm.volume.exclusive";
+
+/// Volume label: `true` if the volume is created outside the cluster.
+pub const EXTERNAL_LABEL: &str = "swarm.volume.external";
+
+/// Volume label that the leader adds to an assignment: the node must not create the volume.
+pub const MUST_EXIST_LABEL: &str = "swarm.volume.must-exist";
+
+/// Maximum number of volume names that a node reports.
+pub const INVENTORY_NAMES_MAX: usize = 4_096;
+
+/// Maximum length of a volume name in bytes. The engine stores a volume in a directory of its name.
+pub const VOLUME_NAME_BYTES_MAX: usize = 255;
+
+/// Binds one copy of a local volume to the node that holds it. A claim outlives its service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claim {
+    /// ID.
+    pub id: ClaimId,
+    /// Version and timestamps.
+    pub meta: Meta,
+    /// Name of the volume in the engine.
+    pub volume: String,
+    /// Which copy this is, from 1. Replicas that share a volume name have one copy each.
+    pub slot: u64,
+    /// The node that holds the copy.
+    pub node: NodeId,
+    /// Whether a task depends on exactly this copy. Replicas that only prefer it never move it.
+    pub pinned: bool,
+    /// Whether the volume is known to have been created. From then on its absence is data loss.
+    pub created: bool,
+    /// Nodes that still hold earlier data, because the task failed over while pinning was off.
+    pub left_on: Vec<NodeId>,
+}
+
+/// The named volumes that a node has reported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Inventory {
+    /// The node.
+    pub id: NodeId,
+    /// Version and timestamps.
+    pub meta: Meta,
+    /// Volumes of the local driver without options: their data is on this node only.
+    pub local: BTreeSet<String>,
+    /// Volumes of plugins or with options, such as NFS mounts.
+    pub shared: BTreeSet<String>,
+}
+
+impl Inventory {
+    /// Whether the node has a volume of this name.
+    pub fn contains(&self, volume: &str) -> bool {
+        self.local.contains(volume) || self.shared.contains(volume)
+    }
+}
+
+/// What happens to a task whose pinned volume is on a node that cannot run it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum VolumePolicy {
+    /// The task starts on another node, and the cluster warns. Upgraded clusters begin with this.
+    #[default]
+    Warn,
+    /// The task waits. New clusters begin with this.
+    Pin,
+}
+
+impl Claim {
+    /// A claim for a volume that may not have been created yet.
+    pub fn new(id: ClaimId, volume: impl Into<String>, slot: u64, node: NodeId) -> Self {
+        Self {
+            id,
+            meta: Meta::default(),
+            volume: volume.into(),
+            slot,
+            node,
+            pinned: false,
+            created: false,
+            left_on: Vec::new(),
+        }
+    }
+}
+
+impl Mount {
+    /// The value of a boolean label of the mounted volume; `None` if it is absent or invalid.
+    pub fn volume_flag(&self, label: &str) -> Option<bool> {
+        self.volume.as_ref()?.labels.get(label)?.parse().ok()
+    }
+}
+
+/// Whether the engine accepts this name for a local volume.
+pub fn is_volume_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    name.len() <= VOLUME_NAME_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(is_allowed)
+}

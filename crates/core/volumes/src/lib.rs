@@ -1,0 +1,25 @@
+//! Keeps tasks with the local volumes that hold their data.
+//!
+//! A *claim* ([`types::Claim`]) binds one copy of a named local volume to a node. This crate holds
+//! the rules about claims, as pure functions of the cluster state:
+//!
+//! - [`uses`]: which claims a task needs, and whether it waits for them.
+//! - [`binding`]: which nodes the task may run on. The scheduler adds [`claim_step`] to the step
+//!   that assigns the task, so no task has a node before its claim has.
+//! - [`pinned_volume`], [`blocks_successor`], [`must_exist`]: what the orchestrator and the
+//!   dispatcher need to know about a task that has a node.
+//! - [`ClaimKeeper`]: the pipeline stage that updates claims from what nodes report.
+//!
+//! Nothing here copies or deletes data.
+
+mod assignment;
+mod binding;
+mod fence;
+mod keeper;
+mod mounts;
+
+pub use assignment::claim_step;
+pub use binding::{Binding, Conflict, Required, binding, holders};
+pub use fence::{blocks_successor, must_exist, pinned_volume};
+pub use keeper::ClaimKeeper;
+pub use mounts::{Use, has_claims, is_exclusive, named_volumes, needs_review, uses, uses_under};

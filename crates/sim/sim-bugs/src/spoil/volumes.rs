@@ -1,0 +1,51 @@
+//! Bugs that separate a task from its data, or give the data a second writer.
+
+use store::{Action, Guard, Plan, State};
+use types::{Task, TaskState};
+
+/// Assigns tasks that depend on a claim to some other node that accepts tasks.
+pub(super) fn leave(plan: &mut Plan, head: &State) {
+    let is_claim = |guard: &Guard| matches!(guard, Guard::Claim { .. });
+    let steps = plan
+        .steps
+        .iter_mut()
+        .filter(|s| s.guards.iter().any(is_claim));
+    for action in steps.flat_map(|step| &mut step.actions) {
+        let Action::Assign { task, node, .. } = action else {
+            continue;
+        };
+        // Other invariants would see a task on a node that does not fit it.
+        let fits_anywhere = |task: &Task| {
+            let spec = task.spec();
+            spec.placement.is_none() && spec.reservations().is_none() && task.endpoint.is_none()
+        };
+        let mut others = head
+            .nodes()
+            .iter()
+            .filter(|n| n.id != *node && n.accepts_tasks());
+        if head
+            .tasks()
+            .get(*task)
+            .is_some_and(|task| fits_anywhere(task))
+        {
+            *node = others.next().map_or(*node, |other| other.id);
+        }
+    }
+}
+
+/// Lets new tasks start at once where only tasks on nodes that are down are in the way.
+pub(super) fn second_writer(plan: &mut Plan, head: &State) {
+    for action in plan.steps.iter_mut().flat_map(|step| &mut step.actions) {
+        let Action::NewTask(new) = action else {
+            continue;
+        };
+        let slot = head.tasks().of_slot(new.service, new.slot);
+        let mut active = slot.filter(|task| task.is_active()).peekable();
+        if new.job_iteration.is_none()
+            && active.peek().is_some()
+            && active.all(|task| task.node_id.is_some_and(|node| head.is_node_lost(node)))
+        {
+            new.desired_state = TaskState::Running;
+        }
+    }
+}

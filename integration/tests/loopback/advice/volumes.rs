@@ -1,0 +1,155 @@
+//! Advice about volumes. The advice that needs an engine's volumes is followed in `rig/volumes.rs`.
+
+use anyhow::{Result, ensure};
+use integration::Cluster;
+
+use super::advice;
+use crate::commands::{ctl, has};
+use crate::support::SOON;
+
+const CREATE: &str = "service create -d --no-resolve-image";
+
+/// A manager `n1` and a worker `n2`, with service `db` and its volume `data` on the worker.
+fn with_database() -> Result<Cluster> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 1)?;
+    ctl(&cluster, "volume pin data n2")?.ok()?;
+    ctl(
+        &cluster,
+        &format!("{CREATE} --name=db --mount=src=data,dst=/d a"),
+    )?
+    .ok()?;
+    wait_on(&cluster, "db", "n2")?;
+    Ok(cluster)
+}
+
+fn wait_on(cluster: &Cluster, service: &str, node: &str) -> Result<()> {
+    cluster.wait(&format!("{service} to run on {node}"), SOON, |cluster| {
+        let tasks = cluster.wait_running(0, service, 1, SOON)?;
+        Ok((tasks[0].node == node).then_some(()))
+    })
+}
+
+/// What a command says on both streams, once that contains `part`.
+fn says(cluster: &Cluster, line: &str, part: &str) -> Result<String> {
+    cluster.wait(&format!("{line} to say {part}"), SOON, |cluster| {
+        let said = ctl(cluster, line)?;
+        let said = said.out + &said.err;
+        ensure!(said.contains(part), "{said}");
+        Ok(Some(said))
+    })
+}
+
+#[test]
+fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -> Result<()> {
+    let cluster = &mut with_database()?;
+    let drained = ctl(cluster, "node drain n2")?;
+    has(&drained.err, "task db.1 will stop and wait for node n2");
+    drained.ok()?;
+    let why = "volume \"data\" is on node n2, whose availability is drain";
+    says(
+        cluster,
+        "service ps --no-trunc db",
+        "is on node n2, whose availability is drain",
+    )?;
+    says(cluster, "cluster status", why)?;
+    let said = says(cluster, "task explain db", why)?;
+    advice("copy the data to another node and run `swarmctl volume pin {volume} NODE`")
+        .heard(&said)?
+        .with(&["n1"])
+        .run(cluster, 0)?;
+    wait_on(cluster, "db", "n1")?;
+
+    ctl(cluster, "node update --availability=active n2")?.ok()?;
+    ctl(cluster, "volume pin data n2")?.ok()?;
+    wait_on(cluster, "db", "n2")?;
+    cluster.kill(1)?;
+    let why = "waiting for node n2, which is down and holds volume";
+    for line in ["service ps --no-trunc db", "task explain db", "volume ls"] {
+        says(cluster, line, why)?;
+    }
+    says(cluster, "service ls", "0/1")?;
+    has(
+        &ctl(cluster, "node rm n2")?.refused(1)?,
+        "pinned volumes: data\nhint: ",
+    );
+    has(
+        &ctl(cluster, "volume rm data")?.refused(1)?,
+        "n2, which is unavailable",
+    );
+    let said = says(cluster, "cluster status", why)?;
+    advice("start empty, run `swarmctl volume rm --force {volume}`")
+        .heard(&said)?
+        .run(cluster, 0)?;
+    wait_on(cluster, "db", "n1")
+}
+
+#[test]
+fn a_service_that_could_never_reach_its_volumes_is_refused_with_a_remedy() -> Result<()> {
+    let cluster = &mut with_database()?;
+    let elsewhere = "service update -d --constraint-add=node.hostname==n1 db";
+    let said = ctl(cluster, elsewhere)?.refused(1)?;
+    advice("satisfies them and run `swarmctl volume pin {volume} NODE`;")
+        .heard(&said)?
+        .with(&["n1"])
+        .run(cluster, 0)?;
+    ctl(cluster, elsewhere)?.ok()?;
+    wait_on(cluster, "db", "n1")?;
+
+    ctl(cluster, "volume pin logs n2")?.ok()?;
+    let both = format!("{CREATE} --name=both --mount=src=data,dst=/d --mount=src=logs,dst=/l a");
+    let said = ctl(cluster, &both)?.refused(1)?;
+    advice("`swarmctl volume pin {volume} NODE`")
+        .heard(&said)?
+        .with(&["n1"])
+        .run(cluster, 0)?;
+    ctl(cluster, &both)?.ok()?;
+    wait_on(cluster, "both", "n1")?;
+
+    // A simulated node never loses a volume, so this one is removed after its service.
+    ctl(cluster, "service rm both")?.ok()?;
+    advice("or run `swarmctl volume rm {volume}` to start empty")
+        .with(&["logs", "--force"])
+        .run(cluster, 0)?;
+    assert_eq!(ctl(cluster, "volume ls -q")?.ok()?.trim(), "data");
+    Ok(())
+}
+
+#[test]
+fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<()> {
+    let cluster = &mut with_database()?;
+    ctl(cluster, "cluster update --volumes=warn")?.ok()?;
+    let drained = ctl(cluster, "node drain n2")?.err;
+    has(
+        &drained,
+        "task db.1 will leave node n2 without the data of volume",
+    );
+    wait_on(cluster, "db", "n1")?;
+    ctl(cluster, "node update --availability=active n2")?.ok()?;
+    let said = says(cluster, "cluster status", "its earlier data is on node n2")?;
+    advice("run `swarmctl volume pin {volume} NODE` with the node whose")
+        .heard(&said[said.find("its earlier data").unwrap_or(0)..])?
+        .with(&["n2"])
+        .run(cluster, 0)?;
+    wait_on(cluster, "db", "n2")?;
+
+    let mount = "--mount=src=data,dst=/d,volume-label=swarm.volume.pin=true";
+    let twin = format!("{CREATE} --name=twin --constraint=node.hostname==n1 {mount} a");
+    let warned = ctl(cluster, &twin)?.err;
+    wait_on(cluster, "twin", "n1")?;
+    let said = ctl(cluster, "cluster update --volumes=pin")?.refused(1)?;
+    advice("select the copy to use with `swarmctl volume pin {volume} NODE`;")
+        .heard(&said)?
+        .with(&["n1"])
+        .run(cluster, 0)?;
+    wait_on(cluster, "db", "n1")?;
+    advice("until you run `swarmctl cluster update --volumes pin`")
+        .heard(&warned)?
+        .run(cluster, 0)?;
+    says(cluster, "volume ls", "pinned")?;
+    ctl(cluster, "cluster update --volumes=warn")?.ok()?;
+    advice("turn pinning on with `swarmctl cluster update --volumes pin`")
+        .heard(&drained)?
+        .run(cluster, 0)?;
+    says(cluster, "volume ls", "pinned").map(drop)
+}
