@@ -10,8 +10,12 @@ use wire::api;
 use crate::client::{Client, afresh, call};
 use crate::cluster::the_cluster;
 use crate::error::{CliError, Result};
+use crate::out;
 use crate::parse::scalar;
 use crate::wait::WaitArgs;
+
+const BACKUPS_OUTDATED: &str = "Existing backups hold the old root CA, and nodes will not connect to a \
+    manager restored from them. When the rotation is complete, run `swarmctl cluster backup FILE`.";
 
 /// Flags of `ca`: those of `docker swarm ca`, and `--abort`.
 #[derive(Debug, Args)]
@@ -54,6 +58,9 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
         force_rotate: 0,
     };
     let outgoing = afresh(async || change(client, args.abort, given.clone()).await).await?;
+    if outgoing.is_some() && args.rotate && !args.wait.quiet {
+        out::note(BACKUPS_OUTDATED);
+    }
     match args.wait.detach {
         true => Ok(()),
         false => root::follow(client, &args.wait, outgoing.as_deref()).await,

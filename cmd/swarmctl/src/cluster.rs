@@ -1,6 +1,7 @@
 //! `cluster …`.
 
 mod backup;
+mod key_change;
 mod lock;
 mod rebalance;
 pub(crate) mod status;

@@ -285,6 +285,13 @@ pub(crate) struct RestoreArgs {
     /// other node and whose only node is drained
     #[arg(long)]
     pub drill: bool,
+    /// Replace cluster state that is intact or locked; it is kept in a subdirectory
+    #[arg(long, conflicts_with = "drill")]
+    pub force: bool,
+    /// Restore even if a manager answers at an address in the backup; if it belongs to this
+    /// cluster, every service then runs twice
+    #[arg(long, conflicts_with = "drill")]
+    pub allow_second_cluster: bool,
     #[command(flatten)]
     pub key: KeyArgs,
     #[command(flatten)]

@@ -95,7 +95,8 @@ pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode
     }
     let status = child.wait().context("cannot wait for the child")?;
     let why = reason(&path, begin).unwrap_or_else(|| status.to_string());
-    exit::say(&format!("{why}; the log is {}", path.display()));
+    let (why, hints) = why.split_at(why.find('\n').unwrap_or(why.len()));
+    exit::say(&format!("{why}; the log is {}{hints}", path.display()));
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(code.map_or(exit::FAILED, ExitCode::from))
 }
@@ -107,12 +108,21 @@ pub(crate) fn reopen_log(state_dir: &Path) -> std::io::Result<()> {
     )?)?)
 }
 
-/// The sentence that the child ended with, among what it wrote after `begin`.
+/// The sentence that the child ended with and its hints, among what it wrote after `begin`.
 fn reason(path: &Path, begin: u64) -> Option<String> {
     let mut log = File::open(path).ok()?;
     log.seek(SeekFrom::Start(begin)).ok()?;
     let mut text = String::new();
     log.take(REASON_BYTES_MAX).read_to_string(&mut text).ok()?;
     let said = text.lines().rev().find_map(|l| l.strip_prefix("swarmd: "));
-    said.or_else(|| text.lines().next_back()).map(str::to_owned)
+    let said = said.or_else(|| text.lines().next_back())?;
+    let after = text.rsplit_once(said)?.1.lines().skip(1);
+    let hints = after.take_while(|line| line.starts_with("hint: "));
+    Some(
+        [said]
+            .into_iter()
+            .chain(hints)
+            .collect::<Vec<_>>()
+            .join("\n"),
+    )
 }

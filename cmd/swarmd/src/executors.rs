@@ -43,6 +43,7 @@ pub(crate) struct Chosen {
 pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
     let before = match start {
         Start::Run { .. } => ran_before(&args.state_dir),
+        Start::Restore { options, .. } if !options.drill => ran_before(&args.state_dir),
         Start::Init | Start::Join { .. } | Start::Restore { .. } => None,
     };
     let host = args.docker_host.clone();

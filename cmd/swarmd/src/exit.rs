@@ -43,6 +43,7 @@ const FINAL: [(u8, Covers); 3] = {
                     | E::LostLog { .. }
                     | E::KeysLost { .. }
                     | E::Remains { .. }
+                    | E::RestoreInterrupted { .. }
                     | E::Duplicate(_)
             )
         }),

@@ -224,6 +224,9 @@ fn announce(ready: &Ready) {
 
 fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
     let addr = &ready.advertise_addr;
+    if let Some(restored) = &ready.restored {
+        crate::restore::write_summary(out, restored)?;
+    }
     if let Some((worker, manager)) = &ready.join_tokens {
         writeln!(
             out,

@@ -113,7 +113,7 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     let said = cluster.swarmd(first, &["run"])?.refused(5)?;
     let leave = advice("back, or `swarmd leave --force`");
     leave.heard(&said)?.run(&mut cluster, first)?;
-    let from_backup = advice("a backup with `swarmd restore`").heard(&said)?;
+    let from_backup = advice("a backup with `swarmd restore FILE`").heard(&said)?;
     let restore = ["restore", &backup, "--unlock-key-file"];
     let said = cluster.swarmd(first, &restore[..2])?.refused(1)?;
     ensure!(said.contains("it is sealed"), "{said}");

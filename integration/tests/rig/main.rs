@@ -17,6 +17,7 @@ mod network;
 mod overlay;
 mod power;
 mod restarts;
+mod restore;
 mod run_anywhere;
 mod scheduling;
 mod stack;

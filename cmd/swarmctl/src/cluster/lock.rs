@@ -10,6 +10,7 @@ use wire::Refusal;
 use wire::api;
 use wire::swarm::v1::{GetKeyRequest, UnlockRequest};
 
+use super::key_change::{KeyChange, Wanted};
 use super::{status, the_cluster};
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
@@ -22,7 +23,7 @@ const INPUT_BYTES_MAX: u64 = 1024;
 const START_MAX: Duration = Duration::from_secs(60);
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
 
-const AUTOLOCK_OFF: &str =
+pub(super) const AUTOLOCK_OFF: &str =
     "there is no unlock key, since autolock is off; `swarmctl cluster update --autolock` makes one";
 
 /// Flags of `cluster unlock-key`.
@@ -84,21 +85,29 @@ fn read_key() -> io::Result<String> {
 /// # Errors
 /// If the cluster has none or cannot be asked.
 pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<()> {
-    if args.rotate {
-        afresh(async || rotate(client).await).await?;
-    }
-    let key = match the_key(client).await {
-        Err(error) if error.is_passing() && !args.rotate => own_key(client).await.ok_or(error)?,
-        key => key?,
+    let shown = |key: &str| {
+        if args.quiet {
+            key.to_owned()
+        } else {
+            advice(key)
+        }
     };
-    match (args.quiet, args.rotate) {
-        (true, _) => out::print(&key),
-        (false, false) => out::print(&advice(&key)),
-        (false, true) => out::print(&format!(
-            "Successfully rotated manager unlock key.\n\n{}\nKeep the old one for managers that \
-             are off now, and for backups that were taken with it.",
-            advice(&key)
-        )),
+    if !args.rotate {
+        let key = match the_key(client).await {
+            Err(error) if error.is_passing() => own_key(client).await.ok_or(error)?,
+            key => key?,
+        };
+        return out::print(&shown(&key));
+    }
+    let change = KeyChange::begin(client, Wanted::Rotation, &shown).await?;
+    let rotated = afresh(async || rotate(client, &change).await).await;
+    change.finish(client, rotated, &shown).await?;
+    match args.quiet {
+        true => Ok(()),
+        false => out::print(
+            "\nSuccessfully rotated manager unlock key.\nKeep the old one for managers that are off \
+             now, and for backups that were taken with it.",
+        ),
     }
 }
 
@@ -131,7 +140,7 @@ pub(super) fn advice(key: &str) -> String {
     )
 }
 
-async fn rotate(client: &Client) -> Result<()> {
+async fn rotate(client: &Client, change: &KeyChange) -> Result<()> {
     let cluster = the_cluster(client).await?;
     if !locks(cluster.spec.as_ref()) {
         return Err(CliError::Failed(AUTOLOCK_OFF.into()));
@@ -146,7 +155,11 @@ async fn rotate(client: &Client) -> Result<()> {
         }),
     };
     let mut control = client.control();
-    call("rotate the unlock key", control.update_cluster(request)).await?;
+    call(
+        "rotate the unlock key",
+        control.update_cluster(change.attach(request)),
+    )
+    .await?;
     Ok(())
 }
 

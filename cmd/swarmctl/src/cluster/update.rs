@@ -9,6 +9,7 @@ use types::options::ClusterOptions;
 use wire::api::{self, ClusterSpec};
 use wire::swarm::v1::{SetVolumePolicyRequest, VolumePolicy};
 
+use super::key_change::{KeyChange, Wanted};
 use super::{lock, the_cluster};
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
@@ -82,12 +83,16 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         check_level(client, level).await?;
     }
     let has_new_policy = set_volume_policy(client, args).await?;
-    let done = afresh(async || change(client, args).await).await?;
-    out::print(if has_new_policy { UPDATED } else { done })?;
-    if args.autolock == Some(true) {
-        out::print(&lock::advice(&lock::the_key(client).await?))?;
+    let update = async |key: &KeyChange| afresh(async || change(client, args, key).await).await;
+    if args.autolock != Some(true) {
+        let done = update(&KeyChange::default()).await?;
+        return out::print(if has_new_policy { UPDATED } else { done });
     }
-    Ok(())
+    let key = KeyChange::begin(client, Wanted::Autolock, &lock::advice).await?;
+    out::print(
+        key.finish(client, update(&key).await, &lock::advice)
+            .await?,
+    )
 }
 
 /// Sets the volume policy if the flags name one. Returns whether it changed.
@@ -123,7 +128,7 @@ async fn check_level(client: &Client, level: u32) -> Result<()> {
     Err(CliError::flag("feature-level", &level.to_string(), why))
 }
 
-async fn change(client: &Client, args: &UpdateArgs) -> Result<&'static str> {
+async fn change(client: &Client, args: &UpdateArgs, key: &KeyChange) -> Result<&'static str> {
     let cluster = the_cluster(client).await?;
     let spec = changed(cluster.spec.clone().unwrap_or_default(), args)?;
     if cluster.spec.as_ref() == Some(&spec) {
@@ -137,7 +142,7 @@ async fn change(client: &Client, args: &UpdateArgs) -> Result<&'static str> {
     };
     call(
         "update the cluster",
-        client.control().update_cluster(request),
+        client.control().update_cluster(key.attach(request)),
     )
     .await?;
     Ok(UPDATED)

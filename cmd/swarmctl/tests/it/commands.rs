@@ -702,7 +702,7 @@ async fn removing_does_not_wait_for_nodes_that_are_down() {
     });
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
-    let told = "removed: 1 task may still run on w1, which is down\n";
+    let told = "removed: 1 task may still run on w1, which is down or disconnected\n";
     assert_eq!(outcome.stderr, told);
 }
 
@@ -732,8 +732,8 @@ async fn removing_follows_what_the_leader_counts_also_when_another_takes_over() 
     assert!(told[0].contains("no manager leads"), "{outcome:?}");
     let counted = [
         "removed: 3 tasks still run",
-        "removed: 1 task still runs; 2 tasks may still run on w1, which is down",
-        "removed: 2 tasks may still run on w1, which is down",
+        "removed: 1 task still runs; 2 tasks may still run on w1, which is down or disconnected",
+        "removed: 2 tasks may still run on w1, which is down or disconnected",
     ];
     assert_eq!(told[1..], counted);
 }

@@ -22,7 +22,7 @@ pub mod crud;
 pub mod error;
 pub mod explain;
 pub mod filter;
-mod lock;
+pub mod lock;
 mod network_advice;
 pub mod node;
 pub mod objects;

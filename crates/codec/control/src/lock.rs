@@ -1,10 +1,38 @@
 //! The unlock key follows the setting: there is one exactly while managers are locked.
 
+use std::sync::Arc;
+
 use seal::Key;
+use store::{Draft, State};
 use types::level::SEALED_STORAGE;
 use types::{Cluster, Entropy};
 
+use crate::crud;
 use crate::error::ControlError;
+
+/// Metadata of `UpdateCluster`: the key to use if the update needs a new one. A client that has
+/// shown it beforehand cannot lock its owner out, whatever becomes of the call.
+pub const CHOSEN_KEY_METADATA: &str = "swarm-unlock-key-bin";
+
+/// Metadata of the answer to `GetUnlockKey` from a leader that would use such a key. Those of 0.2.0
+/// ignore it and generate their own.
+pub const TAKES_KEY_METADATA: &str = "swarm-takes-unlock-key";
+
+/// Replaces the key that an update in this draft has generated, if it has, by the client's. `before`
+/// is the key from before the update.
+pub fn use_chosen(
+    draft: &mut Draft,
+    updated: Arc<Cluster>,
+    before: Option<&Key>,
+    chosen: &Key,
+) -> Result<Arc<Cluster>, ControlError> {
+    if seal::unlock_key(&updated).is_none_or(|key| Some(&key) == before) {
+        return Ok(updated);
+    }
+    let mut cluster = Cluster::clone(&updated);
+    seal::set_unlock_key(&mut cluster, Some(chosen));
+    crud::update(draft, cluster, State::clusters)
+}
 
 /// Makes, keeps, replaces or drops the key of a cluster whose spec was just changed.
 pub(crate) fn follow_spec(

@@ -199,6 +199,14 @@ pub fn remove(
         );
         return Err(ControlError::Precondition(text));
     }
+    if node.status.state == NodeState::Disconnected && !force {
+        let text = format!(
+            "node {} is not down and can't be removed: its daemon is stopped, but its tasks are \
+             still running; make it leave the cluster, or remove it by force",
+            node.id
+        );
+        return Err(ControlError::Precondition(text));
+    }
     if !force {
         crate::volume::check_node_removal(draft.state(), &node)?;
     }

@@ -23,6 +23,15 @@ pub enum Alive {
     /// It has gone on without this manager.
     #[error("the manager at {0} says that this node is no manager of its cluster (any more)")]
     Excluded(String),
+    /// A manager runs and trusts a different root, so it cannot be asked.
+    #[error(
+        "the manager at {0} uses a different root CA: the root was rotated since, or the address \
+         now belongs to another cluster"
+    )]
+    OtherRoot(String),
+    /// A manager runs, and one of the two certificates was rejected, for this reason.
+    #[error("a manager is running but cannot be queried ({0})")]
+    Unverified(String),
 }
 
 /// Whether a majority agrees, as far as the manager on `own` knows: a leader hears of everybody,
@@ -55,8 +64,9 @@ pub fn first_manager(id: NodeId, chain: &[u8], availability: Availability) -> No
     new_node(id, NodeRole::Manager, availability, certificate, 0)
 }
 
-/// The tables of a backup with one more manager. In a `drill` they become another cluster's, with
-/// its root and tokens: no node of the first is let in.
+/// The tables of a backup with one more manager, or with one of its nodes as that manager: that one
+/// keeps its labels, its tasks, and its availability unless it is to be paused or drained. In a
+/// `drill` they become another cluster's, with its root and tokens: no node of the first is let in.
 pub fn restored(
     backup: &State,
     manager: Node,
@@ -73,6 +83,24 @@ pub fn restored(
         crud::run(&mut draft, Action::Remove(Key::Cluster(old.id)))?;
         crud::run(&mut draft, Action::Create(cluster.into()))?;
     }
-    crud::run(&mut draft, Action::Create(manager.into()))?;
+    let action = match backup.nodes().get(manager.id) {
+        Some(known) => Action::Update(taken_over(known, manager).into()),
+        None => Action::Create(manager.into()),
+    };
+    crud::run(&mut draft, action)?;
     Ok(draft.finish().2)
+}
+
+fn taken_over(known: &Node, manager: Node) -> Node {
+    let mut node = Node {
+        role: NodeRole::Manager,
+        certificate: manager.certificate,
+        ..known.clone()
+    };
+    node.spec.desired_role = NodeRole::Manager;
+    node.spec.membership = manager.spec.membership;
+    if manager.spec.availability != Availability::Active {
+        node.spec.availability = manager.spec.availability;
+    }
+    node
 }

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{Flock, FlockArg};
 
 use crate::disk::{self, SmallFileError};
-use crate::vault::Vault;
+use crate::vault::{KEYS_FILE, Vault};
 
 /// The newest format of a state directory that this release reads. A directory has the feature
 /// level of the log in it as its format.
@@ -38,6 +38,9 @@ const CLUSTER_FILE: &str = "cluster";
 
 /// How the names of logs that were set aside begin.
 const RETIRED_LOG: &str = "raft.retired";
+
+/// How the names of the directories begin that hold what a restore has replaced.
+const REPLACED_STATE: &str = "state.replaced";
 
 /// Why a state directory cannot be used. Each text says what, why and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -266,6 +269,42 @@ impl StateDir {
         Ok(kept)
     }
 
+    /// Moves the identity, the logs and their keys into a new subdirectory, which is a state
+    /// directory itself, and returns it; `None` if there are none. The records of tasks stay.
+    pub fn set_state_aside(&self) -> Result<Option<PathBuf>, StateDirError> {
+        let root = &self.root;
+        let has_entries = |dir: PathBuf| fs::read_dir(dir).is_ok_and(|mut e| e.next().is_some());
+        let has_state = has_logs(root)
+            || has_entries(self.certificates())
+            || has_entries(self.snapshots())
+            || root.join("raft/member").exists()
+            || root.join(CLUSTER_FILE).exists();
+        let kept = has_state.then(|| disk::unused_name(&root.join("state"), "replaced"));
+        if let Some(kept) = &kept {
+            self.move_state(kept).map_err(|e| write_error(kept, e))?;
+            create_private_dir(&self.certificates())?;
+            create_private_dir(&self.snapshots())?;
+        }
+        self.vault.remove().map_err(|e| write_error(root, e))?;
+        self.reset_format()?;
+        Ok(kept)
+    }
+
+    fn move_state(&self, to: &Path) -> io::Result<()> {
+        fs::DirBuilder::new().mode(0o700).create(to)?;
+        fs::copy(self.root.join(VERSION_FILE), to.join(VERSION_FILE))?;
+        for entry in fs::read_dir(&self.root)? {
+            let name = entry?.file_name();
+            let text = name.to_string_lossy();
+            let is_state = ["raft", "certificates", KEYS_FILE, CLUSTER_FILE].contains(&&*text);
+            if is_state || text.starts_with(RETIRED_LOG) {
+                fs::rename(self.root.join(&name), to.join(&name))?;
+            }
+        }
+        disk::sync_dir(to)?;
+        disk::sync_dir(&self.root)
+    }
+
     /// Lets every release use the directory again, once it holds no log.
     pub fn reset_format(&self) -> Result<(), StateDirError> {
         match check_version(&self.root)? {
@@ -282,21 +321,28 @@ impl StateDir {
     }
 }
 
-/// The logs that were set aside in the state directory at `root`.
+/// The logs that were set aside in the state directory at `root`, also by a restore.
 pub fn retired_logs(root: &Path) -> io::Result<Vec<PathBuf>> {
+    entries_named(root, &[RETIRED_LOG, REPLACED_STATE])
+}
+
+fn entries_named(root: &Path, prefixes: &[&str]) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(root)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(RETIRED_LOG) {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
             found.push(entry.path());
         }
     }
     Ok(found)
 }
 
-/// Whether the state directory at `root` has a log, in use or set aside.
+/// Whether the state directory at `root` has a log, in use or set aside. What a restore has
+/// replaced has its own keys, and does not count.
 pub(crate) fn has_logs(root: &Path) -> bool {
-    root.join("raft/log").exists() || !retired_logs(root).is_ok_and(|logs| logs.is_empty())
+    let retired = entries_named(root, &[RETIRED_LOG]);
+    root.join("raft/log").exists() || !retired.is_ok_and(|logs| logs.is_empty())
 }
 
 fn io_error(path: &Path, source: io::Error) -> StateDirError {

@@ -67,3 +67,7 @@ pub const HEARTBEATS_AS_PROOF: u64 = 2;
 
 /// Machines that are remembered to claim one node: all that were made from one image.
 pub const CLAIMS_MAX: usize = 256;
+
+/// How long workers are awaited after a restore or a forced new cluster. Most managers that they
+/// know are gone, and stock agents and those of 0.2.0 try one at random every 13 s or so.
+pub const AWAITED_AFTER_RECOVERY: Duration = Duration::from_secs(120);

@@ -104,6 +104,7 @@ impl Agent {
             runner: CommandRunner {
                 executor: config.executor.clone(),
                 facts: known_facts,
+                keeps_data: true,
             },
             writer,
             inbox,

@@ -40,6 +40,8 @@ pub(crate) struct CommandRunner {
     pub(crate) executor: Arc<dyn Executor>,
     /// `None` until the executor has described the node.
     pub(crate) facts: watch::Receiver<Option<NodeFacts>>,
+    /// Whether a removal must leave the task's volumes; see [`crate::removals`].
+    pub(crate) keeps_data: bool,
 }
 
 impl CommandRunner {
@@ -77,6 +79,11 @@ impl CommandRunner {
                 .kill(task)
                 .await
                 .map(|()| CommandOutcome::Stopped),
+            Command::Remove if self.keeps_data => self
+                .executor
+                .remove_keeping_data(task)
+                .await
+                .map(|()| CommandOutcome::Removed),
             Command::Remove => self
                 .executor
                 .remove(task)

@@ -26,6 +26,7 @@ mod logs;
 mod networks;
 mod owner;
 mod peers;
+mod removals;
 mod session;
 mod sessions;
 

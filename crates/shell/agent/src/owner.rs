@@ -15,6 +15,7 @@ use crate::clock::Clock;
 use crate::commands::{CommandRunner, Terms};
 use crate::database::Writer;
 use crate::limits::OUTCOME_QUEUE_MAX;
+use crate::removals::Removals;
 
 /// What others tell the owner. `link` numbers sessions: what an older one still says is ignored.
 pub(crate) enum Message {
@@ -75,6 +76,7 @@ struct Running {
     outcomes: mpsc::Sender<(TaskId, Attempt, CommandOutcome)>,
     /// Who is told how many tasks are left, once the node has left its cluster.
     vacating: Option<watch::Sender<usize>>,
+    removals: Removals,
 }
 
 impl Owner {
@@ -87,6 +89,7 @@ impl Owner {
             commands: BTreeMap::new(),
             outcomes,
             vacating: None,
+            removals: Removals::default(),
         };
         running.input(Input::Tick);
         loop {
@@ -138,6 +141,7 @@ impl Running {
                 self.input(Input::Disconnected);
             }
             Message::Assignments { link, message } if is_current(link) => {
+                self.removals.hear(&message);
                 self.input(Input::Assignments(message));
                 self.owner.tasks_changed.send_replace(());
             }
@@ -204,6 +208,7 @@ impl Running {
         let now = self.owner.clock.now();
         let mut writes = Vec::new();
         for effect in self.owner.worker.handle(input, now) {
+            self.removals.follow(&effect);
             match effect {
                 Effect::Execute {
                     task,
@@ -238,6 +243,7 @@ impl Running {
             older.abort();
         }
         let mut runner = self.owner.runner.clone();
+        runner.keeps_data = self.vacating.is_none() && !self.removals.is_ordered(task);
         let outcomes = self.outcomes.clone();
         let order = self.owner.worker.order(task);
         let terms = order.map(Terms::of).unwrap_or_default();

@@ -64,15 +64,19 @@ impl Peers {
         }
     }
 
-    /// Addresses that an operator gave, until a manager has sent its list.
-    pub(crate) fn given(&self) -> Vec<Peer> {
-        let given = self.known.iter().filter(|(_, (node, _))| node.is_none());
-        given
-            .map(|(addr, _)| Peer {
-                node: None,
-                addr: addr.clone(),
-            })
-            .collect()
+    /// All managers in the order in which to dial them: one by chance, then the others by weight,
+    /// and last the one that was of no use a moment ago.
+    pub(crate) fn in_order(&self, entropy: &mut dyn Entropy) -> Vec<Peer> {
+        let first = self.choose(entropy);
+        let is_other = |addr: &String| first.as_ref().is_none_or(|first| first.addr != *addr);
+        let mut others: Vec<_> = self.known.iter().filter(|(a, _)| is_other(a)).collect();
+        others.sort_by(|(_, (_, a)), (_, (_, b))| b.total_cmp(a));
+        others.sort_by_key(|(addr, _)| Some(*addr) == self.failed.as_ref());
+        let others = others.into_iter().map(|(addr, (node, _))| Peer {
+            node: *node,
+            addr: addr.clone(),
+        });
+        first.clone().into_iter().chain(others).collect()
     }
 
     /// Notes how a session went.
@@ -85,7 +89,7 @@ impl Peers {
     }
 
     /// Chooses a manager at random by weight; bad ones are left to a last resort.
-    pub(crate) fn choose(&self, entropy: &mut dyn Entropy) -> Option<Peer> {
+    fn choose(&self, entropy: &mut dyn Entropy) -> Option<Peer> {
         let share = |weight: f64| weight.max(0.0) + BIAS;
         let only = self.known.len() < 2;
         let candidates = || {

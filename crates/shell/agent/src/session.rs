@@ -88,6 +88,15 @@ impl SessionError {
         }
     }
 
+    /// The address of a manager that answered and does not share this node's root.
+    pub fn other_root(&self) -> Option<&str> {
+        let Self::Connect { addr, source } = self else {
+            return None;
+        };
+        let cause = transport::explain(source.as_ref())?;
+        cause.is_other_root().then_some(addr)
+    }
+
     /// The words of a manager who says that another machine runs as this node.
     pub fn says_duplicate(&self) -> Option<&str> {
         match self {

@@ -1,5 +1,7 @@
 //! One session after the other, with whichever manager answers.
 
+mod dial;
+
 use std::sync::Arc;
 
 use executor::{BoxFuture, Executor, NodeFacts};
@@ -263,38 +265,16 @@ impl Sessions {
     }
 
     async fn dial(&mut self, avoid_local: bool) -> Result<Dialled, SessionError> {
-        let peer = self.peers.choose(&mut self.entropy);
+        let peers = self.peers.in_order(&mut self.entropy);
         let local = self.connect.local();
-        if let Some(channel) = local.filter(|_| !avoid_local || peer.is_none()) {
+        if let Some(channel) = local.filter(|_| !avoid_local || peers.is_empty()) {
             let peer = None;
             return Ok(Dialled { channel, peer });
         }
-        let peer = peer.ok_or(SessionError::NoManager)?;
-        // Where all managers have moved, a pause after each old address would outlast the time for
-        // which the node is awaited.
-        let mut given = self.peers.given();
-        given.retain(|other| *other != peer);
-        let mut dialled = self.dial_peer(peer).await;
-        while dialled.is_err()
-            && let Some(next) = given.pop()
-        {
-            dialled = self.dial_peer(next).await;
-        }
-        dialled
-    }
-
-    async fn dial_peer(&mut self, peer: Peer) -> Result<Dialled, SessionError> {
-        match reach(self.connect.as_ref(), &peer).await {
-            Ok(channel) => Ok(Dialled {
-                channel,
-                peer: Some(peer),
-            }),
-            Err(source) => {
-                let addr = peer.addr;
-                self.peers.observe(&addr, -OBSERVATION);
-                Err(SessionError::Connect { addr, source })
-            }
-        }
+        let failed = |addr: &str| self.peers.observe(addr, -OBSERVATION);
+        let (peer, channel) = dial::any(self.connect.as_ref(), peers, failed).await?;
+        let peer = Some(peer);
+        Ok(Dialled { channel, peer })
     }
 
     async fn session(

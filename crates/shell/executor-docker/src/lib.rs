@@ -207,6 +207,14 @@ impl Executor for DockerExecutor {
         Box::pin(self.lifecycle.remove(task))
     }
 
+    fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.remove_keeping_data(task))
+    }
+
+    fn task_containers(&self) -> BoxFuture<'_, Result<Vec<executor::TaskContainer>, ExecError>> {
+        Box::pin(self.lifecycle.task_containers())
+    }
+
     fn logs(
         &self,
         task: TaskId,

@@ -1,6 +1,7 @@
 //! The life of a task's container: created, started, watched, stopped, removed.
 
 mod ends;
+mod leftovers;
 mod vanish;
 
 use std::collections::HashMap;

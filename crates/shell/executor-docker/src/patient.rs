@@ -105,6 +105,14 @@ impl Executor for PatientDocker {
         Box::pin(async move { self.get().await?.remove(task).await })
     }
 
+    fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(async move { self.get().await?.remove_keeping_data(task).await })
+    }
+
+    fn task_containers(&self) -> BoxFuture<'_, Result<Vec<executor::TaskContainer>, ExecError>> {
+        Box::pin(async { self.get().await?.task_containers().await })
+    }
+
     fn logs(
         &self,
         task: TaskId,

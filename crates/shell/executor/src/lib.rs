@@ -53,7 +53,7 @@ pub use labels::{
     LABEL_TASK_NAME, task_labels,
 };
 pub use log::{LOG_QUEUE_CHUNKS_MAX, LogChunk, LogOptions, LogSender, LogStream, Output};
-pub use outcome::{Exit, ExitCause, Found, FoundState, ResolvedImage, Started};
+pub use outcome::{Exit, ExitCause, Found, FoundState, ResolvedImage, Started, TaskContainer};
 pub use request::{EngineRequest, offered, offered_by_node};
 pub use run::{FileKind, NodeFacts, TaskFile, TaskObjects, TaskRun};
 pub use signal::{SignalError, parse_signal};
@@ -152,6 +152,25 @@ pub trait Executor: Send + Sync + 'static {
     ///
     /// [`ExecError::Retry`] when the engine cannot be reached.
     fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>>;
+
+    /// As [`Self::remove`] for a task that has ended, but deletes no volume: a container that has
+    /// anonymous volumes stays, stopped.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::remove`].
+    fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        self.remove(task)
+    }
+
+    /// The containers of tasks in this node's engine, whichever node or cluster they belong to.
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::Retry`] when the engine cannot be reached.
+    fn task_containers(&self) -> BoxFuture<'_, Result<Vec<TaskContainer>, ExecError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 
     /// What the task wrote, oldest first. A follower of a prepared task either hears from its start
     /// on, or is told [`ExecError::NotFound`] and asks again.

@@ -104,6 +104,21 @@ pub struct Found {
     pub state: FoundState,
 }
 
+/// The container of a task, as its labels describe it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TaskContainer {
+    /// Its name.
+    pub name: String,
+    /// The node that created it.
+    pub node: types::NodeId,
+    /// Its service.
+    pub service: Option<types::ServiceId>,
+    /// The name of its service.
+    pub service_name: String,
+    /// Whether it has a process.
+    pub is_running: bool,
+}
+
 /// How far a found task got.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FoundState {

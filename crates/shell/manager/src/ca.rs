@@ -101,8 +101,7 @@ impl api::ca_server::Ca for CaApi {
         _: Request<api::GetUnlockKeyRequest>,
     ) -> Result<Response<api::GetUnlockKeyResponse>, Status> {
         let state = self.control.read().await?;
-        let key = crate::keys::shown(&state, &self.vault).await;
-        Ok(Response::new(key))
+        Ok(crate::keys::shown(&state, &self.vault).await)
     }
 }
 

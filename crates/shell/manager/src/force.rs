@@ -13,11 +13,11 @@ use replica::Storage;
 use replica::net::Forks;
 use tonic::Code;
 use tonic::metadata::{MetadataMap, MetadataValue};
-use transport::Dialer;
+use transport::{DialError, Dialer};
 use types::NodeId;
 
 use crate::manager::{ManagerConfig, StartError};
-use crate::survey;
+use crate::{former, survey};
 
 /// In the raft directory: raft id, term and index for each member that was removed by force.
 const FORKS_FILE: &str = "forks";
@@ -61,8 +61,11 @@ enum Answer {
 }
 
 async fn ask(dialer: &Dialer, addr: &str, own: NodeId) -> Answer {
-    let Ok(channel) = dialer.connect_lazily(addr, None) else {
-        return Answer::Silence;
+    let channel = match dialer.connect(addr).await {
+        Ok(channel) => channel,
+        Err(error) => {
+            return failed_handshake(addr, &error).map_or(Answer::Silence, Answer::Objection);
+        }
     };
     let objection = match survey::ask(channel).await {
         Ok(status) => recovery::objection(&status, addr, own),
@@ -74,6 +77,17 @@ async fn ask(dialer: &Dialer, addr: &str, own: NodeId) -> Answer {
     objection.map_or(Answer::Leaderless, Answer::Objection)
 }
 
+/// A manager that runs and cannot be asked may well lead.
+fn failed_handshake(addr: &str, error: &DialError) -> Option<Alive> {
+    match error {
+        _ if error.is_other_root() => Some(Alive::OtherRoot(addr.to_owned())),
+        DialError::Clock { .. } | DialError::CertificateRefused { .. } => {
+            Some(Alive::Unverified(error.to_string()))
+        }
+        _ => None,
+    }
+}
+
 /// Asks the others, then notes where this log parts from theirs. A refusal changes nothing.
 pub(crate) async fn prepare(
     force: &Force,
@@ -83,15 +97,16 @@ pub(crate) async fn prepare(
 ) -> Result<(), StartError> {
     let (end, mut membership) = storage.end()?;
     membership.members.remove(&id);
+    let logged = membership.members.values().map(|member| &member.addr);
+    let mut addrs: BTreeSet<_> = logged.chain(&force.managers).cloned().collect();
+    addrs.remove(&config.advertise_addr);
     if !force.allow_second_cluster {
-        let logged = membership.members.values().map(|member| &member.addr);
-        let mut addrs: BTreeSet<_> = logged.chain(&force.managers).cloned().collect();
-        addrs.remove(&config.advertise_addr);
         let dialer = Dialer::member(config.credentials.clone());
         if let Some(alive) = objection(&dialer, &addrs, config.node_id).await {
             return Err(StartError::NotLost(alive));
         }
     }
+    former::remember(&config.raft_dir, &addrs)?;
     let mut forks = forks(&config.raft_dir);
     forks.extend(membership.members.keys().map(|id| (*id, end)));
     Ok(storage::write_atomic(

@@ -44,11 +44,19 @@ pub enum Problem {
     /// The manager at this address was forced and lacks something.
     #[error(
         "the manager at {0} was forced to go on alone, without changes that this one has: there \
-         are two clusters; stop the managers of the one to give up, move `raft` out of their \
-         state directories, and `swarmd run --manager ADDR` with a manager of the other"
+         are two clusters; {GIVE_ONE_UP}"
     )]
     SecondCluster(String),
+    /// The manager at this address was left behind by a recovery, and runs with its old log.
+    #[error(
+        "the former manager at {0} is running with its state from before the recovery, so there \
+         may be two clusters; {GIVE_ONE_UP}"
+    )]
+    FormerManager(String),
 }
+
+const GIVE_ONE_UP: &str = "stop the managers of the one to give up, move `raft` out of their state \
+                           directories, and `swarmd run --manager ADDR` with a manager of the other";
 
 fn leads_on(leads: bool) -> &'static str {
     match leads {
@@ -67,7 +75,7 @@ impl Problem {
             Self::ApplyStalled { .. } => "apply-stalled",
             Self::LogDiverged(_) => "log-diverged",
             Self::TablesDiffer(_) => "tables-differ",
-            Self::SecondCluster(_) => "second-cluster",
+            Self::SecondCluster(_) | Self::FormerManager(_) => "second-cluster",
         }
     }
 }

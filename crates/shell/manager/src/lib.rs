@@ -22,6 +22,7 @@ pub mod dispatch;
 pub mod entropy;
 pub mod exec;
 pub mod force;
+pub mod former;
 pub mod health;
 mod keys;
 pub mod leader;

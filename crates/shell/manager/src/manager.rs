@@ -40,7 +40,7 @@ use crate::settings::follow_retention;
 use crate::view::{View, follow_leader, follow_standings};
 use crate::voter_progress::VoterProgress;
 use crate::watch::WatchApi;
-use crate::{health, level, raft, survey};
+use crate::{former, health, level, raft, survey};
 
 /// Largest request a manager accepts, as in SwarmKit. Clients accept as much in an answer.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -70,6 +70,8 @@ pub enum Origin {
     Join(Vec<String>),
     /// The log on disk goes on with this manager alone. Only an operator may decide this.
     ForceNewCluster(Force),
+    /// The log on disk was just made from a backup.
+    Restored,
 }
 
 /// What a manager needs to start.
@@ -268,7 +270,9 @@ async fn identity(config: &ManagerConfig) -> Result<RaftId, StartError> {
             require_room(&config.raft_dir, free_bytes.unwrap_or(u64::MAX))?;
             join(config, addrs).await
         }
-        (Origin::Resume(None) | Origin::ForceNewCluster(_), None) => Err(no_log()),
+        (Origin::Resume(None) | Origin::ForceNewCluster(_) | Origin::Restored, None) => {
+            Err(no_log())
+        }
     }
 }
 
@@ -313,6 +317,13 @@ async fn start_replica(
     })
 }
 
+fn dispatch_api(origin: &Origin) -> DispatchApi {
+    match origin {
+        Origin::ForceNewCluster(_) | Origin::Restored => DispatchApi::after_recovery(),
+        _ => DispatchApi::new(),
+    }
+}
+
 impl Manager {
     /// Starts a manager. Its services answer once they are served; it need not have caught up.
     ///
@@ -347,9 +358,12 @@ impl Manager {
             Dialer::member(config.credentials.clone()),
             id.get(),
         );
+        let dialer = Dialer::member(config.credentials.clone());
+        let rivals = former::watch(raft.clone(), dialer, config.raft_dir.clone());
         let log = (handle, membership, moved);
         let mut manager = Self::assemble(config, log, ledger, raft, raft_service);
         manager.spawn(survey);
+        manager.spawn(rivals);
         manager.spawn(health::log_changes(manager.status()));
         Ok(manager)
     }
@@ -382,7 +396,7 @@ impl Manager {
             networks: NetworksApi::new(registry, ledger.clone(), control.clone()),
             control,
             cluster: ClusterApi::new(ledger.clone(), quorum.clone(), own),
-            dispatch: DispatchApi::new(),
+            dispatch: dispatch_api(&config.origin),
             logs: LogBroker::new(ledger.clone()),
             membership: MembershipApi::new(ledger.clone(), quorum.clone(), forks),
             exec: ExecBroker::new(ledger.clone()),

@@ -30,6 +30,8 @@ const CHANGE_MAX: Duration = Duration::from_secs(5);
 pub struct Raft {
     handle: OnceLock<Handle>,
     reports: arc_swap::ArcSwap<Reports>,
+    /// Address of a former manager that runs a second cluster.
+    rival: arc_swap::ArcSwapOption<String>,
 }
 
 impl Raft {
@@ -42,6 +44,11 @@ impl Raft {
     /// Takes note of what the other members have said.
     pub(crate) fn surveyed(&self, reports: Reports) {
         self.reports.store(reports.into());
+    }
+
+    /// Takes note of a former manager that runs a second cluster, or that there is none.
+    pub(crate) fn set_rival(&self, addr: Option<String>) {
+        self.rival.store(addr.map(Into::into));
     }
 
     fn handle(&self) -> Result<&Handle, String> {
@@ -182,7 +189,10 @@ impl Quorum for Raft {
     fn reports(&self) -> Reports {
         let mut reports = Reports::clone(&self.reports.load());
         if let Some(status) = self.handle.get().map(Handle::status_now) {
-            reports.insert(status.id.get(), Report::own(&health::problems(&status)));
+            let mut problems = health::problems(&status);
+            let rival = self.rival.load_full();
+            problems.extend(rival.map(|addr| health::Problem::FormerManager(addr.to_string())));
+            reports.insert(status.id.get(), Report::own(&problems));
         }
         reports
     }

@@ -40,9 +40,20 @@ pub enum Start {
     Restore {
         /// The backup.
         file: PathBuf,
-        /// Makes another cluster with the same objects, which no node of the first can reach.
-        drill: bool,
+        /// How.
+        options: RestoreOptions,
     },
+}
+
+/// What an operator decides about a restore.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RestoreOptions {
+    /// Makes another cluster with the same objects, which no node of the first can reach.
+    pub drill: bool,
+    /// Replaces a log that may be intact.
+    pub force: bool,
+    /// Does not ask whether the cluster is lost.
+    pub allow_second_cluster: bool,
 }
 
 /// What a node is told when it starts.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use transport::{DialError, Dialer};
@@ -15,6 +16,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 pub(crate) struct Discovery {
     asking: JoinSet<Option<(String, String)>>,
     next_round: Instant,
+    other_root: watch::Sender<Option<String>>,
 }
 
 impl Discovery {
@@ -23,7 +25,13 @@ impl Discovery {
         Self {
             asking: JoinSet::new(),
             next_round: Instant::now(),
+            other_root: watch::Sender::new(None),
         }
+    }
+
+    /// The address of a manager that did not share this node's root when it was last asked.
+    pub(crate) fn other_root(&self) -> watch::Receiver<Option<String>> {
+        self.other_root.subscribe()
     }
 
     /// The next manager that was found, as node id and address; `None` when a round is due.
@@ -45,8 +53,14 @@ impl Discovery {
 
     /// Asks who other than this node is at an address. The certificate there tells.
     pub(crate) fn ask(&mut self, dialer: Dialer, own: NodeId, addr: String) {
+        let other_root = self.other_root.clone();
         self.asking.spawn(async move {
-            match dialer.connect_to(&addr, own).await {
+            let answer = dialer.connect_to(&addr, own).await;
+            other_root.send_modify(|noted| match &answer {
+                Err(error) if error.is_other_root() => *noted = Some(addr.clone()),
+                _ => drop(noted.take_if(|noted| *noted == addr)),
+            });
+            match answer {
                 Err(DialError::OtherNode { found, .. }) => Some((found.to_string(), addr)),
                 _ => None,
             }

@@ -5,6 +5,14 @@ use pki::files::CredentialsError;
 use storage::StateDirError;
 use transport::{BindError, DialError, ReplaceError};
 
+/// The remedy for a lost log that deletes nothing.
+pub(crate) const RESTORE: &str = "restore the cluster from a backup with `swarmd restore FILE`, \
+                                  which keeps this node's containers and volumes";
+
+/// What goes with any advice to leave because of lost files.
+pub(crate) const LEAVING_DELETES: &str = "leaving deletes this node's containers and their \
+                                          anonymous volumes";
+
 /// Why a node cannot start or go on.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
@@ -27,7 +35,7 @@ pub enum NodeError {
     /// Something of a cluster is there, and nothing says of which.
     #[error(
         "{dir} holds files of a cluster, but nothing that says of which; \
-         restore it from a backup, or move it away to start over"
+         {RESTORE}, or move it away to start over"
     )]
     Remains {
         /// The state directory.
@@ -62,8 +70,38 @@ pub enum NodeError {
         why: wire::backup::BackupError,
     },
     /// The cluster of a backup lives.
-    #[error("cannot restore: {0}; stop its managers first, or try the backup with --drill")]
+    #[error(
+        "cannot restore: {0}; stop its managers first, or try the backup with --drill; if that \
+         address now belongs to an unrelated cluster, add --allow-second-cluster"
+    )]
     NotLost(manager::force::Alive),
+    /// A restore would replace a log that is newer than the backup.
+    #[error(
+        "cannot restore: {dir} holds cluster state that may be intact and newer than the backup\n\
+         hint: `swarmd run` continues with that state; to replace it with the backup, add --force"
+    )]
+    IntactLog {
+        /// The state directory.
+        dir: String,
+    },
+    /// A restore was killed or failed halfway.
+    #[error("a restore into {dir} did not finish\nhint: run `swarmd restore FILE` again")]
+    RestoreInterrupted {
+        /// The state directory.
+        dir: String,
+    },
+    /// A restore would run tasks a second time beside these containers.
+    #[error(
+        "cannot restore: this machine runs containers of the backup's services that the restored \
+         node cannot take over, so their tasks would run twice: {}\n\
+         hint: stop these containers, then run the restore again", .0.join(" ")
+    )]
+    UnmanagedContainers(Vec<String>),
+    /// A restore cannot tell which containers this machine runs.
+    #[error(
+        "cannot restore: {0}\nhint: check that Docker Engine is running, then run the restore again"
+    )]
+    ContainersUnknown(String),
     /// `run` without a node.
     #[error("cannot start: {dir} belongs to no cluster; use `swarmd init` or `swarmd join`")]
     NotMember {
@@ -91,8 +129,8 @@ pub enum NodeError {
     /// The data keys of a locked manager are gone, and its own key with them.
     #[error(
         "cannot start: {file} is missing or damaged, and no unlock key opens this manager without \
-         it; put a copy of it back, or `swarmd leave --force` and then join again, or where no \
-         other manager is left, restore a backup with `swarmd restore`"
+         it; put a copy of it back, or `swarmd leave --force` and then join again \
+         ({LEAVING_DELETES}); where no other manager is left, {RESTORE}"
     )]
     KeysLost {
         /// The file of the keys.
@@ -243,8 +281,8 @@ pub enum NodeError {
     /// The replicated log of the only manager is gone.
     #[error(
         "cannot start: {dir} holds no replicated log, and no other manager is known to get it \
-         from; name one with --manager, restore the log from a backup, or give the cluster up: \
-         `swarmd leave --force` and `swarmd init`"
+         from; name one with --manager, {RESTORE}, or give the cluster up: \
+         `swarmd leave --force` and `swarmd init` ({LEAVING_DELETES})"
     )]
     LostLog {
         /// Directory of the log.

@@ -40,7 +40,13 @@ pub(crate) enum LockApi {
 /// Whether a directory needs the unlock key. A vault alone is what an `init` or a `restore` left
 /// that was killed at once.
 fn needs_key(dir: &StateDir) -> bool {
-    dir.vault().is_locked() && !matches!(repair::cluster(dir), Ok(None))
+    let is_unused = |cluster| {
+        matches!(
+            cluster,
+            Ok(None) | Err(NodeError::RestoreInterrupted { .. })
+        )
+    };
+    dir.vault().is_locked() && !is_unused(repair::cluster(dir))
 }
 
 /// Opens the vault of a directory, if that is needed.

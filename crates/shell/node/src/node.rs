@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::{Agent, AgentState, Peer, SessionError};
+use agent::{Agent, AgentState, Peer};
 use manager::Origin;
 use manager::force::Force;
 use pki::files::NodeCredentials;
@@ -22,12 +22,13 @@ use types::{ClusterId, NodeId, NodeRole};
 
 use crate::absence::Handover;
 use crate::addresses::Addresses;
-use crate::config::{Memory, NodeConfig, Start};
+use crate::config::{Memory, NodeConfig, RestoreOptions, Start};
 use crate::connect::{self, MemberConnect};
 use crate::error::NodeError;
 use crate::handle::Handle;
-use crate::restore::Backup;
+use crate::restore::{Backup, Restored};
 use crate::supervisor::{Bearing, Supervisor};
+use crate::waiting::{IF_MOVED, no_leader, no_session};
 use crate::{comeback, enroll, files, found, key_files, locked, metrics, repair, skew};
 
 /// How long a new node may take to serve.
@@ -38,9 +39,6 @@ const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
 /// How often it says so again.
 const NOTICE_PERIOD: Duration = Duration::from_secs(10);
-
-/// Advice for a node that reaches nobody.
-const IF_MOVED: &str = "if the managers have new addresses, name them with `swarmd run --manager`";
 
 /// A node that serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +55,8 @@ pub struct Ready {
     pub join_tokens: Option<(String, String)>,
     /// The unlock key, where this node has just founded a cluster that locks its managers.
     pub unlock_key: Option<seal::Key>,
+    /// What was done, where this node has just restored a backup.
+    pub restored: Option<Restored>,
 }
 
 /// What a running node is and does at the moment.
@@ -84,6 +84,7 @@ pub struct Node {
     departure: agent::Departure,
     founded: bool,
     resumed: bool,
+    restored: Option<Restored>,
 }
 
 /// What a start mode yields.
@@ -93,6 +94,7 @@ struct Beginning {
     managers: Vec<Peer>,
     /// The manager's port, taken before anything was made that would have to be undone.
     port: Option<TcpListener>,
+    restored: Option<Restored>,
 }
 
 fn already(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
@@ -120,7 +122,7 @@ async fn begin(
     dir: &StateDir,
     config: &NodeConfig,
     addresses: &Addresses,
-    memory: &Memory,
+    memory: &mut Memory,
 ) -> Result<Beginning, NodeError> {
     match &config.start {
         Start::Init => {
@@ -141,6 +143,7 @@ async fn begin(
                 origin: None,
                 managers,
                 port,
+                restored: None,
             })
         }
         Start::Join { token, addr } => {
@@ -161,6 +164,7 @@ async fn begin(
                 origin,
                 managers: vec![peer(addr)],
                 port: manager.then_some(port),
+                restored: None,
             })
         }
         // The supervisor stores what it was told: a node that has no room for that goes on.
@@ -175,19 +179,29 @@ async fn begin(
             });
             resume(dir, config, addresses, memory, force).await
         }
-        Start::Restore { file, drill } => {
-            already(dir, "restore")?;
-            let port = Some(addresses.bind()?);
+        Start::Restore { file, options } => {
             let backup = Backup::read(file, config.unlock_key.as_ref())?;
-            let credentials = backup.restore(dir, config, memory, *drill).await?;
-            Ok(Beginning {
-                credentials,
-                origin: None,
-                managers: vec![peer(&addresses.advertise)],
-                port,
-            })
+            restore(dir, config, addresses, memory, (&backup, *options)).await
         }
     }
+}
+
+async fn restore(
+    dir: &StateDir,
+    config: &NodeConfig,
+    addresses: &Addresses,
+    memory: &mut Memory,
+    (backup, options): (&Backup, RestoreOptions),
+) -> Result<Beginning, NodeError> {
+    let port = Some(addresses.bind()?);
+    let (credentials, restored) = backup.restore(dir, config, memory, options).await?;
+    Ok(Beginning {
+        credentials,
+        origin: Some(Origin::Restored),
+        managers: vec![peer(&addresses.advertise)],
+        port,
+        restored: Some(restored),
+    })
 }
 
 /// The stored credentials, or new ones where those are lost or have expired.
@@ -247,6 +261,7 @@ async fn resume(
         origin,
         managers,
         port: None,
+        restored: None,
     })
 }
 
@@ -283,7 +298,12 @@ fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
 /// The state directory, and what a node that goes on remembers.
 fn open(config: &NodeConfig) -> Result<(StateDir, Memory), NodeError> {
     if !matches!(config.start, Start::Run { .. }) {
-        return Ok((StateDir::open(&config.state_dir)?, Memory::default()));
+        let dir = StateDir::open(&config.state_dir)?;
+        let memory = match config.start {
+            Start::Restore { options, .. } if !options.drill => Memory::load(&dir)?,
+            _ => Memory::default(),
+        };
+        return Ok((dir, memory));
     }
     files::must_exist(&config.state_dir)?;
     let dir = StateDir::open(&config.state_dir)?;
@@ -339,7 +359,7 @@ impl Node {
         drop(LocalListener::bind(&config.control_socket).await?);
         note(&mut memory, &config, &addresses);
         // Boxed, for the sake of those who wait for a whole node.
-        let beginning = Box::pin(begin(&dir, &config, &addresses, &memory)).await?;
+        let beginning = Box::pin(begin(&dir, &config, &addresses, &mut memory)).await?;
         let credentials = Credentials::new(beginning.credentials)?;
         memory.node_id = credentials.identity().node_id.to_string();
         if let Start::Join { token, .. } = &mut config.start {
@@ -393,6 +413,7 @@ impl Node {
             departure,
             founded: matches!(config.start, Start::Init),
             resumed,
+            restored: beginning.restored,
         })
     }
 
@@ -433,6 +454,7 @@ impl Node {
             advertise_addr: self.addresses.advertise.clone(),
             join_tokens: self.join_tokens(),
             unlock_key: self.vault.unlock_key().filter(|_| self.founded),
+            restored: self.restored.clone(),
         })
     }
 
@@ -463,6 +485,7 @@ impl Node {
         if let Some(Bearing {
             leader,
             voter_progress,
+            other_root,
             ..
         }) = &bearing
         {
@@ -470,10 +493,8 @@ impl Node {
                 return Some(why);
             }
             if *leader.borrow() == Leader::Unknown {
-                return Some(format!(
-                    "no leader is known: a majority of the managers must run and reach each \
-                     other; {IF_MOVED}"
-                ));
+                let is_locking = self.vault.unlock_key().is_some();
+                return Some(no_leader(other_root.borrow().as_deref(), is_locking));
             }
         }
         let is_manager = self.credentials.identity().role == NodeRole::Manager;
@@ -481,10 +502,7 @@ impl Node {
             AgentState::WaitsForExecutor {
                 reason: Some(reason),
             } => reason.clone(),
-            AgentState::Connecting { last: Some(why) } => match **why {
-                SessionError::Connect { .. } => format!("{why}; {IF_MOVED}"),
-                _ => why.to_string(),
-            },
+            AgentState::Connecting { last: Some(why) } => no_session(why),
             AgentState::Connected { .. } if is_manager == bearing.is_some() => return None,
             AgentState::Connected { .. } => {
                 "the node does not have the role yet that the cluster gave it".to_owned()

@@ -16,7 +16,7 @@ use storage::{StateDir, StateDirError};
 use types::NodeId;
 
 use crate::config::{MEMORY_FILE, Memory};
-use crate::error::NodeError;
+use crate::error::{LEAVING_DELETES, NodeError, RESTORE};
 use crate::{files, found};
 
 fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
@@ -29,8 +29,9 @@ fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
 /// The cluster that a directory belongs to, by whatever says so.
 ///
 /// # Errors
-/// If something of a cluster is there and nothing says of which.
+/// If something of a cluster is there and nothing says of which, or a restore did not finish.
 pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
+    crate::restore::require_finished(dir)?;
     let stated = match dir.cluster_id() {
         lost @ (Ok(None) | Err(StateDirError::Damaged { .. })) => lost,
         read => return Ok(read?),
@@ -161,7 +162,7 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
             aside.display()
         );
     }
-    remedy += "restore the state directory from a backup, or ";
+    remedy += &format!("{RESTORE}, or ");
     remedy += &match source.end_mark() {
         Some(mark) => format!(
             "go on without what is missing: `rm {}` and `swarmd run{}`",
@@ -172,7 +173,10 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
                 ""
             }
         ),
-        None => "give the cluster up: `swarmd leave --force` and `swarmd init`".to_owned(),
+        None => {
+            let give_up = "give the cluster up: `swarmd leave --force` and `swarmd init`";
+            format!("{give_up} ({LEAVING_DELETES})")
+        }
     };
     NodeError::DamagedLog { damage, remedy }
 }

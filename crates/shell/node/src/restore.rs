@@ -1,11 +1,14 @@
 //! A cluster comes back: from a backup, or from what a surviving manager holds.
 
+mod directory;
+mod identity;
+
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use manager::entropy::SystemEntropy;
-use manager::force::{self, Alive};
+use manager::force;
 use manager::offline::{Replayed, last_entry};
 use manager::survey;
 use pki::files::NodeCredentials;
@@ -16,9 +19,24 @@ use transport::{Credentials, Dialer};
 use types::{Availability, NodeId, NodeRole};
 use wire::backup::Header;
 
-use crate::config::{Memory, NodeConfig};
+use self::directory::Previous;
+pub(crate) use self::directory::require_finished;
+use crate::config::{Memory, NodeConfig, RestoreOptions};
 use crate::error::NodeError;
 use crate::{files, found, key_files, locked, skew};
+
+/// What a restore has done, for its operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restored {
+    /// When the backup was taken.
+    pub taken_at: String,
+    /// Whether it has made another cluster, for trying the backup.
+    pub is_drill: bool,
+    /// The node that this machine was before and still is.
+    pub kept_node: Option<NodeId>,
+    /// Where the previous content of the state directory is now.
+    pub replaced: Option<PathBuf>,
+}
 
 /// A backup file, read and checked.
 pub struct Backup {
@@ -53,59 +71,86 @@ impl Backup {
         format!("Taken:     {taken_at} by version {version}\n{tables}\nManagers:  {managers}")
     }
 
-    /// Makes an empty directory that of a new node, the only manager of these tables.
+    /// Makes the directory that of the only manager of these tables. A refusal changes nothing.
     pub(crate) async fn restore(
         &self,
         dir: &StateDir,
         config: &NodeConfig,
-        memory: &Memory,
-        drill: bool,
-    ) -> Result<NodeCredentials, NodeError> {
-        let (own, seed, availability) = if drill {
+        memory: &mut Memory,
+        options: RestoreOptions,
+    ) -> Result<(NodeCredentials, Restored), NodeError> {
+        let cluster = self.tables.cluster().map(|cluster| cluster.id);
+        let cluster = cluster.filter(|_| !options.drill);
+        let before = Previous::inspect(dir, cluster, config.unlock_key.as_ref(), options.force)?;
+        let mut former = BTreeSet::new();
+        let (own, seed, availability, kept) = if options.drill {
             // Tasks of production would call what production calls.
             let founded = found::generate(Availability::Drain)?;
-            (founded.node, Some(founded.seed), Availability::Drain)
+            (founded.node, Some(founded.seed), Availability::Drain, None)
         } else {
-            if let Some(alive) = self.objection(&memory.advertise_addr).await? {
-                return Err(NodeError::NotLost(alive));
+            former.extend(self.header.managers.iter().cloned());
+            former.extend(memory.peers().map(|peer| peer.addr));
+            former.remove(&memory.advertise_addr);
+            if !options.allow_second_cluster {
+                self.require_lost(&former).await?;
             }
-            let own = found::recertify(&self.tables, NodeId::random(&mut SystemEntropy)).await?;
-            (own, None, config.availability)
+            let kept = identity::of_machine(&self.tables, before.node, config).await?;
+            let id = kept.unwrap_or_else(|| NodeId::random(&mut SystemEntropy));
+            let own = found::recertify(&self.tables, id).await?;
+            (own, None, config.availability, kept)
         };
         let tables = manager::backup::adopted(&self.tables, seed.as_ref(), &own, availability);
         let tables = tables.map_err(|why| NodeError::Identity(why.to_string()))?;
+        let replaced = directory::begin(dir, cluster.zip(kept))?;
+        (memory.managers, memory.joined_through) = Default::default();
+        if let Err(error) = self.write(dir, memory, &own, tables, &former) {
+            directory::abandon(dir, before.is_empty)?;
+            return Err(error);
+        }
+        directory::finish(dir)?;
+        let restored = Restored {
+            taken_at: skew::shown(self.header.taken_at),
+            is_drill: options.drill,
+            kept_node: kept,
+            replaced,
+        };
+        Ok((own, restored))
+    }
+
+    fn write(
+        &self,
+        dir: &StateDir,
+        memory: &Memory,
+        own: &NodeCredentials,
+        tables: State,
+        former: &BTreeSet<String>,
+    ) -> Result<(), NodeError> {
         memory.store(dir)?;
         if let Some(protection) = tables.cluster().and_then(|c| Protection::of(c)) {
             let adopted = dir.vault().adopt(&protection);
             adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
         }
-        // The log next: all else can be rebuilt from it.
         let (id, addr) = (own.identity.node_id, memory.advertise_addr.clone());
-        if let Err(error) = manager::backup::write_log(dir, &self.header, tables, id, addr) {
-            files::remove_logs(dir)?;
-            return Err(error.into());
-        }
-        files::store(dir, &own)?;
-        dir.bind_cluster(&own.identity.cluster_id.to_string())?;
-        Ok(own)
+        manager::backup::write_log(dir, &self.header, tables, id, addr)?;
+        manager::former::remember(&dir.raft(), former).map_err(manager::StartError::from)?;
+        files::store(dir, own)?;
+        Ok(dir.bind_cluster(&own.identity.cluster_id.to_string())?)
     }
 
-    /// Asks the managers of the backup, in the name of one of them: they answer no other node.
-    async fn objection(&self, own_addr: &str) -> Result<Option<Alive>, NodeError> {
-        let former = self
-            .tables
-            .nodes()
-            .iter()
-            .find(|node| node.role == NodeRole::Manager);
+    /// Asks the former managers, in the name of one of them: they answer no other node.
+    async fn require_lost(&self, addrs: &BTreeSet<String>) -> Result<(), NodeError> {
+        let mut nodes = self.tables.nodes().iter();
+        let former = nodes.find(|node| node.role == NodeRole::Manager);
         let Some(former) = former.map(|node| node.id) else {
-            return Ok(None);
+            return Ok(());
         };
         let dialer = Dialer::member(Credentials::new(
             found::recertify(&self.tables, former).await?,
         )?);
-        let mut addrs: BTreeSet<_> = self.header.managers.iter().cloned().collect();
-        addrs.remove(own_addr);
-        Ok(force::objection(&dialer, &addrs, former).await)
+        match force::objection(&dialer, addrs, former).await {
+            None => Ok(()),
+            Some(alive) => Err(NodeError::NotLost(alive)),
+        }
     }
 }
 

@@ -56,6 +56,8 @@ pub(crate) struct Bearing {
     pub leader: watch::Receiver<transport::Leader>,
     /// Its place among the voters.
     pub voter_progress: VoterProgress,
+    /// The address of another manager that does not share its root.
+    pub other_root: watch::Receiver<Option<String>>,
     /// The way to it from this process.
     pub local: LocalManager,
 }
@@ -519,6 +521,7 @@ impl Supervisor {
         self.bearing_out.send_replace(Some(Bearing {
             leader: manager.leader(),
             voter_progress: manager.voter_progress(),
+            other_root: self.discovery.other_root(),
             local: LocalManager::new(manager, self.credentials.clone()),
         }));
         Ok(())

@@ -161,6 +161,20 @@ pub fn explain<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a DialError> {
 // === impl DialError ===
 
 impl DialError {
+    /// Whether a manager answered, and it and this node do not trust the same root. Which of the two
+    /// notices that depends on how many rotations lie between them.
+    #[must_use]
+    pub fn is_other_root(&self) -> bool {
+        matches!(
+            self,
+            Self::OtherCluster { .. }
+                | Self::CertificateRefused {
+                    because: RefusedBecause::UnknownAuthority,
+                    ..
+                }
+        )
+    }
+
     /// A failed TCP connection.
     pub(crate) fn tcp(addr: &str, error: &io::Error) -> Self {
         let addr = addr.to_owned();

@@ -450,8 +450,8 @@ fn no_leader(failed: Option<&DialError>) -> Status {
     match failed {
         None => wire::Refusal::NoQuorum.mark(Status::unavailable(
             "the cluster has no leader: a majority of the managers must be running and reach \
-             each other; try again, or, if that majority is lost for good, start a survivor \
-             with `swarmd run --force-new-cluster`",
+             each other, and locked managers must be unlocked; try again, or, if that majority \
+             is lost for good, start a survivor with `swarmd run --force-new-cluster`",
         )),
         Some(error) => Status::unavailable(format!("the leader cannot be reached: {error}")),
     }

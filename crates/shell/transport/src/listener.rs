@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,8 +14,10 @@ use tokio_rustls::TlsAcceptor;
 use tracing::{debug, warn};
 
 use crate::capacity::{Capacity, Throttle};
+use crate::clock;
 use crate::connection::{Closer, Connection};
 use crate::credentials::Credentials;
+use crate::dial_error::DialError;
 use crate::handshakes::Handshakes;
 use crate::network::{Port, Stream};
 
@@ -152,6 +154,7 @@ impl Listener {
         let capacity = Capacity::of_process();
         let mut handshakes = Handshakes::new(capacity.handshakes());
         let mut warnings = Throttle::default();
+        let strangers = Arc::new(Mutex::new(Throttle::default()));
         loop {
             let (stream, addr) = match self.tcp.accept().await {
                 Ok(accepted) => accepted,
@@ -166,10 +169,17 @@ impl Listener {
             handshakes.make_room().await;
             let acceptor = TlsAcceptor::from(self.credentials.current().server.clone());
             let (ready, closer, capacity) = (ready.clone(), closer.clone(), capacity.clone());
+            let strangers = strangers.clone();
             handshakes.begin(addr.ip(), async move {
                 match handshake(acceptor, stream, addr, &closer, &capacity).await {
                     // The server is gone only when it shuts down.
                     Ok(connection) => drop(ready.send(connection).await),
+                    Err(error)
+                        if DialError::tls("", &error, clock::now()).is_other_root()
+                            && strangers.lock().is_ok_and(|mut seen| seen.passes()) =>
+                    {
+                        warn!(peer = %addr, "rejected a node that uses a different root CA");
+                    }
                     Err(error) => debug!(%error, peer = %addr, "TLS handshake failed"),
                 }
             });

@@ -253,7 +253,7 @@ fn unknown(progress: &RemovalProgress) -> Option<String> {
     };
     let verb = if names.len() == 1 { "is" } else { "are" };
     Some(format!(
-        "{tasks} may still run on {}, which {verb} down",
+        "{tasks} may still run on {}, which {verb} down or disconnected",
         names.join(", ")
     ))
 }

@@ -14,6 +14,7 @@ use types::{Entropy, NodeId, NodeState, Timers, Timestamp, defaults};
 
 use crate::batch::Batcher;
 use crate::input::{Effect, Input, Manager, StreamId};
+use crate::limits;
 use crate::node::{Entry, Presence};
 
 /// One term of leadership.
@@ -38,6 +39,8 @@ pub struct Dispatcher {
     period: Duration,
     /// When this leader took over.
     began_at: Timestamp,
+    /// Until when workers are awaited at least, after a recovery.
+    workers_awaited_until: Timestamp,
     /// Nodes whose managers do not answer.
     silent: BTreeSet<NodeId>,
     /// When the grace of a node ends.
@@ -75,6 +78,7 @@ impl Dispatcher {
             sessions: 0,
             period: heartbeat_period(view),
             began_at: now,
+            workers_awaited_until: now,
             silent: BTreeSet::new(),
             heartbeats: Timers::default(),
             sends: Timers::default(),
@@ -95,6 +99,19 @@ impl Dispatcher {
             }
         }
         this
+    }
+
+    /// Awaits workers for longer, since the cluster was restored or forced `ago` before this leader
+    /// took over. The managers that it has lost are not waited for.
+    pub fn follow_recovery(&mut self, ago: Duration, view: &State) {
+        let left = limits::AWAITED_AFTER_RECOVERY.saturating_sub(ago);
+        self.workers_awaited_until = self.began_at.plus(left);
+        for (&node, entry) in &self.nodes {
+            if matches!(entry.presence, Presence::Awaited) {
+                let until = self.awaited_until(node, view);
+                self.heartbeats.set(node, until);
+            }
+        }
     }
 
     /// Handles one input. `view` is the newest committed state; `now` must never jump, neither

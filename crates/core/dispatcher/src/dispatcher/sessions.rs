@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use store::State;
 use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription};
-use types::{Entropy, NodeId, Timestamp};
+use types::{Entropy, NodeId, NodeRole, Timestamp};
 
 use super::{Context, Dispatcher, grace, heartbeat_period};
 use crate::assignments::AssignmentSet;
@@ -282,7 +282,11 @@ impl Dispatcher {
             true => grace,
             false => grace.max(limits::AWAITED_MIN),
         };
-        self.began_at.plus(wait)
+        let until = self.began_at.plus(wait);
+        match view.nodes().get(node).map(|node| node.role) {
+            Some(NodeRole::Worker) => until.max(self.workers_awaited_until),
+            _ => until,
+        }
     }
 
     /// Every session gets a new message.

@@ -311,6 +311,7 @@ impl Control for ControlApi {
         &self,
         request: Request<api::UpdateClusterRequest>,
     ) -> Reply<api::UpdateClusterResponse> {
+        let chosen = crate::keys::chosen(request.metadata())?;
         let request = request.into_inner();
         let version = crud::version(request.cluster_version).or_refuse()?;
         let rotation = request.rotation.unwrap_or_default();
@@ -324,6 +325,7 @@ impl Control for ControlApi {
             None => None,
         };
         self.edit(|draft| {
+            let before = draft.state().cluster().and_then(|c| seal::unlock_key(c));
             let mut updated = cluster::update(
                 draft,
                 &request.cluster_id,
@@ -332,6 +334,9 @@ impl Control for ControlApi {
                 rotation,
                 &mut SystemEntropy,
             )?;
+            if let Some(key) = &chosen {
+                updated = control::lock::use_chosen(draft, updated, before.as_ref(), key)?;
+            }
             if let Some(roots) = roots {
                 updated = control::rotation::install(draft, &updated, roots)?;
             }

@@ -22,6 +22,7 @@ use futures_util::stream::FuturesUnordered;
 use leadership::member::announced;
 use store::{Change, State};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 use tonic::Status;
 use types::node::NodeDescription;
 use types::{NodeId, NodeState, TaskId, TaskStatus};
@@ -80,12 +81,22 @@ enum Command {
 #[derive(Clone, Default)]
 pub struct DispatchApi {
     calls: Arc<RwLock<Option<mpsc::Sender<Command>>>>,
+    /// When this manager was started from a backup or by force, if it was.
+    recovered_at: Option<Instant>,
 }
 
 impl DispatchApi {
     /// Serves nobody yet.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// The same for a manager that was restored or forced just now: workers may be slow to find it.
+    pub fn after_recovery() -> Self {
+        Self {
+            recovered_at: Some(Instant::now()),
+            ..Self::default()
+        }
     }
 
     fn install(&self, calls: Option<mpsc::Sender<Command>>) {
@@ -103,7 +114,11 @@ impl DispatchApi {
     pub fn open(&self) -> (Calls, Uninstall) {
         let (calls, queue) = mpsc::channel(CALLS_QUEUE);
         self.install(Some(calls));
-        (Calls { queue }, Uninstall(self.clone()))
+        let calls = Calls {
+            queue,
+            recovered_at: self.recovered_at,
+        };
+        (calls, Uninstall(self.clone()))
     }
 
     /// Runs the dispatcher of a leadership until it is dropped.
@@ -115,7 +130,10 @@ impl DispatchApi {
         own: NodeId,
     ) {
         if let Some(clock) = ledger.clock(leadership) {
-            let owner = Owner::new(ledger, managers, (leadership, clock), own);
+            let mut owner = Owner::new(ledger, managers, (leadership, clock), own);
+            if let Some(at) = calls.recovered_at {
+                owner.core.follow_recovery(at.elapsed(), &owner.view);
+            }
             owner.run(calls).await;
         }
     }
@@ -145,6 +163,7 @@ impl Managers {
 /// Calls of agents to the leader.
 pub struct Calls {
     queue: mpsc::Receiver<Command>,
+    recovered_at: Option<Instant>,
 }
 
 /// Ends service when leadership ends, however it ends.

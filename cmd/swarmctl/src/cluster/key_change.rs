@@ -1,0 +1,139 @@
+//! A new unlock key is generated here and shown before the cluster hears of it. Whatever becomes of
+//! the call or of the managers, the operator then has the key that opens them.
+
+use std::fs::File;
+use std::os::fd::AsFd;
+
+use control::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
+use seal::Key;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Response};
+use wire::api;
+
+use super::lock::{AUTOLOCK_OFF, the_key};
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out;
+
+const READ_IT_NOW: &str = "the unlock key may have changed; run `swarmctl cluster unlock-key` \
+                           before any manager restarts, and keep every key until then";
+
+/// What a command asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    /// A key, unless there is one.
+    Autolock,
+    /// Another key.
+    Rotation,
+}
+
+/// An update of the cluster that may bring a new key.
+#[derive(Default)]
+pub(super) struct KeyChange {
+    /// The key that was shown in advance.
+    shown: Option<Key>,
+}
+
+impl KeyChange {
+    /// Generates and shows the key, if one is needed and the leader would use it.
+    ///
+    /// # Errors
+    /// If the cluster cannot be asked, there is no key to rotate, or the key cannot be shown.
+    pub(super) async fn begin(
+        client: &Client,
+        wanted: Wanted,
+        text: &dyn Fn(&str) -> String,
+    ) -> Result<Self> {
+        let ask = async {
+            let answer = client
+                .ca()
+                .get_unlock_key(api::GetUnlockKeyRequest {})
+                .await?;
+            let takes_key = answer.metadata().contains_key(TAKES_KEY_METADATA);
+            Ok(Response::new((
+                !answer.get_ref().unlock_key.is_empty(),
+                takes_key,
+            )))
+        };
+        match (wanted, call("read the unlock key", ask).await) {
+            (Wanted::Rotation, Ok((false, _))) => Err(CliError::Failed(AUTOLOCK_OFF.into())),
+            (Wanted::Autolock, Ok((true, _))) | (_, Ok((_, false))) => Ok(Self::default()),
+            // A leader of 0.1.0 says better why it cannot lock when it is asked to.
+            (_, Err(error)) if error.is_unimplemented() => Ok(Self::default()),
+            (_, Err(error)) => Err(error),
+            (_, Ok(_)) => {
+                let key = Key::generate();
+                deliver(&text(&key.expose_text()))?;
+                Ok(Self { shown: Some(key) })
+            }
+        }
+    }
+
+    /// The request, with the key that was shown.
+    pub(super) fn attach<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(key) = &self.shown {
+            let mut value = MetadataValue::from_bytes(key.expose());
+            value.set_sensitive(true);
+            request
+                .metadata_mut()
+                .insert_bin(CHOSEN_KEY_METADATA, value);
+        }
+        request
+    }
+
+    /// Takes the outcome of the update, and shows the cluster's key unless that has been shown.
+    ///
+    /// # Errors
+    /// That of the update, with what it means for the key.
+    pub(super) async fn finish<T>(
+        &self,
+        client: &Client,
+        updated: Result<T>,
+        text: &dyn Fn(&str) -> String,
+    ) -> Result<T> {
+        let updated = updated.map_err(|error| self.explain(error))?;
+        // The leader answers once the key is on its disk.
+        let key = the_key(client).await;
+        let key = key.map_err(|error| CliError::Failed(format!("{error}; {READ_IT_NOW}")))?;
+        match self.shown.as_ref().map(Key::expose_text) {
+            Some(shown) if shown == key => return Ok(updated),
+            Some(_) => out::note("the cluster uses the following key instead of the one above"),
+            None => {}
+        }
+        out::print(&text(&key))?;
+        Ok(updated)
+    }
+
+    fn explain(&self, error: CliError) -> CliError {
+        let is_in_doubt = error.is_passing()
+            || matches!(
+                error,
+                CliError::Call {
+                    code: Code::Unknown,
+                    ..
+                }
+            );
+        if is_in_doubt {
+            return CliError::Failed(format!("{error}; {READ_IT_NOW}"));
+        }
+        if self.shown.is_some() {
+            out::note("the key above is not in use");
+        }
+        error
+    }
+}
+
+/// Prints a key. A reader that has gone is a failure here, unlike with other output.
+fn deliver(text: &str) -> Result<()> {
+    out::print(text).map_err(|error| {
+        CliError::Failed(format!(
+            "cannot show the new unlock key, so nothing was changed: {error}"
+        ))
+    })?;
+    // A file must outlast the power cut that locks the managers. Terminals and pipes refuse this.
+    if let Ok(output) = std::io::stdout().as_fd().try_clone_to_owned() {
+        let _not_a_file = File::from(output).sync_all();
+    }
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! Which tasks a manager has ordered removed.
+//!
+//! A task that is merely missing from a complete set may be one that the cluster has lost by a
+//! restore or a forced new cluster. It is stopped like any other, but its data is not deleted. The
+//! orders are not stored: to forget one keeps data that could have gone.
+
+use std::collections::BTreeSet;
+
+use types::{TaskId, TaskState};
+use worker::{Assignments, Change, Effect, Write};
+
+/// The tasks whose anonymous volumes may be deleted.
+#[derive(Debug, Default)]
+pub(crate) struct Removals(BTreeSet<TaskId>);
+
+impl Removals {
+    /// Notes the orders in a message.
+    pub(crate) fn hear(&mut self, message: &Assignments) {
+        let ordered = message.changes.iter().filter_map(|change| match change {
+            Change::RemoveTask(id) => Some(*id),
+            Change::UpdateTask(task) if task.desired_state == TaskState::Remove => Some(task.id),
+            _ => None,
+        });
+        self.0.extend(ordered);
+    }
+
+    /// Forgets a task when the worker does.
+    pub(crate) fn follow(&mut self, effect: &Effect) {
+        if let Effect::Persist(Write::Forget(task)) = effect {
+            self.0.remove(task);
+        }
+    }
+
+    pub(crate) fn is_ordered(&self, task: TaskId) -> bool {
+        self.0.contains(&task)
+    }
+}

@@ -1,0 +1,108 @@
+//! Dials all known managers in one round, so that a node finds the only survivor as quickly as it
+//! finds one of many.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::sleep;
+use tonic::transport::Channel;
+
+use super::{Connect, reach};
+use crate::peers::Peer;
+use crate::session::SessionError;
+
+/// How long a manager has before the next one is dialled as well. One that is up answers sooner, so
+/// a healthy cluster sees one connection from each node.
+const HEAD_START: Duration = Duration::from_millis(500);
+
+/// The first of `peers` that accepts a connection. `failed` is told of each that does not.
+///
+/// # Errors
+/// If none does: why the last did not, or that one has another root, which says more than silence.
+pub(super) async fn any(
+    connect: &dyn Connect,
+    peers: Vec<Peer>,
+    mut failed: impl FnMut(&str),
+) -> Result<(Peer, Channel), SessionError> {
+    let attempt = |peer: Peer| async move { (reach(connect, &peer).await, peer) };
+    let (mut waiting, mut attempts) = (peers.into_iter(), FuturesUnordered::new());
+    let mut error = SessionError::NoManager;
+    loop {
+        attempts.extend(waiting.next().map(attempt));
+        let ended = tokio::select! {
+            ended = attempts.next() => ended,
+            () = sleep(HEAD_START), if waiting.len() > 0 => continue,
+        };
+        match ended {
+            None => return Err(error),
+            Some((Ok(channel), peer)) => return Ok((peer, channel)),
+            Some((Err(source), Peer { addr, .. })) => {
+                failed(&addr);
+                if error.other_root().is_none() {
+                    error = SessionError::Connect { addr, source };
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use executor::BoxFuture;
+    use tokio::time::Instant;
+    use transport::DialError;
+
+    use super::*;
+    use crate::sessions::ConnectError;
+
+    /// Managers that behave as their addresses say.
+    struct Named;
+
+    impl Connect for Named {
+        fn connect<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
+            let addr = peer.addr.clone();
+            Box::pin(async move {
+                match addr.as_str() {
+                    "up" => Ok(Channel::from_static("http://127.0.0.1:1").connect_lazy()),
+                    "refuses" => Err(DialError::Refused { addr }.into()),
+                    "foreign" => Err(DialError::OtherCluster { addr }.into()),
+                    _ => std::future::pending().await,
+                }
+            })
+        }
+    }
+
+    /// Who was reached, after how many milliseconds.
+    async fn round(addrs: &[&str]) -> (Result<String, SessionError>, u128) {
+        let peer = |addr: &&str| Peer {
+            node: None,
+            addr: (*addr).to_owned(),
+        };
+        let start = Instant::now();
+        let reached = any(&Named, addrs.iter().map(peer).collect(), |_| {}).await;
+        let took = start.elapsed().as_millis();
+        (reached.map(|(peer, _)| peer.addr), took)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_only_survivor_is_reached_in_one_round_without_waiting_for_the_dead() {
+        for (addrs, expected) in [
+            (&["up", "off", "off"][..], 0),
+            (&["refuses", "foreign", "up"], 0),
+            (&["off", "off", "refuses", "off", "up"], 1_500),
+        ] {
+            let (reached, took) = round(addrs).await;
+            assert_eq!((reached.unwrap().as_str(), took), ("up", expected));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_root_is_reported_before_silence() {
+        let (reached, _) = round(&["refuses", "foreign", "off"]).await;
+        assert_eq!(reached.unwrap_err().other_root(), Some("foreign"));
+        let (reached, _) = round(&["off", "refuses"]).await;
+        assert_eq!(reached.unwrap_err().other_root(), None);
+        assert!(matches!(round(&[]).await.0, Err(SessionError::NoManager)));
+    }
+}

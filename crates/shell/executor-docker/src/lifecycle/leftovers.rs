@@ -1,0 +1,61 @@
+//! Containers that the cluster no longer knows, as after a restore.
+
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State};
+use executor::{ExecError, LABEL_NODE_ID, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, TaskContainer};
+use types::TaskId;
+
+use super::Lifecycle;
+
+impl Lifecycle {
+    pub(crate) async fn task_containers(&self) -> Result<Vec<TaskContainer>, ExecError> {
+        let listed = self.list(LABEL_NODE_ID.to_owned()).await?;
+        Ok(listed.iter().filter_map(described).collect())
+    }
+
+    /// The container stays with its volumes: it tells whose they are, and protects them from
+    /// `docker volume prune`.
+    pub(crate) async fn remove_keeping_data(&self, task: TaskId) -> Result<(), ExecError> {
+        let listed = self.listed(task).await?;
+        let Some(container) = listed.filter(has_anonymous_data) else {
+            return self.remove(task).await;
+        };
+        tracing::warn!(
+            container = name(&container),
+            "the cluster no longer knows this task; keeping its stopped container because it has \
+             anonymous volumes"
+        );
+        self.tasks.forget(task);
+        self.networks.runs(task, None);
+        self.files.forget(task).map_err(|error| {
+            ExecError::retry(format!("cannot remove secret and config files: {error}"))
+        })
+    }
+}
+
+fn name(container: &ContainerSummary) -> &str {
+    let first = container.names.iter().flatten().next();
+    first.map_or("", |name| name.trim_start_matches('/'))
+}
+
+fn described(container: &ContainerSummary) -> Option<TaskContainer> {
+    let label = |key| container.labels.as_ref()?.get(key);
+    Some(TaskContainer {
+        name: name(container).to_owned(),
+        node: label(LABEL_NODE_ID)?.parse().ok()?,
+        service: label(LABEL_SERVICE_ID).and_then(|id| id.parse().ok()),
+        service_name: label(LABEL_SERVICE_NAME).cloned().unwrap_or_default(),
+        is_running: matches!(
+            container.state,
+            Some(State::RUNNING | State::PAUSED | State::RESTARTING)
+        ),
+    })
+}
+
+/// The engine names an anonymous volume with 64 hexadecimal digits. A container that never ran has
+/// written nothing to it.
+fn has_anonymous_data(container: &ContainerSummary) -> bool {
+    let is_generated = |name: &str| name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
+    let mounts = container.mounts.iter().flatten();
+    let mut names = mounts.filter_map(|mount| mount.name.as_deref());
+    container.state != Some(State::CREATED) && names.any(is_generated)
+}

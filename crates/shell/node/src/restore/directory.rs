@@ -1,0 +1,135 @@
+//! The state directory during a restore: what may be replaced, and a marker by which a restore that
+//! was killed is recognized and can be repeated.
+
+use std::path::PathBuf;
+
+use manager::offline::Replayed;
+use seal::Key;
+use storage::StateDir;
+use types::{ClusterId, NodeId};
+
+use crate::error::NodeError;
+use crate::{files, repair};
+
+/// Exists from the first change of a restore to its last. It holds the ids of the cluster and of the
+/// node whose identity is kept, since their files are moved away; otherwise it is empty.
+const MARKER_FILE: &str = "restore-in-progress";
+
+/// What a state directory held before a restore.
+#[derive(Default)]
+pub(super) struct Previous {
+    /// The node that it belonged to, if that was one of the backup's cluster.
+    pub node: Option<NodeId>,
+    /// Whether it held nothing of any cluster.
+    pub is_empty: bool,
+}
+
+fn shown(dir: &StateDir) -> String {
+    dir.root().display().to_string()
+}
+
+impl Previous {
+    /// Looks at a directory into which `cluster` is to be restored; `None` is a drill's.
+    ///
+    /// # Errors
+    /// If it belongs to another cluster, or has a log that may be intact and `force` is not given.
+    pub(super) fn inspect(
+        dir: &StateDir,
+        cluster: Option<ClusterId>,
+        key: Option<&Key>,
+        force: bool,
+    ) -> Result<Self, NodeError> {
+        let cluster = cluster.map(|id| id.to_string());
+        if let Some(marker) = dir.read_small(MARKER_FILE)? {
+            return Self::interrupted(dir, &String::from_utf8_lossy(&marker), cluster.as_deref());
+        }
+        match repair::cluster(dir) {
+            Ok(None) => Ok(Self {
+                node: None,
+                is_empty: true,
+            }),
+            Ok(found) if found == cluster => {
+                if !force && may_have_intact_log(dir, key) {
+                    return Err(NodeError::IntactLog { dir: shown(dir) });
+                }
+                Ok(Self {
+                    node: repair::node(dir),
+                    is_empty: false,
+                })
+            }
+            Ok(Some(cluster)) => Err(NodeError::AlreadyMember {
+                action: "restore",
+                dir: shown(dir),
+                cluster,
+            }),
+            Err(NodeError::Remains { .. }) if cluster.is_some() => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn interrupted(dir: &StateDir, marker: &str, cluster: Option<&str>) -> Result<Self, NodeError> {
+        match marker.split_once(' ') {
+            None => Ok(Self::default()),
+            Some((marked, node)) if Some(marked) == cluster => Ok(Self {
+                node: node.parse().ok(),
+                is_empty: false,
+            }),
+            Some((marked, _)) => Err(NodeError::AlreadyMember {
+                action: "restore",
+                dir: shown(dir),
+                cluster: marked.to_owned(),
+            }),
+        }
+    }
+}
+
+/// A log that opens is newer than any backup of it, and one that is locked may be.
+fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
+    if !dir.raft_log().exists() {
+        return false;
+    }
+    let vault = dir.vault();
+    if vault.is_locked() && key.is_none_or(|key| vault.unlock(key).is_err()) {
+        return true;
+    }
+    !Replayed::read(dir).is_err_and(|error| error.is_data_loss() || error.lacks_key())
+}
+
+/// Refuses a directory that holds half of a restore.
+pub(crate) fn require_finished(dir: &StateDir) -> Result<(), NodeError> {
+    match dir.root().join(MARKER_FILE).exists() {
+        true => Err(NodeError::RestoreInterrupted { dir: shown(dir) }),
+        false => Ok(()),
+    }
+}
+
+/// Marks the directory and makes room in it. Returns where its previous content is, if it had any.
+pub(super) fn begin(
+    dir: &StateDir,
+    kept: Option<(ClusterId, NodeId)>,
+) -> Result<Option<PathBuf>, NodeError> {
+    let marker = kept.map(|(cluster, node)| format!("{cluster} {node}"));
+    dir.write_small(MARKER_FILE, marker.unwrap_or_default().as_bytes())?;
+    Ok(dir.set_state_aside()?)
+}
+
+/// Removes what a restore that failed has written, which may have filled the disk. A directory that
+/// was empty is free for any use again; another waits for the next attempt.
+pub(super) fn abandon(dir: &StateDir, was_empty: bool) -> Result<(), NodeError> {
+    if files::has_raft_state(dir) {
+        let partial = dir.retire_raft()?;
+        std::fs::remove_dir_all(&partial).map_err(|source| NodeError::File {
+            file: partial.display().to_string(),
+            source,
+        })?;
+    }
+    if was_empty && files::claimed(dir).is_none() {
+        files::remove_logs(dir)?;
+        finish(dir)?;
+    }
+    Ok(())
+}
+
+pub(super) fn finish(dir: &StateDir) -> Result<(), NodeError> {
+    Ok(dir.remove_small(MARKER_FILE)?)
+}

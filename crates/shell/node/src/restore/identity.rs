@@ -1,0 +1,158 @@
+//! Which node a machine is after a restore.
+//!
+//! A machine that was a node of the cluster stays that node. Under a new id its containers would run
+//! on unmanaged while the cluster starts their tasks again, on the same volumes.
+
+use executor::TaskContainer;
+use store::State;
+use types::{NodeId, NodeState};
+
+use crate::config::NodeConfig;
+use crate::error::NodeError;
+
+/// The node that this machine was, by its state directory (`stated`) or its engine.
+///
+/// # Errors
+/// If the engine does not answer, or runs tasks of the backup's services that would stay unmanaged.
+pub(super) async fn of_machine(
+    tables: &State,
+    stated: Option<NodeId>,
+    config: &NodeConfig,
+) -> Result<Option<NodeId>, NodeError> {
+    let unknown = |error: executor::ExecError| NodeError::ContainersUnknown(error.to_string());
+    let containers = config.executor.task_containers().await.map_err(unknown)?;
+    let hostname = match &config.hostname {
+        Some(given) => given.clone(),
+        None => config.executor.describe().await.map_err(unknown)?.hostname,
+    };
+    choose(tables, stated, &containers, &hostname).map_err(NodeError::UnmanagedContainers)
+}
+
+/// The node to go on as, or the names of the containers that are in the way.
+fn choose(
+    tables: &State,
+    stated: Option<NodeId>,
+    containers: &[TaskContainer],
+    hostname: &str,
+) -> Result<Option<NodeId>, Vec<String>> {
+    let row = |c: &TaskContainer| tables.nodes().get(c.node);
+    let is_of_cluster = |c: &TaskContainer| {
+        row(c).is_some() || c.service.is_some_and(|id| tables.services().contains(id))
+    };
+    // A stopped container may have come with a disk image, from a node that lives elsewhere.
+    let proves = |c: &&TaskContainer| match c.is_running {
+        true => is_of_cluster(c),
+        false => row(c).is_some_and(|node| node.hostname() == hostname),
+    };
+    let may_return = |id: &NodeId| !control::node::is_removed(tables, *id);
+    let rank = |c: &&TaskContainer| {
+        let was_up = row(c).map(|node| node.status.state != NodeState::Down);
+        (c.is_running, was_up, c.node)
+    };
+    let proofs = containers.iter().filter(proves);
+    let found = proofs.filter(|c| may_return(&c.node)).max_by_key(rank);
+    let own = stated.filter(may_return).or(found.map(|c| c.node));
+    // A service that was created again has a new id and the same volumes.
+    let has_namesake = |c: &TaskContainer| tables.services().by_name(&c.service_name).count() > 0;
+    let in_the_way = containers
+        .iter()
+        .filter(|c| c.is_running && Some(c.node) != own && (is_of_cluster(c) || has_namesake(c)));
+    let mut names: Vec<_> = in_the_way.map(|c| c.name.clone()).collect();
+    names.sort();
+    if names.is_empty() {
+        Ok(own)
+    } else {
+        Err(names)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::{Action, Draft};
+    use types::node::NodeDescription;
+    use types::{
+        Annotations, Cluster, ClusterId, Node, Service, ServiceId, ServiceSpec, Timestamp,
+    };
+
+    use super::*;
+
+    const UP: u128 = 1;
+    const DOWN: u128 = 2;
+    const REMOVED: u128 = 3;
+    const LATER: u128 = 4;
+
+    fn id(n: u128) -> NodeId {
+        NodeId::from_u128(n).unwrap()
+    }
+
+    /// A backup with two nodes named "host" and the service "db".
+    fn tables() -> State {
+        let empty = State::default();
+        let mut draft = Draft::new(&empty, Timestamp::ZERO);
+        let mut create = |object| control::crud::run(&mut draft, Action::Create(object)).unwrap();
+        let mut cluster = Cluster::new(ClusterId::MIN, Default::default());
+        let removed = &mut cluster.blacklisted_certificates;
+        removed.insert(id(REMOVED).to_string(), Timestamp::MAX);
+        create(cluster.into());
+        for (n, state) in [(UP, NodeState::Ready), (DOWN, NodeState::Down)] {
+            let mut node = Node::new(id(n), Default::default());
+            let description = NodeDescription {
+                hostname: "host".into(),
+                ..Default::default()
+            };
+            (node.status.state, node.description) = (state, Some(description.into()));
+            create(node.into());
+        }
+        let spec = ServiceSpec {
+            annotations: Annotations::named("db"),
+            ..Default::default()
+        };
+        create(Service::new(ServiceId::MIN, spec).into());
+        draft.finish().2
+    }
+
+    fn db(node: u128, is_running: bool) -> TaskContainer {
+        TaskContainer {
+            name: format!("db.{node}"),
+            node: id(node),
+            service: Some(ServiceId::MIN),
+            service_name: "db".into(),
+            is_running,
+        }
+    }
+
+    fn of_unknown_service(name: &str) -> TaskContainer {
+        TaskContainer {
+            service: Some(ServiceId::MAX),
+            service_name: name.into(),
+            ..db(LATER, true)
+        }
+    }
+
+    #[test]
+    fn a_machine_stays_the_node_whose_containers_it_has() {
+        let chosen = |stated: Option<u128>, containers: &[_], hostname| {
+            choose(&tables(), stated.map(id), containers, hostname).unwrap()
+        };
+        assert_eq!(chosen(None, &[], "host"), None);
+        assert_eq!(chosen(Some(LATER), &[], "host"), Some(id(LATER)));
+        assert_eq!(chosen(Some(REMOVED), &[], "host"), None);
+        assert_eq!(chosen(None, &[db(UP, true)], "renamed"), Some(id(UP)));
+        assert_eq!(chosen(None, &[db(LATER, true)], "host"), Some(id(LATER)));
+        let rebooted = [db(UP, false), db(DOWN, false)];
+        assert_eq!(chosen(None, &rebooted, "host"), Some(id(UP)));
+        assert_eq!(chosen(None, &rebooted, "clone"), None);
+        assert_eq!(chosen(None, &[of_unknown_service("web")], "host"), None);
+    }
+
+    #[test]
+    fn running_containers_that_nobody_would_manage_are_named() {
+        let named = |stated: Option<u128>, containers: &[_]| {
+            choose(&tables(), stated.map(id), containers, "host").unwrap_err()
+        };
+        assert_eq!(named(None, &[db(UP, true), db(DOWN, true)]), ["db.2"]);
+        assert_eq!(named(Some(DOWN), &[db(UP, true)]), ["db.1"]);
+        assert_eq!(named(None, &[db(REMOVED, true)]), ["db.3"]);
+        assert_eq!(named(None, &[of_unknown_service("db")]), ["db.4"]);
+    }
+}

@@ -1,0 +1,38 @@
+//! Why a node has no leader or no session, with the advice that fits the cause.
+
+use agent::SessionError;
+
+/// Advice for a node that reaches nobody.
+pub(crate) const IF_MOVED: &str =
+    "if the managers have new addresses, name them with `swarmd run --manager`";
+
+/// The node's tasks go on: a peer that cannot be authenticated must not be able to stop them.
+fn has_other_root(addr: &str) -> String {
+    format!(
+        "the manager at {addr} uses a different root CA than this node: the root was rotated after \
+         this node was removed, or that manager runs a drill, another cluster, or a backup from \
+         before a rotation; to join its cluster, stop this node, run `swarmd leave --force` (which \
+         deletes its containers and their anonymous volumes) and join again"
+    )
+}
+
+/// For a manager. `other_root` is the address of a manager that does not share its root.
+pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
+    let why = other_root.map(has_other_root).unwrap_or_else(|| {
+        let locked = match is_locking {
+            true => ", and the others may be locked",
+            false => "",
+        };
+        format!("a majority of the managers must run and reach each other{locked}; {IF_MOVED}")
+    });
+    format!("no leader is known: {why}")
+}
+
+/// For an agent.
+pub(crate) fn no_session(error: &SessionError) -> String {
+    match (error.other_root(), error) {
+        (Some(addr), _) => has_other_root(addr),
+        (None, SessionError::Connect { source, .. }) => format!("{error} ({source}); {IF_MOVED}"),
+        (None, _) => error.to_string(),
+    }
+}

@@ -1,0 +1,83 @@
+//! Backups and nodes that a rotation of the root has left behind.
+
+use anyhow::{Result, ensure};
+use integration::Cluster;
+
+use crate::advice::{advice, join_again};
+use crate::managers::logged;
+use crate::restores::{backup, refusal};
+use crate::support::{SOON, processes, sleepers};
+
+const OTHER_ROOT: &str = "uses a different root CA";
+
+/// Returns what the command notes.
+fn rotate(cluster: &Cluster) -> Result<String> {
+    let done = cluster.ctl(0, &["ca", "--rotate", "--timeout=60s"])?;
+    ensure!(done.code == 0, "{done:?}");
+    Ok(done.err)
+}
+
+/// Starts a node, and returns what it says of the managers' root.
+fn start_outdated(cluster: &mut Cluster, node: usize) -> Result<String> {
+    cluster.start(node, &["run"])?;
+    cluster.wait("the cause to be named", SOON, |cluster| {
+        let said = cluster.swarmd(node, &["status"])?.out;
+        ensure!(said.contains(OTHER_ROOT), "{said}");
+        Ok(Some(said))
+    })
+}
+
+#[test]
+fn a_backup_from_before_a_rotation_is_not_restored_beside_its_cluster() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let (old, spare) = (backup(&cluster)?, cluster.add(&[]));
+    let new = format!("{old}.new");
+    // After one rotation the manager rejects the backup's root, after two it is the other way round.
+    for _ in 0..2 {
+        let again = advice("run `swarmctl cluster backup FILE`").heard(&rotate(&cluster)?)?;
+        again.with(&[&new]).run(&mut cluster, 0)?;
+        let said = refusal(&mut cluster, spare, &["restore", &old], 1)?;
+        ensure!(said.contains(OTHER_ROOT), "{said}");
+    }
+    cluster.start(spare, &["restore", "--allow-second-cluster", &old])?;
+    cluster.ready(spare).map(drop)
+}
+
+#[test]
+fn a_manager_that_missed_a_rotation_says_so_and_is_not_forced() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(3, 0)?;
+    cluster.kill(2)?;
+    cluster.ctl_ok(0, &["node", "demote", "--detach", "n3"])?;
+    cluster.wait_voters(0, 2)?;
+    cluster.ctl_ok(0, &["node", "rm", "--force", "n3"])?;
+    rotate(&cluster)?;
+    let said = refusal(&mut cluster, 2, &["run", "--force-new-cluster"], 1)?;
+    ensure!(said.contains(OTHER_ROOT), "{said}");
+    let said = start_outdated(&mut cluster, 2)?;
+    cluster.stop(2)?;
+    let leave = advice("stop this node, run `swarmd leave --force`");
+    leave.heard(&said)?.run(&mut cluster, 2)?;
+    join_again(&mut cluster, 2)
+}
+
+#[test]
+fn a_worker_that_missed_a_rotation_says_so_and_so_does_the_manager() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form_with(1, 1, &["--availability=drain"])?;
+    sleepers(&cluster, 0, "web", 1)?;
+    let before = processes(&cluster, "web");
+    cluster.kill(1)?;
+    cluster.ctl_ok(0, &["node", "rm", "--force", "n2"])?;
+    rotate(&cluster)?;
+    let said = start_outdated(&mut cluster, 1)?;
+    ensure!(!said.contains("new addresses"), "{said}");
+    logged(&cluster, 0, OTHER_ROOT)?;
+    assert_eq!(processes(&cluster, "web"), before);
+    cluster.stop(1)?;
+    let leave = advice("stop this node, run `swarmd leave --force`");
+    leave.heard(&said)?.run(&mut cluster, 1)?;
+    assert_eq!(processes(&cluster, "web"), []);
+    join_again(&mut cluster, 1)
+}

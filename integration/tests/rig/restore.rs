@@ -1,0 +1,115 @@
+//! Restores on machines that have containers and volumes.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use integration::Cluster;
+
+use crate::support::{IMAGE, SOON, cluster, service};
+
+fn docker(cluster: &Cluster, node: usize, line: &str) -> Result<String> {
+    let args: Vec<_> = line.split(' ').collect();
+    let printed = cluster.rig()?.docker(node + 1, &args)?.ok()?;
+    Ok(printed.trim().to_owned())
+}
+
+/// A service on a node that writes its name into a volume, and the name of its container.
+fn writer(cluster: &Cluster, node: usize, name: &str, mount: &str) -> Result<String> {
+    let place = format!("--constraint=node.hostname=={}", cluster.node(node).name);
+    let flags = [&place, "--update-monitor=200ms", "--mount", mount];
+    let script = format!("echo {name} >> /d/log; sleep 900");
+    service(cluster, 0, name, &flags, &["sh", "-c", &script])?;
+    Ok(cluster.rig()?.containers(node + 1, name)?.concat())
+}
+
+/// What was written to the volume of a container, whether it runs or not.
+fn written(cluster: &Cluster, node: usize, container: &str) -> Result<String> {
+    let line = format!("run --rm --network=none --volumes-from={container} {IMAGE} cat /d/log");
+    docker(cluster, node, &line)
+}
+
+fn wait_docker(cluster: &Cluster, node: usize, line: &str, expected: &str) -> Result<()> {
+    cluster.wait(line, SOON, |cluster| {
+        let printed = docker(cluster, node, line)?;
+        ensure!(printed == expected, "{printed:?} instead of {expected:?}");
+        Ok(Some(()))
+    })
+}
+
+fn restore(cluster: &mut Cluster, file: &str) -> Result<()> {
+    cluster.start(0, &["restore", file])?;
+    cluster.ready(0).map(drop)
+}
+
+#[test]
+fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let (anonymous, named) = ("type=volume,target=/d", "type=volume,source=data,target=/d");
+    let db = writer(&cluster, 0, "db", anonymous)?;
+    let file = cluster.dir().join("backup").display().to_string();
+    cluster.ctl_ok(0, &["cluster", "backup", &file])?;
+    let later = [
+        writer(&cluster, 0, "later0", anonymous)?,
+        writer(&cluster, 1, "later1", anonymous)?,
+    ];
+    writer(&cluster, 1, "named", named)?;
+    let (id, dir) = (cluster.row(0, 0)?.id, cluster.node(0).state_dir.clone());
+    let is_unharmed = |cluster: &Cluster| {
+        for (node, container) in later.iter().enumerate() {
+            let kept = format!("container=\"{container}\"");
+            cluster.wait("the container to be named", SOON, |cluster| {
+                Ok(cluster.node(node).logged().contains(&kept).then_some(()))
+            })?;
+            assert_eq!(written(cluster, node, container)?, format!("later{node}"));
+        }
+        wait_docker(cluster, 0, "ps --format={{.Names}}", &db)?;
+        wait_docker(cluster, 1, "ps -a --format={{.Names}}", &later[1])?;
+        assert_eq!(
+            docker(cluster, 1, "volume ls -q --filter=name=data")?,
+            "data"
+        );
+        assert_eq!(written(cluster, 0, &db)?, "db");
+        let tasks = cluster.wait_running(0, "db", 1, SOON)?;
+        ensure!(db.ends_with(&tasks[0].id) && cluster.row(0, 0)?.id == id);
+        ensure!(cluster.list_nodes(0)?.len() == 2);
+        Ok(())
+    };
+
+    // In place, as the error says.
+    cluster.stop(0)?;
+    fs::remove_file(dir.join("keys"))?;
+    let said = cluster.swarmd(0, &["run"])?.refused(5)?;
+    ensure!(said.contains("`swarmd restore FILE`"), "{said}");
+    restore(&mut cluster, &file)?;
+    is_unharmed(&cluster)?;
+
+    // Into an empty directory, beside a container that another node has left.
+    cluster.kill(0)?;
+    fs::remove_dir_all(&dir)?;
+    let labels = "--label=com.docker.swarm.service.name=db --label=com.docker.swarm.node.id=";
+    let stray = format!(
+        "run -d --name=stray --network=none {labels}{:0>25} {IMAGE} sleep 900",
+        1
+    );
+    docker(&cluster, 0, &stray)?;
+    cluster.start(0, &["restore", &file])?;
+    ensure!(cluster.ended(0, SOON)?.code() == Some(1));
+    let said = cluster.node(0).log_tail(2);
+    ensure!(said.contains("twice: stray\nhint: stop these"), "{said}");
+    docker(&cluster, 0, "stop -t0 stray")?;
+    restore(&mut cluster, &file)?;
+    is_unharmed(&cluster)?;
+
+    // A task that is removed on purpose still takes its anonymous volume along.
+    let volume = docker(&cluster, 0, "ps --no-trunc --format={{.Mounts}}")?;
+    ensure!(volume.len() == 64, "{volume}");
+    cluster.ctl_ok(0, &["service", "rm", "db"])?;
+    wait_docker(
+        &cluster,
+        0,
+        &format!("volume ls -q --filter=name={volume}"),
+        "",
+    )
+}
