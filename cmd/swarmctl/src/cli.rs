@@ -11,8 +11,8 @@ use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::payload::Kind;
 use crate::{
-    ca, cluster, completion, exec, help, hints, join_token, leave, network, node, payload, service,
-    ssh, stack, task, version,
+    ca, cluster, completion, compose, exec, help, hints, join_token, leave, network, node, payload,
+    service, ssh, stack, task, version,
 };
 
 /// Where swarmd serves its control socket unless told otherwise.
@@ -80,6 +80,8 @@ pub(crate) enum Command {
     /// Manage configs
     #[command(subcommand)]
     Config(payload::Command),
+    /// Run the application of a compose file, as docker compose does
+    Compose(compose::ComposeArgs),
     /// Deploy compose files, list and remove what they declare
     #[command(subcommand)]
     Stack(stack::Command),
@@ -204,6 +206,7 @@ impl Cli {
             Command::Completion { shell } => return completion::print(shell),
             Command::Man { dir } => return completion::manual(&dir),
             Command::Version(args) => return version::run(connect().await, &args).await,
+            Command::Compose(args) => return Box::pin(compose::run(connect, args)).await,
             Command::Stack(stack::Command::Deploy(args)) if args.is_rehearsal() => {
                 return Box::pin(args.rehearse(connect().await)).await;
             }
@@ -233,6 +236,7 @@ impl Cli {
             Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
             Command::Version(_)
             | Command::Completion { .. }
+            | Command::Compose(_)
             | Command::Man { .. }
             | Command::Leave(_)
             | Command::DialStdio => Ok(()),

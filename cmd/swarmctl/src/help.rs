@@ -21,6 +21,9 @@ exec -it web sh
 task explain web
 node drain w1
 node update --availability active --label-add disk=ssd w1
+compose up -d
+compose up --dry-run --remove-orphans
+compose logs --follow --tail 10 web
 stack deploy -c compose.yaml -c production.yaml shop
 stack deploy --dry-run --prune shop
 secret create password ./password.txt

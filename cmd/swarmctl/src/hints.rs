@@ -24,7 +24,7 @@ const COMMANDS: [(&[&str], &str); 14] = [
     (&["rm"], "swarmctl service rm"),
     (&["inspect"], "swarmctl service inspect"),
     (&["restart"], "swarmctl service update --force"),
-    (&["deploy", "up", "compose"], "swarmctl stack deploy"),
+    (&["deploy", "up"], "swarmctl stack deploy"),
 ];
 
 /// The parser would propose `leave`.

@@ -4,6 +4,7 @@ mod ca;
 mod cli;
 mod cluster;
 mod completion;
+mod compose;
 mod exec;
 mod help;
 mod hints;

@@ -1,13 +1,13 @@
 //! `network …`: networks that reach across nodes.
 
 use clap::{Args, Subcommand};
+use manager_client::network::{make, remove};
 use serde_json::{Value, json};
 use tonic::Code;
-use types::Subnet;
 use types::network::OVERLAY;
 use wire::{Refusal, api};
 
-use crate::client::{Client, call};
+use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out::inspect::{self, InspectArgs, all_of};
 use crate::out::listing::{ListArgs, Listing, Row};
@@ -162,70 +162,11 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     out::print(&make(client, spec(args)?).await?)
 }
 
-/// Creates a network and gives its id.
-///
-/// # Errors
-/// If the cluster refuses.
-pub(crate) async fn make(client: &Client, spec: api::NetworkSpec) -> Result<String> {
-    let name = spec.annotations.as_ref().map_or("", |a| &a.name);
-    let attempt = format!("create network {name}");
-    let request = api::CreateNetworkRequest { spec: Some(spec) };
-    let created = call(&attempt, client.control().create_network(request)).await?;
-    let created = created.network.unwrap_or_default();
-    let given = created.spec.iter().flat_map(|spec| &spec.ipam);
-    for config in given.flat_map(|ipam| &ipam.configs) {
-        warn_of_taken_pool(client, &config.subnet).await;
-    }
-    Ok(created.id)
-}
-
-/// Says so if a subnet leaves nothing of the cluster's pools for later networks.
-async fn warn_of_taken_pool(client: &Client, subnet: &str) {
-    let Ok(subnet) = subnet.parse::<Subnet>() else {
-        return;
-    };
-    let Ok(cluster) = resolve::the_cluster(client).await else {
-        return;
-    };
-    let mut pools = cluster.default_address_pool;
-    if pools.is_empty() {
-        pools.push(allocator::POOL_DEFAULT.to_owned());
-    }
-    let is_taken = |pool: &String| pool.parse().is_ok_and(|pool| subnet.includes(pool));
-    if pools.iter().all(is_taken) {
-        out::note(&format!(
-            "warning: {subnet} takes the cluster's whole address pool ({}): while this network \
-             exists, every other needs a subnet of its own from outside of it",
-            pools.join(", ")
-        ));
-    }
-}
-
-/// The same, but not attachable if the leader is too old for that: many stack files ask for it and
-/// never use it.
-///
-/// # Errors
-/// If the cluster refuses.
-pub(crate) async fn make_for_stack(client: &Client, mut spec: api::NetworkSpec) -> Result<String> {
-    match make(client, spec.clone()).await {
-        Err(refusal)
-            if refusal
-                .to_string()
-                .contains(types::network::OLD_LEADERS_REFUSAL) =>
-        {
-            out::note("attachable is left out: the leader runs swarmd 0.1.0");
-            spec.attachable = false;
-            make(client, spec).await
-        }
-        made => made,
-    }
-}
-
 /// The spec that the flags ask for.
 ///
 /// # Errors
 /// If a value makes no sense.
-pub(crate) fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
+fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
     let read = |flag: &'static str, given: &[String]| {
         keyed::labels(given).map_err(|why| CliError::flag(flag, &given.join(" "), why))
     };
@@ -256,20 +197,6 @@ pub(crate) fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
         }),
         ..api::NetworkSpec::default()
     })
-}
-
-/// Removes a network.
-///
-/// # Errors
-/// If there is none, or something uses it.
-pub(crate) async fn remove(client: &Client, name: &str) -> Result<()> {
-    let request = api::RemoveNetworkRequest {
-        network_id: resolve::network(client, name).await?.id,
-        ..api::RemoveNetworkRequest::default()
-    };
-    let attempt = format!("remove network {name}");
-    let removed = call(&attempt, client.control().remove_network(request)).await;
-    removed.map(drop)
 }
 
 async fn prune(client: &Client, args: &PruneArgs) -> Result<()> {

@@ -1,21 +1,15 @@
 //! `stack …`: what a compose file declares, under one name.
 
-mod check;
 mod deploy;
-mod files;
-mod keep;
-mod made;
-mod parts;
-mod prepared;
 
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use ::deploy::services;
 use compose::STACK_LABEL;
 
-use self::made::services;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
@@ -99,7 +93,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Rm { wait, stacks } => {
             let mut errors = Vec::new();
             for stack in &stacks {
-                if let Err(error) = made::remove(client, stack, &wait).await {
+                if let Err(error) = ::deploy::remove(client, stack, &wait).await {
                     errors.push(error);
                 }
             }

@@ -7,6 +7,7 @@ mod audit;
 mod backups;
 mod clocks;
 mod commands;
+mod compose;
 mod daemon;
 mod dev;
 mod disks;

@@ -4,6 +4,7 @@
 mod addresses;
 mod attachable;
 mod cluster_view;
+mod compose;
 mod connections;
 mod containers;
 mod ends;

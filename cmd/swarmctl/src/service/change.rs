@@ -6,7 +6,7 @@ use wire::api::{self, update_service_request::Rollback};
 use wire::swarm::v1::PlanServiceRequest;
 use wire::swarm::v1::proposed_change::Change;
 
-use crate::client::{Client, afresh, call};
+use crate::client::{Client, afresh};
 use crate::error::{CliError, Result};
 use crate::out::inspect::all_of;
 use crate::resolve::{self, Named};
@@ -71,11 +71,8 @@ pub(crate) async fn send(client: &Client, update: Update) -> Result<Target> {
         Rollback::Previous => "roll back",
     };
     let attempt = format!("{verb} service {}", update.name);
-    super::level::check(client, &attempt, update.request.spec.as_ref()).await?;
-    let updated = call(&attempt, client.control().update_service(update.request))
-        .await
-        .map_err(hints::with_flags)?;
-    Ok(Target::of(&updated.service.unwrap_or_default()))
+    let updated = manager_client::service::update(client, &attempt, update.request).await;
+    Ok(Target::of(&updated.map_err(hints::with_flags)?))
 }
 
 /// Tells who watches what is doubtful about services that were just changed, and waits for them.

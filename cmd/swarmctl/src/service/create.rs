@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use manager_client::pin::{self, Pinned};
 use types::network::NODE_NETWORKS;
 use wire::api;
 use wire::swarm::v1::PlanServiceRequest;
 
-use super::pin::{self, Pinned};
 use super::plan::{self, PlanArgs};
-use crate::client::{Client, call};
+use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::flags::lists::{CreateLists, Edits, List};
 use crate::flags::policy::Policies;
@@ -80,7 +80,8 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
         let attempt = format!("plan service {name}");
         return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
     }
-    let service = send(client, spec).await?;
+    let created = manager_client::service::create(client, spec).await;
+    let service = created.map_err(hints::with_flags)?;
     out::print(&service.id)?;
     super::change::follow(client, vec![Target::of(&service)], &args.wait).await
 }
@@ -97,21 +98,6 @@ fn misplaced_flag(command: &[String]) -> Option<&str> {
         "--detach",
     ];
     ours.contains(&flag).then_some(flag)
-}
-
-/// Creates a service.
-///
-/// # Errors
-/// If the cluster refuses.
-pub(crate) async fn send(client: &Client, spec: api::ServiceSpec) -> Result<api::Service> {
-    let name = spec.annotations.as_ref().map_or("", |a| &a.name);
-    let attempt = format!("create service {name}");
-    super::level::check(client, &attempt, Some(&spec)).await?;
-    let request = api::CreateServiceRequest { spec: Some(spec) };
-    let created = call(&attempt, client.control().create_service(request))
-        .await
-        .map_err(hints::with_flags)?;
-    Ok(created.service.unwrap_or_default())
 }
 
 impl CreateArgs {

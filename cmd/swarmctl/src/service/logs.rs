@@ -139,6 +139,67 @@ const ATTEMPT: &str = "read the logs";
 /// If there is no such service or task, or the manager cannot be asked.
 pub(crate) async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
     let selector = selector(client, &args.target).await?;
+    show(client, selector, args).await
+}
+
+/// Flags of `compose logs`.
+#[derive(Debug, Args)]
+pub(crate) struct ProjectLogsArgs {
+    /// Follow the output
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of lines from the end of each task's output
+    #[arg(short = 'n', long, value_name = "N", value_parser = tail, default_value = "all")]
+    tail: Tail,
+    /// Only output since a time (2026-01-02T13:23:37Z) or a duration ago (42m)
+    #[arg(long, value_name = "TIME", value_parser = since)]
+    since: Option<Since>,
+    /// Show timestamps
+    #[arg(short, long)]
+    timestamps: bool,
+    /// Do not prefix lines with their task
+    #[arg(long)]
+    no_log_prefix: bool,
+}
+
+impl ProjectLogsArgs {
+    /// Follows all output from a moment on.
+    pub(crate) fn following(since: Timestamp) -> Self {
+        Self {
+            follow: true,
+            tail: Tail::All,
+            since: Some(Since::Moment(since)),
+            timestamps: false,
+            no_log_prefix: false,
+        }
+    }
+
+    /// Shows the output of the services with these ids.
+    ///
+    /// # Errors
+    /// If the manager cannot be asked.
+    pub(crate) async fn run(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
+        let args = LogsArgs {
+            follow: self.follow,
+            tail: self.tail,
+            since: self.since,
+            timestamps: self.timestamps,
+            raw: self.no_log_prefix,
+            no_task_ids: true,
+            no_resolve: false,
+            no_trunc: false,
+            details: false,
+            target: String::new(),
+        };
+        let selector = api::LogSelector {
+            service_ids,
+            ..<_>::default()
+        };
+        show(client, selector, &args).await
+    }
+}
+
+async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> Result<()> {
     let mut reading = Reading {
         follows: args.follow && !end::is_reached(client, &selector).await,
         client: client.clone(),

@@ -2,10 +2,8 @@
 
 pub(crate) mod change;
 pub(crate) mod create;
-mod level;
 pub(crate) mod logs;
 pub(crate) mod ls;
-pub(crate) mod pin;
 mod plan;
 pub(crate) mod ps;
 pub(crate) mod rm;

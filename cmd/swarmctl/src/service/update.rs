@@ -1,12 +1,12 @@
 //! `service update [OPTIONS] SERVICE`.
 
 use clap::{Arg, Args};
+use manager_client::pin::{self, Pinned};
 use wire::api::ServiceSpec;
 use wire::api::task_spec::Runtime;
 
 use super::change::{self, Update};
 use super::create::ids;
-use super::pin::{self, Pinned};
 use super::plan::{self, PlanArgs};
 use crate::client::{Client, afresh};
 use crate::error::{CliError, Result};

@@ -1,30 +1,16 @@
 //! `stack deploy -c FILE STACK`.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use compose::Stack;
-use wire::Refusal;
+use compose::{Dialect, Host, Project, Pull, Stack};
+use deploy::Plan;
 
-use super::check;
-use super::made::services;
-use super::parts::{Switches, Wanted};
-use super::prepared::{Prepared, name_of};
 use crate::client::Client;
-use crate::error::{CliError, Result};
-use crate::resolve::Named;
-use crate::service::rm::{self, RmArgs};
-use crate::wait::{self, WaitArgs};
-use crate::{input, out};
-
-/// Where a compose file is looked for if none is named.
-const FILES_DEFAULT: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yaml",
-    "docker-compose.yml",
-];
+use crate::compose::report;
+use crate::error::Result;
+use crate::out;
+use crate::wait::WaitArgs;
 
 /// Flags of `stack deploy`.
 #[derive(Debug, Args)]
@@ -36,8 +22,19 @@ pub(crate) struct DeployArgs {
     /// Remove services of the stack that the files do not declare any more
     #[arg(long)]
     prune: bool,
-    #[command(flatten)]
-    switches: Switches,
+    /// Enable the services of a profile (may be repeated)
+    #[arg(long = "profile", value_name = "NAME")]
+    profiles: Vec<String>,
+    /// Send the registry credentials of this user to the nodes
+    #[arg(long)]
+    with_registry_auth: bool,
+    /// Do not ask the registries which images the tags mean now
+    #[arg(long)]
+    no_resolve_image: bool,
+    /// When the registries are asked; "changed" is for images that the files name differently now
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "changed", "never"])]
+    #[arg(default_value = "always")]
+    resolve_image: String,
     /// Check the stack, show the commands that would create it, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -60,25 +57,41 @@ impl DeployArgs {
     /// # Errors
     /// If a file makes no sense, or a part would be refused.
     pub(crate) async fn rehearse(&self, client: Result<Client>) -> Result<()> {
-        let (stack, mut prepared) = read(self)?;
-        let unasked = match client {
-            Ok(client) => match look_up(&client, self, &mut prepared).await {
-                Ok(()) => check::with_cluster(&client, &mut prepared)
-                    .await
-                    .map(|()| None)?,
-                Err(error) if error.is(Refusal::NoManager) || error.is_passing() => Some(error),
-                Err(error) => return Err(error),
-            },
-            Err(error) => Some(error),
+        let stack = read(self)?;
+        let switches = [
+            (self.with_registry_auth, "--with-registry-auth"),
+            (self.pull() == Pull::Never, "--no-resolve-image"),
+        ];
+        let switches = switches.into_iter().filter(|(is_on, _)| *is_on);
+        let switches: Vec<_> = switches.map(|(_, flag)| flag.to_owned()).collect();
+        let commands = stack.commands(&switches);
+        let options = deploy::Options {
+            pull: Some(Pull::Never),
+            ..self.options()
         };
-        if let Some(why) = unasked {
-            out::note(&format!("checking the files alone: {why}"));
-            check::locally(<_>::default(), &Prepared::new(prepared.wanted))?;
+        let plan = Plan::preview(client.as_ref(), stack, options).await?;
+        for name in plan.orphans().filter(|_| self.prune) {
+            out::note(&format!("--prune would remove service {name}"));
         }
-        stack
-            .commands()
-            .iter()
-            .try_for_each(|line| out::print(line))
+        commands.iter().try_for_each(|line| out::print(line))
+    }
+
+    fn pull(&self) -> Pull {
+        match self.resolve_image.as_str() {
+            "always" if !self.no_resolve_image => Pull::Always,
+            "changed" if !self.no_resolve_image => Pull::Changed,
+            _ => Pull::Never,
+        }
+    }
+
+    fn options(&self) -> deploy::Options {
+        deploy::Options {
+            dialect: Dialect::Stack,
+            prune: self.prune,
+            pull: Some(self.pull()),
+            with_registry_auth: self.with_registry_auth,
+            force: false,
+        }
     }
 }
 
@@ -87,83 +100,35 @@ impl DeployArgs {
 /// # Errors
 /// If a file makes no sense, the cluster refuses a part, or a service does not converge.
 pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
-    let (_, mut prepared) = read(args)?;
-    look_up(client, args, &mut prepared).await?;
-    prepared.pin_images(client, &args.switches).await?;
-    check::with_cluster(client, &mut prepared).await?;
-    let pruning = RmArgs {
-        // Nobody waits for their tasks.
-        wait: WaitArgs {
-            detach: true,
-            ..WaitArgs::default()
-        },
-        services: prepared
-            .pruned
-            .iter()
-            .map(|s| s.name().to_owned())
-            .collect(),
-    };
-    let pruned = rm::run(client, &pruning).await;
-    let targets = prepared.make(client).await?;
-    pruned?;
-    wait::converge(client, targets, &args.wait).await
-}
-
-async fn look_up(client: &Client, args: &DeployArgs, prepared: &mut Prepared) -> Result<()> {
-    if args.prune {
-        let declared: BTreeSet<_> = prepared.wanted.services.iter().map(name_of).collect();
-        prepared.pruned = services(client, Some(&args.stack)).await?;
-        prepared
-            .pruned
-            .retain(|service| !declared.contains(service.name()));
-    }
-    prepared.look_up(client).await
+    let plan = Plan::prepare(client, read(args)?, args.options()).await?;
+    plan.apply(client, &args.wait).await
 }
 
 /// Reads the files. What cannot be is refused before anything is made.
-fn read(args: &DeployArgs) -> Result<(Stack, Prepared)> {
-    let mut stack = declared(args)?;
-    if !stack.ignored.is_empty() {
-        let ignored = stack.ignored.join(", ");
-        out::note(&format!("not supported and left out: {ignored}"));
-    }
-    for service in &mut stack.services {
-        service.skip_missing_files(Path::exists);
-    }
-    let wanted = Wanted::read(&mut stack, &args.switches)?;
-    Ok((stack, Prepared::new(wanted)))
-}
-
-fn declared(args: &DeployArgs) -> Result<Stack> {
-    let mut paths: Vec<_> = args
-        .compose_files
-        .iter()
-        .flat_map(|given| split(given))
-        .collect();
-    if paths.is_empty() {
-        let mut known = FILES_DEFAULT.iter().map(PathBuf::from);
-        let found = known.find(|path| path.exists());
-        paths.push(found.ok_or_else(|| {
-            CliError::Usage("no compose file is here; name one with --compose-file".into())
-        })?);
-    }
-    let texts = paths
-        .iter()
-        .map(|path| text(path))
-        .collect::<Result<Vec<_>>>()?;
-    let dir = paths[0].parent().unwrap_or(Path::new(""));
-    let dir = std::path::absolute(dir.join(".")).unwrap_or_else(|_| dir.to_owned());
-    let refuse = |error: compose::ComposeError| {
-        let files: Vec<_> = paths
+fn read(args: &DeployArgs) -> Result<Stack> {
+    let host = Host::current();
+    let options = compose::Options {
+        dialect: Dialect::Stack,
+        files: args
+            .compose_files
             .iter()
-            .map(|path| path.display().to_string())
-            .collect();
-        CliError::Usage(format!("{}: {error}", files.join(", ")))
+            .flat_map(|given| split(given))
+            .collect(),
+        name: Some(args.stack.clone()),
+        profiles: args.profiles.clone(),
+        ..<_>::default()
     };
-    let lookup = |name: &str| std::env::var(name).ok();
-    let document = compose::read(&texts, &lookup).map_err(refuse)?;
-    warn_of_unset(&document.unset, &dir);
-    Stack::of(&document, &args.stack, &dir).map_err(refuse)
+    let project = Project::load(&host, &options).map_err(report::error)?;
+    report::unset(
+        &project,
+        if project.has_env_file() {
+            " (.env is not read)"
+        } else {
+            ""
+        },
+    );
+    report::warnings(&project.differences(&host, &options));
+    report::stack(&project, &host)
 }
 
 /// `-c a.yml,b.yml` names two files, as with docker, unless there is one of that name.
@@ -172,22 +137,4 @@ fn split(given: &Path) -> Vec<PathBuf> {
         Some(list) if !given.exists() => list.split(',').map(PathBuf::from).collect(),
         _ => vec![given.to_owned()],
     }
-}
-
-fn warn_of_unset(names: &[String], dir: &Path) {
-    let hint = match dir.join(".env").exists() {
-        true => " (.env is not read; `set -a; . ./.env` exports what it has)",
-        false => "",
-    };
-    if !names.is_empty() {
-        out::note(&format!(
-            "warning: not set, and taken as empty: {}{hint}",
-            names.join(", ")
-        ));
-    }
-}
-
-fn text(path: &Path) -> Result<String> {
-    input::text(path)
-        .map_err(|error| CliError::Failed(format!("cannot read {}: {error}", path.display())))
 }

@@ -4,24 +4,7 @@ use std::fmt::Display;
 
 use serde_json::Value;
 
-/// What is wrong with a compose file.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ComposeError {
-    /// The text is not YAML.
-    #[error("not YAML: {0}")]
-    Syntax(String),
-    /// A value makes no sense.
-    #[error("{path}: {why}")]
-    Value {
-        /// Where it is, such as `services.web.ports[0]`.
-        path: String,
-        /// What is wrong with it.
-        why: String,
-    },
-}
-
-/// Result of reading a part of a file.
-pub(crate) type Result<T> = std::result::Result<T, ComposeError>;
+use crate::error::{ComposeError, Result};
 
 /// A value and where it is.
 #[derive(Debug, Clone)]
@@ -32,10 +15,47 @@ pub(crate) struct Field<'a> {
 
 impl<'a> Field<'a> {
     pub(crate) fn fail<T>(&self, why: impl Display) -> Result<T> {
-        Err(ComposeError::Value {
-            path: self.path.clone(),
-            why: why.to_string(),
-        })
+        Err(ComposeError::invalid(&self.path, why))
+    }
+
+    /// A value at a path; the whole model has the empty path.
+    pub(crate) fn at(path: impl Into<String>, value: &'a Value) -> Self {
+        let path = path.into();
+        Self { path, value }
+    }
+
+    /// The last key of the path.
+    pub(crate) fn key(&self) -> &str {
+        self.path.rsplit('.').next().unwrap_or_default()
+    }
+
+    /// The text of a field of a mapping, or an empty text if it is absent.
+    pub(crate) fn text_of(&self, key: &str) -> Result<String> {
+        let field = self.get(key)?.filter(|field| !field.is_null());
+        field.map_or(Ok(String::new()), |field| field.text())
+    }
+
+    /// Whether a field of a mapping says yes.
+    pub(crate) fn truth_of(&self, key: &str, default: bool) -> Result<bool> {
+        let field = self.get(key)?.filter(|field| !field.is_null());
+        field.map_or(Ok(default), |field| field.truth())
+    }
+
+    /// The items of a list in a mapping.
+    pub(crate) fn items_of(&self, key: &str) -> Result<Vec<Field<'a>>> {
+        Ok(self.get(key)?.map_or(Vec::new(), |field| field.items()))
+    }
+
+    /// The names in a list, or the keys of a mapping, each with its options.
+    pub(crate) fn named(&self) -> Result<Vec<(String, Field<'a>)>> {
+        if self.value.is_object() {
+            let fields = self.map()?.into_iter();
+            return Ok(fields
+                .map(|(name, field)| (name.to_owned(), field))
+                .collect());
+        }
+        let bare = |item: Field<'a>| Ok((item.text()?, Field::at(item.path, &Value::Null)));
+        self.items().into_iter().map(bare).collect()
     }
 
     pub(crate) fn is_null(&self) -> bool {
@@ -61,21 +81,18 @@ impl<'a> Field<'a> {
             _ => return self.fail("expected a mapping"),
         };
         let field = |(key, value): (&'a String, &'a Value)| {
-            let path = match self.path.as_str() {
-                "" => key.clone(),
-                path => format!("{path}.{key}"),
-            };
-            (key.as_str(), Field { path, value })
+            (key.as_str(), Field::at(join(&self.path, key), value))
         };
         Ok(fields.iter().map(field).collect())
     }
 
     /// One field of a mapping.
     pub(crate) fn get(&self, key: &str) -> Result<Option<Field<'a>>> {
-        let mut fields = self.map()?.into_iter();
-        Ok(fields
-            .find(|(name, _)| *name == key)
-            .map(|(_, field)| field))
+        if !self.is_null() && !self.value.is_object() {
+            return self.fail("expected a mapping");
+        }
+        let value = self.value.get(key);
+        Ok(value.map(|value| Field::at(join(&self.path, key), value)))
     }
 
     /// The items of a list; a single value is a list of one.
@@ -109,8 +126,8 @@ impl<'a> Field<'a> {
     /// Whether it says yes.
     pub(crate) fn truth(&self) -> Result<bool> {
         match self.text()?.to_lowercase().as_str() {
-            "true" | "yes" | "on" | "1" | "t" => Ok(true),
-            "false" | "no" | "off" | "0" | "f" => Ok(false),
+            "true" | "yes" | "on" | "1" | "t" | "y" => Ok(true),
+            "false" | "no" | "off" | "0" | "f" | "n" => Ok(false),
             _ => self.fail("expected true or false"),
         }
     }
@@ -142,6 +159,14 @@ impl<'a> Field<'a> {
             false => Ok(format!("{key}={}", value.text()?)),
         };
         self.map()?.into_iter().map(pair).collect()
+    }
+}
+
+/// The path of a key in the mapping at `path`.
+pub(crate) fn join(path: &str, key: &str) -> String {
+    match path {
+        "" => key.to_owned(),
+        path => format!("{path}.{key}"),
     }
 }
 

@@ -1,30 +1,24 @@
-//! What a compose file means, in the words of the command line.
+//! Reads compose files and turns them into specs.
 //!
-//! [`read`] takes the texts of the files and the variables that they name; [`Stack`] says what is
-//! to be there, each part as the flags of `network create` or `service create`. So a file can say
-//! exactly what the command line can, and errors speak of one and the same.
+//! [`Project::load`] finds the files and combines them into one model. [`Stack::of`] converts that
+//! model into the specs of services, networks, secrets and configs. Neither asks a cluster.
 //!
-//! What an orchestrator has no use for (`build`, `container_name` …) is listed, not refused, as
-//! Docker does. Pure: no file, no environment, no cluster is asked.
+//! Both steps know two [`Dialect`]s, because `docker compose` and `docker stack` read the same file
+//! differently.
 
-mod container;
-mod deploy;
+mod error;
 mod field;
-mod health;
-mod interpolate;
+mod host;
 mod load;
-mod merge;
-mod mounts;
-mod service;
-mod stack;
-mod yaml;
+mod spec;
 
 #[cfg(test)]
 mod tests;
 
-pub use field::ComposeError;
-pub use load::{Document, read};
-pub use stack::{
-    FileDeclaration, IMAGE_LABEL, NetworkDeclaration, STACK_LABEL, ServiceDeclaration, Source,
-    Stack,
+pub use error::{ComposeError, Problem};
+pub use host::Host;
+pub use load::{Dialect, Options, Project};
+pub use spec::{
+    DIRECTORY_LABEL, EXTERNAL_LABEL, File, FileKind, IMAGE_LABEL, Network, PLATFORM_LABEL, Pull,
+    STACK_LABEL, Service, Stack, key_table,
 };

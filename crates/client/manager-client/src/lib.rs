@@ -5,6 +5,7 @@
 //! - [`check`]: trying changes; [`wait`]: following a change until it has happened.
 //! - [`input`], [`out`]: files that users name, standard output and standard error.
 //! - [`payload`]: secrets and configs, as one kind of thing.
+//! - [`service`], [`network`]: creating and removing them; [`pin`]: tags resolved to digests.
 //! - [`leave`]: taking this machine out of its cluster.
 //! - [`registry`]: the user's credentials for images.
 
@@ -13,11 +14,15 @@ pub mod client;
 pub mod error;
 pub mod input;
 pub mod leave;
+mod level;
 pub mod list;
+pub mod network;
 pub mod out;
 pub mod payload;
+pub mod pin;
 pub mod registry;
 pub mod resolve;
 pub mod root;
+pub mod service;
 pub mod ssh;
 pub mod wait;

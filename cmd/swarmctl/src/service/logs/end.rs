@@ -11,12 +11,15 @@ use crate::spec::options;
 /// Whether the task has ended, or all tasks of the service have and none will follow. What cannot
 /// be found out now has not ended.
 pub(super) async fn is_reached(client: &Client, selector: &LogSelector) -> bool {
-    let known = match (&selector.task_ids[..], &selector.service_ids[..]) {
-        ([task], _) => of_task(client, task).await,
-        (_, [service]) => of_service(client, service).await,
-        _ => None,
-    };
-    known.unwrap_or(false)
+    if let [task] = &selector.task_ids[..] {
+        return of_task(client, task).await.unwrap_or(false);
+    }
+    for service in &selector.service_ids {
+        if of_service(client, service).await != Some(true) {
+            return false;
+        }
+    }
+    true
 }
 
 async fn of_task(client: &Client, id: &str) -> Option<bool> {

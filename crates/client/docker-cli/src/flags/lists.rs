@@ -274,6 +274,11 @@ impl Edits {
         self.add.entry(list).or_default().splice(0..0, values);
     }
 
+    /// Adds a value after the others.
+    pub fn push(&mut self, list: List, value: String) {
+        self.add.entry(list).or_default().push(value);
+    }
+
     /// Name of the flag that adds.
     pub fn flag(&self, list: List) -> String {
         let flag = FLAGS.iter().find(|f| f.list == list);

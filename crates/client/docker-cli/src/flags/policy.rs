@@ -12,12 +12,18 @@ use crate::parse::scalar;
 /// Flags of one policy; what was not given stays as it is.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Policy {
-    parallelism: Option<u64>,
-    delay: Option<Duration>,
-    monitor: Option<Duration>,
-    failure_action: Option<String>,
-    max_failure_ratio: Option<f32>,
-    order: Option<String>,
+    /// How many tasks are replaced at the same time.
+    pub parallelism: Option<u64>,
+    /// The pause between two groups of tasks.
+    pub delay: Option<Duration>,
+    /// How long a new task is watched for failure.
+    pub monitor: Option<Duration>,
+    /// `pause`, `continue` or `rollback`.
+    pub failure_action: Option<String>,
+    /// The share of failed tasks that is tolerated.
+    pub max_failure_ratio: Option<f32>,
+    /// `stop-first` or `start-first`.
+    pub order: Option<String>,
 }
 
 /// Both policies.

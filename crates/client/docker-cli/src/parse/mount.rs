@@ -27,12 +27,20 @@ pub fn mount(text: &str) -> Result<Mount> {
             "expected type=bind,source=PATH,target=PATH or source=VOLUME,target=PATH".into(),
         );
     }
+    from_pairs(pairs(text)?)
+}
+
+/// Makes a mount from the keys and values of the flag.
+///
+/// # Errors
+/// As [`mount`].
+pub fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Mount> {
     let mut mount = Mount {
         r#type: Type::Volume.into(),
         ..Mount::default()
     };
     let mut options = Options::default();
-    for (key, value) in pairs(text)? {
+    for (key, value) in pairs {
         match key.as_str() {
             "type" => mount.r#type = kind(&value.to_lowercase())?.into(),
             "source" | "src" => mount.source = value,

@@ -75,7 +75,9 @@ async fn follow(
     }
     drop(sender);
     let mut interrupt = Box::pin(tokio::signal::ctrl_c());
-    while all.iter().any(|w| w.verdict.is_none()) {
+    let blocks =
+        |w: &Watched| w.target.is_dependency && matches!(w.verdict, Some(Verdict::Failed(_)));
+    while all.iter().any(|w| w.verdict.is_none()) && !all.iter().any(blocks) {
         let stable = all
             .iter()
             .filter(|w| w.verdict.is_none())

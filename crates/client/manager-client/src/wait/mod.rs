@@ -51,6 +51,8 @@ pub struct Target {
     pub restarts_for_ever: bool,
     /// The command left it as it was: tasks that run need not prove that they are stable.
     pub is_unchanged: bool,
+    /// Other services wait for it, so its failure ends the wait for all.
+    pub is_dependency: bool,
 }
 
 impl Target {
@@ -66,6 +68,7 @@ impl Target {
         Self {
             restarts_for_ever: restart.is_none_or(|policy| policy.max_attempts == 0),
             is_unchanged: false,
+            is_dependency: false,
             id: service.id.clone(),
             name: service.name().to_owned(),
             version: version.map_or(0, |v| v.index),

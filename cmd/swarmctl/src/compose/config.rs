@@ -1,0 +1,69 @@
+//! `compose config`.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use compose::{ComposeError, Host, Stack};
+
+use super::{ProjectArgs, report};
+use crate::error::Result;
+use crate::out;
+
+/// Flags of `compose config`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("part").args(["quiet", "names", "volumes", "networks", "all_profiles", "images"]))]
+pub(super) struct ConfigArgs {
+    /// Output format
+    #[arg(long, value_parser = ["yaml", "json"], default_value = "yaml")]
+    format: String,
+    /// Only validate the files
+    #[arg(short, long)]
+    quiet: bool,
+    /// Print the names of the services
+    #[arg(long = "services")]
+    names: bool,
+    /// Print the names of the volumes
+    #[arg(long)]
+    volumes: bool,
+    /// Print the names of the networks
+    #[arg(long)]
+    networks: bool,
+    /// Print the names of the profiles
+    #[arg(long = "profiles")]
+    all_profiles: bool,
+    /// Print the names of the images
+    #[arg(long)]
+    images: bool,
+    /// Only these services and those that they depend on
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+pub(super) fn run(project: &ProjectArgs, args: &ConfigArgs) -> Result<()> {
+    let host = Host::current();
+    let project = project.load(&host, &args.services, false)?;
+    report::unset(&project, "");
+    report::warnings(&project.warnings);
+    // A valid file is printed even if it cannot be deployed from here.
+    if let Err(invalid @ ComposeError::Invalid(_)) = Stack::of(&project, &host) {
+        return Err(report::error(invalid));
+    }
+    let model = project.rendered();
+    let part = |key: &str| model[key].as_object().into_iter().flatten();
+    let names = |key: &str| part(key).map(|(name, _)| name.clone()).collect();
+    let lines: BTreeSet<String> = match args {
+        ConfigArgs { quiet: true, .. } => BTreeSet::new(),
+        ConfigArgs { names: true, .. } => names("services"),
+        ConfigArgs { volumes: true, .. } => names("volumes"),
+        ConfigArgs { networks: true, .. } => names("networks"),
+        ConfigArgs {
+            all_profiles: true, ..
+        } => project.profiles(),
+        ConfigArgs { images: true, .. } => part("services")
+            .filter_map(|(_, s)| s["image"].as_str().map(str::to_owned))
+            .collect(),
+        _ if args.format == "json" => [format!("{model:#}")].into(),
+        _ => [project.to_yaml()].into(),
+    };
+    lines.iter().try_for_each(|line| out::print(line))
+}

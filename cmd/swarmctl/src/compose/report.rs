@@ -1,0 +1,64 @@
+//! Errors and warnings about compose files, for `compose` and `stack deploy`.
+
+use compose::{ComposeError, Host, Problem, Project, Stack};
+
+use crate::error::{CliError, Result};
+use crate::out;
+
+/// The error that ends the command. Unsupported keys are printed first, each with its hint.
+pub(crate) fn error(error: ComposeError) -> CliError {
+    let with_hint = |problem: &Problem| match problem.hint {
+        Some(hint) => format!("{problem}\nhint: {hint}"),
+        None => problem.to_string(),
+    };
+    match error {
+        ComposeError::Unreadable(why) => CliError::Failed(why),
+        ComposeError::Invalid(problem) => CliError::Usage(with_hint(&problem)),
+        ComposeError::Unsupported(problems) => match &problems[..] {
+            [problem] => CliError::Usage(with_hint(problem)),
+            problems => {
+                for problem in problems {
+                    out::note(&problem.to_string());
+                    out::note(&format!("hint: {}", problem.hint.unwrap_or_default()));
+                }
+                let count = problems.len();
+                CliError::Usage(format!(
+                    "{count} keys are not supported; nothing was changed"
+                ))
+            }
+        },
+    }
+}
+
+pub(crate) fn warnings(warnings: &[String]) {
+    for warning in warnings {
+        out::note(&format!("warning: {warning}"));
+    }
+}
+
+/// Names the variables that are not set, followed by `remark`.
+pub(crate) fn unset(project: &Project, remark: &str) {
+    if !project.unset.is_empty() {
+        let names = project.unset.join(", ");
+        out::note(&format!(
+            "warning: not set, and taken as empty: {names}{remark}"
+        ));
+    }
+}
+
+/// Converts a project, and says what will not be as the files declare it.
+///
+/// # Errors
+/// If a key is invalid or not supported.
+pub(crate) fn stack(project: &Project, host: &Host) -> Result<Stack> {
+    warnings(&project.warnings);
+    let stack = Stack::of(project, host).map_err(error)?;
+    if !stack.ignored.is_empty() {
+        out::note(&format!(
+            "not supported and left out: {}",
+            stack.ignored.join(", ")
+        ));
+    }
+    warnings(&stack.warnings);
+    Ok(stack)
+}

@@ -1,0 +1,89 @@
+//! The machine that deploys: its environment, working directory and files.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Component, Path, PathBuf};
+use std::sync::OnceLock;
+
+/// The largest file that is read. It stops an endless input.
+const BYTES_MAX: usize = 16 << 20;
+
+/// The file name that stands for standard input.
+pub(crate) const STDIN: &str = "-";
+
+/// Environment variables by name.
+pub(crate) type Variables = BTreeMap<String, String>;
+
+/// What the loader knows about the process that calls it.
+#[derive(Debug)]
+pub struct Host {
+    pub(crate) variables: Variables,
+    pub(crate) dir: PathBuf,
+    /// Standard input can be read only once, but each dialect may need it.
+    stdin: OnceLock<Vec<u8>>,
+}
+
+impl Host {
+    /// A host with this working directory and environment.
+    pub fn new(dir: &Path, variables: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self {
+            variables: variables.into_iter().collect(),
+            dir: dir.to_owned(),
+            stdin: OnceLock::new(),
+        }
+    }
+
+    /// The working directory and environment of this process.
+    pub fn current() -> Self {
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        Self::new(&std::env::current_dir().unwrap_or_default(), variables)
+    }
+
+    pub(crate) fn bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
+        if path != Path::new(STDIN) {
+            return bounded(std::fs::File::open(self.dir.join(path))?);
+        }
+        if let Some(bytes) = self.stdin.get() {
+            return Ok(bytes.clone());
+        }
+        let bytes = bounded(io::stdin())?;
+        Ok(self.stdin.get_or_init(|| bytes).clone())
+    }
+
+    pub(crate) fn text(&self, path: &Path) -> io::Result<String> {
+        docker_cli::parse::text::decode(&self.bytes(path)?).map_err(io::Error::other)
+    }
+
+    /// A path as messages show it: relative to the working directory if it is inside it.
+    pub(crate) fn shown(&self, path: &Path) -> String {
+        let relative = path.strip_prefix(&self.dir).unwrap_or(path);
+        relative.display().to_string()
+    }
+}
+
+fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    match from.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? {
+        ..=BYTES_MAX => Ok(bytes),
+        _ => Err(io::Error::other(format!(
+            "it has more than {} MiB",
+            BYTES_MAX >> 20
+        ))),
+    }
+}
+
+/// Removes `.` and `..` from a path without asking the file system.
+pub(crate) fn clean(path: &Path) -> PathBuf {
+    let mut whole = PathBuf::new();
+    for part in path.components() {
+        match part {
+            Component::CurDir => {}
+            Component::ParentDir if whole.file_name().is_some() => _ = whole.pop(),
+            Component::ParentDir if whole.has_root() => {}
+            part => whole.push(part),
+        }
+    }
+    whole
+}

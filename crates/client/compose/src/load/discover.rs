@@ -1,0 +1,178 @@
+//! Finds the files, the variables and the name of a project.
+
+use std::path::{Path, PathBuf};
+
+use super::reader::Reader;
+use super::{Dialect, Options};
+use crate::error::{ComposeError, Result};
+use crate::host::{Host, STDIN, Variables, clean};
+
+/// The default file names, in the order in which Docker Compose prefers them.
+const COMPOSE_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
+
+/// The same for `stack deploy`.
+const STACK_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yaml",
+    "docker-compose.yml",
+];
+
+const OVERRIDE_FILES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+
+pub(super) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
+/// What is known before the compose files are read.
+pub(super) struct Found {
+    pub files: Vec<PathBuf>,
+    pub dir: PathBuf,
+    pub variables: Variables,
+}
+
+pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Found> {
+    let host = reader.host;
+    let mut variables = host.variables.clone();
+    let mut files = absolute(host, &options.files);
+    let dir_of = |files: &[PathBuf]| match (&options.project_directory, files.first()) {
+        (Some(dir), _) => clean(&host.dir.join(dir)),
+        (None, Some(file)) if file.has_root() => file.parent().unwrap_or(file).to_owned(),
+        _ => host.dir.clone(),
+    };
+    let start = dir_of(&files);
+    if options.dialect == Dialect::Stack {
+        if files.is_empty() {
+            let missing = || {
+                ComposeError::invalid("", "no compose file is here; name one with --compose-file")
+            };
+            files.push(first_in(&start, &STACK_FILES).ok_or_else(missing)?);
+        }
+        return Ok(Found {
+            files,
+            dir: start,
+            variables,
+        });
+    }
+    let mut env_files = absolute(host, &options.env_files);
+    if env_files.is_empty() {
+        env_files = listed(host, variables.get("COMPOSE_ENV_FILES"), ",");
+    }
+    let is_disabled = variables.get("COMPOSE_DISABLE_ENV_FILE");
+    let is_disabled = is_disabled.is_some_and(|v| matches!(&*v.to_lowercase(), "1" | "t" | "true"));
+    let default_in = |dir: &Path| match env_files.is_empty() && !is_disabled {
+        true => Vec::from_iter(first_in(dir, &[".env"])),
+        false => Vec::new(),
+    };
+    reader.add_variables(
+        &[&env_files[..], &default_in(&start)].concat(),
+        &mut variables,
+    )?;
+    if files.is_empty() {
+        let separator = variables
+            .get("COMPOSE_PATH_SEPARATOR")
+            .filter(|s| !s.is_empty());
+        files = listed(
+            host,
+            variables.get("COMPOSE_FILE"),
+            separator.map_or(":", |s| s),
+        );
+    }
+    if files.is_empty() {
+        let found = start
+            .ancestors()
+            .find_map(|dir| first_in(dir, &COMPOSE_FILES));
+        files.push(found.ok_or_else(|| {
+            ComposeError::invalid("", "there is no compose file in this directory or above it")
+                .with_hint("create compose.yaml, or name a file with -f")
+        })?);
+        files.extend(override_of(&files[0]));
+    }
+    let dir = clean(&dir_of(&files));
+    if dir != clean(&start) {
+        reader.add_variables(&default_in(&dir), &mut variables)?;
+    }
+    Ok(Found {
+        files,
+        dir,
+        variables,
+    })
+}
+
+/// The override file that Compose reads together with a file that has a default name.
+pub(super) fn override_of(file: &Path) -> Option<PathBuf> {
+    let is_default = COMPOSE_FILES.iter().any(|name| file.ends_with(name));
+    first_in(file.parent().filter(|_| is_default)?, &OVERRIDE_FILES)
+}
+
+fn first_in(dir: &Path, names: &[&str]) -> Option<PathBuf> {
+    let mut paths = names.iter().map(|name| dir.join(name));
+    paths.find(|path| path.exists() && !path.is_dir())
+}
+
+fn absolute(host: &Host, paths: &[PathBuf]) -> Vec<PathBuf> {
+    let whole = |path: &PathBuf| match path == Path::new(STDIN) {
+        true => path.clone(),
+        false => host.dir.join(path).components().collect(),
+    };
+    paths.iter().map(whole).collect()
+}
+
+fn listed(host: &Host, list: Option<&String>, separator: &str) -> Vec<PathBuf> {
+    let paths = list.into_iter().flat_map(|list| list.split(separator));
+    let paths: Vec<_> = paths
+        .filter(|path| !path.is_empty())
+        .map(PathBuf::from)
+        .collect();
+    absolute(host, &paths)
+}
+
+/// The name from the flag, the environment, the key `name` or the directory, in this order.
+pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Found) -> Result<String> {
+    if let Some(name) = &options.name {
+        return Ok(name.clone());
+    }
+    if let Some(name) = found
+        .variables
+        .get(PROJECT_NAME)
+        .filter(|name| !name.is_empty())
+    {
+        return match normalized(name) == *name {
+            true => Ok(name.clone()),
+            false => Err(unusable(name)),
+        };
+    }
+    let mut written = String::new();
+    for file in &found.files {
+        for document in reader.parse(file)? {
+            let name = document.value["name"].as_str();
+            written = name.map_or(written, str::to_owned);
+        }
+    }
+    let lookup = |name: &str| found.variables.get(name).cloned();
+    let written = reader.interpolator.text(&written, "name", &lookup)?;
+    let dir = found.dir.file_name().unwrap_or_default().to_string_lossy();
+    let mut names = [normalized(&written), normalized(&dir)].into_iter();
+    names
+        .find(|name| !name.is_empty())
+        .ok_or_else(|| unusable(&dir))
+}
+
+fn normalized(name: &str) -> String {
+    let mut name = name.to_lowercase();
+    name.retain(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+    name.trim_start_matches(['-', '_']).to_owned()
+}
+
+fn unusable(name: &str) -> ComposeError {
+    ComposeError::invalid("", format!("\"{name}\" is not a valid project name"))
+        .with_hint("choose one with -p, using lowercase letters, digits, hyphens and underscores")
+}

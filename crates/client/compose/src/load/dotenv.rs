@@ -1,0 +1,125 @@
+//! `.env` and `env_file` in the syntax of Docker Compose.
+
+use super::interpolate::{Interpolator, Lookup};
+use crate::error::{ComposeError, Result};
+use crate::host::Variables;
+
+/// Adds the variables in the text of `file` to `into`. Values may refer to `outer` variables and,
+/// with lower priority, to those that were read before.
+pub(super) fn parse(
+    (file, text): (&str, &str),
+    interpolator: &Interpolator,
+    outer: Lookup<'_>,
+    into: &mut Variables,
+) -> Result<()> {
+    let mut rest = text.trim_start();
+    while !rest.is_empty() {
+        let read = text.len() - rest.len();
+        let location = |_: &str| format!("{file}:{}", text[..read].matches('\n').count() + 1);
+        let after = match rest.starts_with('#') {
+            true => Ok(split_line(rest).1),
+            false => assignment(rest, interpolator, outer, into),
+        };
+        rest = after.map_err(|e| e.located(location))?.trim_start();
+    }
+    Ok(())
+}
+
+fn split_line(text: &str) -> (&str, &str) {
+    text.split_once('\n').unwrap_or((text, ""))
+}
+
+fn is_blank(c: char) -> bool {
+    " \t\r\u{b}\u{c}\u{85}\u{a0}".contains(c)
+}
+
+/// Reads one variable and returns the text after it.
+fn assignment<'a>(
+    text: &'a str,
+    interpolator: &Interpolator,
+    outer: Lookup<'_>,
+    into: &mut Variables,
+) -> Result<&'a str> {
+    let exported = text.strip_prefix("export");
+    let exported = exported.filter(|rest| rest.starts_with([' ', '\t']));
+    let text = exported.map_or(text, |rest| rest.trim_start_matches(is_blank));
+    let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
+    let name = name.trim_end();
+    if let Some(c) = name
+        .chars()
+        .find(|c| !c.is_alphanumeric() && !"_.-[]".contains(*c))
+    {
+        let error = ComposeError::invalid("", format!("a variable name cannot contain {c:?}"));
+        return Err(error.with_hint("write one NAME=VALUE on each line"));
+    }
+    let Some(rest) = rest.strip_prefix(['=', ':']) else {
+        into.extend(outer(name).map(|value| (name.to_owned(), value)));
+        return Ok(rest);
+    };
+    let lookup = |name: &str| outer(name).or_else(|| into.get(name).cloned());
+    let rest = rest.trim_start_matches(is_blank);
+    let (value, rest) = match rest.chars().next() {
+        Some('\'') => quoted(name, &rest[1..], '\'')?,
+        Some('"') => {
+            let (value, rest) = quoted(name, &rest[1..], '"')?;
+            (interpolator.text(&unescaped(&value), name, &lookup)?, rest)
+        }
+        _ => {
+            let (line, rest) = split_line(rest);
+            let value = line.split(" #").next().unwrap_or(line).trim_end();
+            (interpolator.text(value, name, &lookup)?, rest)
+        }
+    };
+    if !name.is_empty() {
+        into.insert(name.to_owned(), value);
+    }
+    Ok(rest)
+}
+
+/// The text up to the closing quote, and the text after it. Only the quote itself is unescaped.
+fn quoted<'a>(name: &str, text: &'a str, quote: char) -> Result<(String, &'a str)> {
+    let mut value = String::new();
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        match c {
+            // A file with Windows line ends gives the same value as any other.
+            '\r' if chars.as_str().starts_with('\n') => {}
+            '\\' if chars.as_str().starts_with("\r\n") => value.push(c),
+            '\\' => match chars.next() {
+                Some(next) if next == quote => value.push(next),
+                next => value.extend([Some(c), next].into_iter().flatten()),
+            },
+            _ if c == quote => return Ok((value, chars.as_str())),
+            _ => value.push(c),
+        }
+    }
+    Err(ComposeError::invalid(name, "the quote is not closed"))
+}
+
+/// Resolves the escape sequences of a value in double quotes. Unknown ones stay as they are.
+fn unescaped(text: &str) -> String {
+    let mut out = String::new();
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once('\\') {
+        out.push_str(before);
+        let octal = after.strip_prefix('0').and_then(|digits| digits.get(..3));
+        let octal = octal.and_then(|digits| u8::from_str_radix(digits, 8).ok());
+        let (meant, length) = match (after.chars().next(), octal) {
+            (_, Some(code)) => (char::from(code), 4),
+            (Some('a'), _) => ('\u{7}', 1),
+            (Some('b'), _) => ('\u{8}', 1),
+            (Some('f'), _) => ('\u{c}', 1),
+            (Some('n'), _) => ('\n', 1),
+            (Some('r'), _) => ('\r', 1),
+            (Some('t'), _) => ('\t', 1),
+            (Some('v'), _) => ('\u{b}', 1),
+            (Some('\\'), _) => ('\\', 1),
+            // Doubles the dollar sign that follows, which interpolation then takes literally.
+            (Some('$'), _) => ('$', 0),
+            _ => ('\\', 0),
+        };
+        out.push(meant);
+        rest = &after[length..];
+    }
+    out + rest
+}

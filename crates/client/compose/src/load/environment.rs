@@ -1,0 +1,98 @@
+//! The environment and the labels of a service, with the files that it names for them.
+
+use std::path::PathBuf;
+
+use serde_json::{Map, Value};
+
+use super::reader::Reader;
+use super::{Dialect, Project, dotenv};
+use crate::error::Result;
+use crate::field::Field;
+use crate::host::{Host, Variables};
+
+/// An entry of `env_file` or `label_file`.
+pub(crate) struct EnvFile<'a> {
+    pub field: Field<'a>,
+    pub path: PathBuf,
+    is_raw: bool,
+}
+
+impl<'a> EnvFile<'a> {
+    /// The entries of a list, without optional files that do not exist.
+    pub(crate) fn list(project: &Project, items: Vec<Field<'a>>) -> Result<Vec<Self>> {
+        let mut files = Vec::new();
+        for field in items {
+            let (path, is_required, format) = match field.value.is_object() {
+                true => (
+                    field.text_of("path")?,
+                    field.truth_of("required", true)?,
+                    field.text_of("format")?,
+                ),
+                false => (field.text()?, true, String::new()),
+            };
+            if path.is_empty() {
+                return field.fail("a path is required");
+            }
+            let (path, is_raw) = (project.path(&field, &path)?, format == "raw");
+            if is_required || path.exists() {
+                files.push(Self {
+                    field,
+                    path,
+                    is_raw,
+                });
+            }
+        }
+        Ok(files)
+    }
+
+    fn text(&self, host: &Host) -> Result<String> {
+        let shown = host.shown(&self.path);
+        let unreadable = |why| self.field.fail(format!("cannot read {shown}: {why}"));
+        host.text(&self.path).or_else(unreadable)
+    }
+
+    /// Its `NAME=VALUE` lines as `docker run --env-file` reads them: quotes are part of the value.
+    pub(crate) fn raw(&self, host: &Host, variables: &Variables) -> Result<Vec<String>> {
+        let lines = docker_cli::parse::env::file(&self.text(host)?, |n| variables.get(n).cloned());
+        lines.or_else(|why| {
+            self.field
+                .fail(format!("{}: {why}", host.shown(&self.path)))
+        })
+    }
+}
+
+/// Moves what `env_file` and `label_file` name into `environment` and `labels` of a service in
+/// canonical form.
+pub(super) fn resolve(reader: &Reader<'_>, project: &Project, name: &str) -> Result<Value> {
+    let mut service = project.model["services"][name].clone();
+    for (key, files_key) in [("environment", "env_file"), ("labels", "label_file")] {
+        let mut own = service[key].as_object().cloned().unwrap_or_default();
+        for (name, value) in own.iter_mut().filter(|(_, value)| value.is_null()) {
+            *value = project.variables.get(name).cloned().into();
+        }
+        let outer = |name: &str| {
+            let own = || own.get(name)?.as_str().map(str::to_owned);
+            project.variables.get(name).cloned().or_else(own)
+        };
+        let items = Field::at(format!("services.{name}"), &service).items_of(files_key)?;
+        let mut read = Variables::new();
+        for file in EnvFile::list(project, items)? {
+            if file.is_raw || project.dialect == Dialect::Stack {
+                let lines = file.raw(reader.host, &project.variables)?;
+                let pairs = lines.iter().filter_map(|line| line.split_once('='));
+                read.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            } else {
+                let (shown, text) = (reader.host.shown(&file.path), file.text(reader.host)?);
+                dotenv::parse((&shown, &text), &reader.interpolator, &outer, &mut read)?;
+            }
+        }
+        let mut all: Map<String, Value> = read.into_iter().map(|(k, v)| (k, v.into())).collect();
+        all.extend(own);
+        all.sort_keys();
+        if let Some(fields) = service.as_object_mut() {
+            fields.shift_remove(files_key);
+            fields.extend((!all.is_empty()).then(|| (key.to_owned(), all.into())));
+        }
+    }
+    Ok(service)
+}

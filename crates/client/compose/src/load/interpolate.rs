@@ -1,0 +1,168 @@
+//! `${NAME}` in the values of compose files and env files.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::Dialect;
+use crate::error::{ComposeError, Result};
+use crate::field::join;
+
+/// More levels of `${A:-${B}}` than any file has; stops what would use up the stack.
+const DEPTH_MAX: usize = 64;
+
+/// How much text variables may insert in one project. `A=$A$A` doubles with each line.
+const INSERTED_BYTES_MAX: usize = 64 << 20;
+
+const DOLLAR_HINT: &str = "write $$ for a literal dollar sign";
+
+/// Gives the value of a variable.
+pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Replaces variables by their values, and remembers which were missing.
+pub(super) struct Interpolator {
+    dialect: Dialect,
+    /// Variables that are not set and have no default.
+    pub unset: RefCell<BTreeSet<String>>,
+    inserted: Cell<usize>,
+}
+
+impl Interpolator {
+    pub(super) fn new(dialect: Dialect) -> Self {
+        Self {
+            dialect,
+            unset: RefCell::default(),
+            inserted: Cell::new(0),
+        }
+    }
+
+    /// Interpolates all values of a tree, but not its keys.
+    pub(super) fn tree(&self, value: &mut Value, path: &str, lookup: Lookup<'_>) -> Result<()> {
+        match value {
+            Value::String(text) if text.contains('$') => *text = self.text(text, path, lookup)?,
+            Value::Array(items) => {
+                for (at, item) in items.iter_mut().enumerate() {
+                    self.tree(item, &format!("{path}[{at}]"), lookup)?;
+                }
+            }
+            Value::Object(fields) => {
+                for (key, field) in fields.iter_mut() {
+                    self.tree(field, &join(path, key), lookup)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Interpolates one text. A variable that is not set is empty, unless the text says otherwise:
+    /// `${NAME:-default}`, `${NAME:?message}`, `${NAME:+replacement}`. Without the colon, an empty
+    /// value counts as set.
+    pub(super) fn text(&self, text: &str, path: &str, lookup: Lookup<'_>) -> Result<String> {
+        let invalid = |why: &str| ComposeError::invalid(path, why).with_hint(DOLLAR_HINT);
+        let mut out = String::new();
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once('$') {
+            out.push_str(before);
+            let (value, after) = match (after.chars().next(), split_name(after)) {
+                (Some('$'), _) => ("$".to_owned(), &after[1..]),
+                (Some('{'), _) => {
+                    let inner = &after[1..];
+                    let end = closing(inner, self.dialect).map_err(invalid)?;
+                    (self.braced(&inner[..end], path, lookup)?, &inner[end + 1..])
+                }
+                // Mostly a password hash, whose other parts would be taken for names.
+                (Some('0'..='9'), _) if self.dialect == Dialect::Stack => {
+                    return Err(invalid("the value has a $ without a variable name"));
+                }
+                (_, ("", _)) => ("$".to_owned(), after),
+                (_, (name, after)) => (self.or_empty(name, lookup), after),
+            };
+            self.inserted.set(self.inserted.get() + value.len());
+            if self.inserted.get() > INSERTED_BYTES_MAX {
+                let why = format!("variables expand to over {} MiB", INSERTED_BYTES_MAX >> 20);
+                return Err(ComposeError::invalid(path, why));
+            }
+            out.push_str(&value);
+            rest = after;
+        }
+        out.push_str(rest);
+        Ok(out)
+    }
+
+    fn or_empty(&self, name: &str, lookup: Lookup<'_>) -> String {
+        lookup(name).unwrap_or_else(|| {
+            self.unset.borrow_mut().insert(name.to_owned());
+            String::new()
+        })
+    }
+
+    fn braced(&self, text: &str, path: &str, lookup: Lookup<'_>) -> Result<String> {
+        let (name, rest) = split_name(text);
+        let is_strict = rest.starts_with(':');
+        let rest = rest.strip_prefix(':').unwrap_or(rest);
+        let value = lookup(name).filter(|value| !is_strict || !value.is_empty());
+        let operand = || match &rest[1..] {
+            text if self.dialect == Dialect::Stack && is_literal(text, lookup) => Ok(text.into()),
+            text => self.text(text, path, lookup),
+        };
+        let invalid = || {
+            let why = format!("${{{text}}} is not a valid variable");
+            Err(ComposeError::invalid(path, why).with_hint(DOLLAR_HINT))
+        };
+        match (rest.chars().next(), value) {
+            _ if name.is_empty() => invalid(),
+            (None, _) if !is_strict => Ok(self.or_empty(name, lookup)),
+            (Some('-' | '?'), Some(value)) => Ok(value),
+            (Some('-'), None) | (Some('+'), Some(_)) => operand(),
+            (Some('+'), None) => Ok(String::new()),
+            (Some('?'), None) => {
+                let says = Some(operand()?).filter(|says| !says.is_empty());
+                let says = says.as_deref().unwrap_or("it is not set");
+                let why = format!("variable {name}: {says}");
+                Err(ComposeError::invalid(path, why))
+            }
+            _ => invalid(),
+        }
+    }
+}
+
+/// The variable name that a text begins with, if any, and the rest.
+fn split_name(text: &str) -> (&str, &str) {
+    let end = match text.starts_with(|c: char| c.is_ascii_digit()) {
+        true => Some(0),
+        false => text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_'),
+    };
+    text.split_at(end.unwrap_or(text.len()))
+}
+
+/// Whether a default in a stack file is taken as it is written. `docker stack` never expands one,
+/// and release 0.2.0 always did. A default that 0.2.0 could expand completely keeps that meaning.
+fn is_literal(default: &str, lookup: Lookup<'_>) -> bool {
+    let is_no_variable = |after: &str| match split_name(after) {
+        ("", rest) => rest.starts_with(|c: char| c.is_ascii_digit()),
+        (name, _) => lookup(name).is_none(),
+    };
+    let mut dollars = default.split("$$").flat_map(|part| part.split('$').skip(1));
+    !default.contains("${") && dollars.any(is_no_variable)
+}
+
+/// The position of the brace that closes an open one; defaults may have braces of their own.
+fn closing(text: &str, dialect: Dialect) -> std::result::Result<usize, &'static str> {
+    let mut depth = 0_usize;
+    for (at, c) in text.char_indices() {
+        match c {
+            '{' if depth == DEPTH_MAX => return Err("the value has too many levels of braces"),
+            '{' => depth += 1,
+            '}' if depth == 0 => return Ok(at),
+            '}' => depth -= 1,
+            _ => {}
+        }
+    }
+    let unbalanced = match dialect {
+        Dialect::Compose => text.rfind('}'),
+        Dialect::Stack => text.find('}'),
+    };
+    unbalanced.ok_or("the value has ${ without a closing brace")
+}

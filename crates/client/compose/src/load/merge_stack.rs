@@ -1,0 +1,125 @@
+//! Merges files by the rules of `docker stack`.
+
+use serde_json::{Map, Value};
+
+use super::short::volume_parts;
+
+/// Lists that are one value: a later file replaces them.
+const WHOLE: [&str; 3] = ["command", "entrypoint", "test"];
+
+/// Mappings that may also be written as lists.
+const PAIRS: [&str; 8] = [
+    "depends_on",
+    "driver_opts",
+    "environment",
+    "extra_hosts",
+    "labels",
+    "networks",
+    "options",
+    "sysctls",
+];
+
+/// Lists of which one item may stand alone.
+const LISTS: [&str; 4] = ["dns", "dns_search", "env_file", "tmpfs"];
+
+/// Lists with one item for each place, port or name.
+const PLACES: [&str; 4] = ["configs", "ports", "secrets", "volumes"];
+
+fn is_pairs(key: &str) -> bool {
+    PAIRS.contains(&key)
+}
+
+/// Puts `over` on top of what `key` has: mappings grow together, lists too unless they are one
+/// value.
+pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
+    if over.is_null() {
+        return;
+    }
+    match (shaped(key, under.take()), shaped(key, over)) {
+        (Value::Object(mut fields), Value::Object(over)) => {
+            if key == "logging" && differs(&fields, &over, "driver") {
+                // Options of one driver mean nothing to another.
+                fields.clear();
+            }
+            for (name, value) in over {
+                let below = fields.entry(name.clone()).or_insert(Value::Null);
+                // Names in there are people's own.
+                let name = if is_pairs(key) { "" } else { &name };
+                merge(below, value, name);
+            }
+            *under = Value::Object(fields);
+        }
+        (Value::Array(mut items), Value::Array(over)) if !WHOLE.contains(&key) => {
+            for item in over {
+                let place = place(key, &item);
+                items.retain(|old| {
+                    *old != item && (place.is_none() || self::place(key, old) != place)
+                });
+                items.push(item);
+            }
+            *under = Value::Array(items);
+        }
+        (_, over) => *under = over,
+    }
+}
+
+fn differs(under: &Map<String, Value>, over: &Map<String, Value>, key: &str) -> bool {
+    over.get(key).is_some_and(|new| under.get(key) != Some(new))
+}
+
+/// The same in the form that all forms of it can be merged in.
+fn shaped(key: &str, value: Value) -> Value {
+    match value {
+        Value::Array(items) if is_pairs(key) => {
+            let pairs = items.iter().map(|item| pair(key, item.as_str()?));
+            pairs
+                .collect::<Option<_>>()
+                .map_or(Value::Array(items), Value::Object)
+        }
+        Value::String(_) if LISTS.contains(&key) => Value::Array(vec![value]),
+        value => value,
+    }
+}
+
+fn pair(key: &str, item: &str) -> Option<(String, Value)> {
+    let pair = match key {
+        "depends_on" | "networks" => None,
+        "extra_hosts" => item.split_once(['=', ':']),
+        _ => item.split_once('='),
+    };
+    Some(match pair {
+        Some((name, value)) => (name.to_owned(), value.into()),
+        None => (item.to_owned(), Value::Null),
+    })
+}
+
+/// What there can be only one of: the place of a volume, a published port, the name of a secret.
+fn place(key: &str, item: &Value) -> Option<String> {
+    let field = match key {
+        _ if !PLACES.contains(&key) => return None,
+        "volumes" => "target",
+        "ports" => return published(item),
+        _ => "source",
+    };
+    match item {
+        Value::String(text) if key == "volumes" => {
+            volume_parts(text).map(|(_, target, _)| target.into())
+        }
+        Value::String(name) => Some(name.clone()),
+        item => item.get(field)?.as_str().map(str::to_owned),
+    }
+}
+
+/// A published port with its protocol; `None` for one that the cluster chooses.
+fn published(item: &Value) -> Option<String> {
+    let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
+    if item.is_object() {
+        let protocol = item.get("protocol").map_or("tcp".to_owned(), text);
+        return Some(format!("{}/{protocol}", text(item.get("published")?)));
+    }
+    let item = text(item);
+    let (ports, protocol) = item.split_once('/').unwrap_or((&item, "tcp"));
+    let (published, _target) = ports.rsplit_once(':')?;
+    let published = published.rsplit(':').next().unwrap_or_default();
+    Some(format!("{published}/{protocol}"))
+}

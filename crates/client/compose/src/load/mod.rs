@@ -1,0 +1,217 @@
+//! From files to one model.
+
+mod canonical;
+mod compare;
+mod discover;
+mod dotenv;
+pub(crate) mod environment;
+mod interpolate;
+mod merge;
+mod merge_stack;
+mod number;
+mod origins;
+mod paths;
+mod reader;
+mod render;
+mod select;
+pub(crate) mod short;
+mod words;
+mod yaml;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use self::origins::Origins;
+use self::reader::{Reader, Scope};
+use self::select::Selection;
+use crate::error::{ComposeError, Result};
+use crate::field::Field;
+use crate::host::{Host, Variables};
+
+/// How files are read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// By the Compose Specification, as `docker compose` reads them.
+    #[default]
+    Compose,
+    /// As `docker stack` and release 0.2.0 read them.
+    Stack,
+}
+
+/// What the command line says about a project.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// How files are read.
+    pub dialect: Dialect,
+    /// The compose files; `-` is standard input. Without any, they are looked for.
+    pub files: Vec<PathBuf>,
+    /// The name of the project.
+    pub name: Option<String>,
+    /// Where relative paths begin, if not at the first file.
+    pub project_directory: Option<PathBuf>,
+    /// Files that are read instead of `.env`.
+    pub env_files: Vec<PathBuf>,
+    /// The enabled profiles.
+    pub profiles: Vec<String>,
+    /// The services that the command applies to; all enabled ones if there is none.
+    pub services: Vec<String>,
+    /// Whether the dependencies of those services are left out.
+    pub no_deps: bool,
+}
+
+/// All files of a project as one model.
+#[derive(Debug, Clone)]
+pub struct Project {
+    /// The name of the project, which is the name of its stack.
+    pub name: String,
+    /// Variables that were taken as empty because they are not set.
+    pub unset: Vec<String>,
+    /// What the files say that probably does not mean what their author thinks.
+    pub warnings: Vec<String>,
+    pub(crate) dialect: Dialect,
+    pub(crate) dir: PathBuf,
+    pub(crate) model: Value,
+    pub(crate) variables: Variables,
+    pub(crate) origins: Origins,
+    pub(crate) selection: Selection,
+    files: Vec<PathBuf>,
+}
+
+impl Project {
+    /// Finds and reads the files.
+    ///
+    /// # Errors
+    /// If a file is missing or invalid, or a variable that it requires is not set.
+    pub fn load(host: &Host, options: &Options) -> Result<Self> {
+        let mut reader = Reader::new(host, options.dialect);
+        let mut found = discover::find(&reader, options)?;
+        let name = discover::name(&reader, options, &found)?;
+        if options.dialect == Dialect::Compose {
+            found
+                .variables
+                .insert(discover::PROJECT_NAME.to_owned(), name.clone());
+        }
+        let scope = Scope {
+            dir: &found.dir,
+            variables: &found.variables,
+            parents: &[],
+        };
+        let is_unread = options.dialect == Dialect::Stack && found.dir.join(".env").is_file();
+        let model = reader
+            .model(&found.files, &scope)
+            .map_err(|error| match &error {
+                ComposeError::Invalid(problem)
+                    if is_unread && problem.why.starts_with("variable ") =>
+                {
+                    error.with_hint("`stack deploy` does not read .env, but `compose up` does")
+                }
+                _ => error,
+            })?;
+        let mut project = Self {
+            name,
+            unset: Vec::new(),
+            warnings: Vec::new(),
+            dialect: options.dialect,
+            dir: found.dir,
+            model,
+            variables: found.variables,
+            origins: std::mem::take(&mut reader.origins),
+            selection: Selection::default(),
+            files: found.files,
+        };
+        let finished = project.finish(&mut reader, options);
+        finished.map_err(|error| project.located(error))?;
+        project.unset = reader.interpolator.unset.take().into_iter().collect();
+        project.warnings = reader.warnings;
+        Ok(project)
+    }
+
+    fn finish(&mut self, reader: &mut Reader<'_>, options: &Options) -> Result<()> {
+        self.selection = select::select(&self.part("services"), options, &self.variables)?;
+        match self.dialect {
+            Dialect::Compose => self.complete(reader),
+            Dialect::Stack => Ok(()),
+        }
+    }
+
+    /// Completes the selected services, which are in canonical form.
+    fn complete(&mut self, reader: &mut Reader<'_>) -> Result<()> {
+        for name in &self.selection.selected {
+            let mut service = environment::resolve(reader, self, name)?;
+            canonical::complete((name, &mut service), self.dialect, &mut reader.warnings)?;
+            self.model["services"][name] = service;
+        }
+        Ok(())
+    }
+
+    /// The services that the command applies to, by their names in the files.
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        self.selection.selected.iter().map(String::as_str)
+    }
+
+    /// All profiles that services belong to.
+    pub fn profiles(&self) -> BTreeSet<String> {
+        let services = self.part("services").map().unwrap_or_default();
+        let profiles = services.iter().flat_map(|(_, s)| select::profiles_of(s));
+        profiles.flatten().collect()
+    }
+
+    /// Sets the number of replicas of a service.
+    ///
+    /// # Errors
+    /// If it is not among the selected services.
+    pub fn scale(&mut self, service: &str, replicas: u64) -> Result<()> {
+        if !self.selection.selected.contains(service) {
+            return Err(ComposeError::invalid(
+                "",
+                format!("no such service: {service}"),
+            ));
+        }
+        let service = &mut self.model["services"][service];
+        merge::discard(service, &["deploy".to_owned(), "replicas".to_owned()]);
+        service["scale"] = replicas.into();
+        Ok(())
+    }
+
+    /// A top-level mapping.
+    pub(crate) fn part(&self, key: &str) -> Field<'_> {
+        Field::at(key, &self.model[key])
+    }
+
+    pub(crate) fn located(&self, error: ComposeError) -> ComposeError {
+        error.located(|path| match path {
+            "" => String::new(),
+            path => self.origins.find(path),
+        })
+    }
+
+    /// An absolute path, from one that may be relative or begin with `~`.
+    pub(crate) fn path(&self, field: &Field<'_>, text: &str) -> Result<PathBuf> {
+        let home = self.variables.get("HOME").filter(|home| !home.is_empty());
+        match (Path::new(text).strip_prefix("~"), home) {
+            (Ok(rest), Some(home)) => Ok(Path::new(home).join(rest)),
+            _ if text.starts_with('~') => {
+                field.fail("that home directory is not known, write the whole path")
+            }
+            _ => Ok(self.dir.join(text)),
+        }
+    }
+
+    /// The full name of a resource: one that is created for the project begins with its name.
+    pub(crate) fn full_name(&self, name: &str, declared: &Field<'_>) -> Result<String> {
+        if let Some(name) = declared.get("name")?.filter(|name| !name.is_empty()) {
+            return name.text();
+        }
+        match declared.get("external")? {
+            // `external: {name: …}` is how old files say it.
+            Some(old) if old.value.is_object() => match old.get("name")? {
+                Some(name) => name.text(),
+                None => Ok(name.to_owned()),
+            },
+            Some(external) if external.truth()? => Ok(name.to_owned()),
+            _ => Ok(format!("{}_{name}", self.name)),
+        }
+    }
+}

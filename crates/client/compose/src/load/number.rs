@@ -1,0 +1,49 @@
+//! Unquoted numbers, with the value that Docker Compose gives them: `0x1F` is 31, `3.10` is 3.1.
+
+use serde_json::Value;
+
+/// The number that a text stands for. A fraction is returned as the text that a container gets.
+pub(super) fn parse(text: &str) -> Option<Value> {
+    if !text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) {
+        return None;
+    }
+    // After a leading dot, Compose accepts an underscore only between two digits.
+    let separates_digits = |(at, _): (usize, &str)| {
+        let is_digit = |c: char| c.is_ascii_digit();
+        text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit)
+    };
+    if text.starts_with('.') && !text.match_indices('_').all(separates_digits) {
+        return None;
+    }
+    let text = text.replace('_', "");
+    integer(&text).or_else(|| fraction(&text).map(Value::from))
+}
+
+fn integer(text: &str) -> Option<Value> {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let (radix, digits) = match unsigned.as_bytes() {
+        _ if text == "-0" => return None,
+        [b'0', b'x' | b'X', ..] => (16, &unsigned[2..]),
+        [b'0', b'o' | b'O', ..] => (8, &unsigned[2..]),
+        [b'0', b'b' | b'B', ..] => (2, &unsigned[2..]),
+        [b'0', _, ..] => (8, &unsigned[1..]),
+        _ => (10, unsigned),
+    };
+    let value = u64::from_str_radix(digits, radix).ok();
+    let value = value.filter(|_| !digits.starts_with('+'))?;
+    match text.starts_with('-') {
+        true => 0_i64.checked_sub_unsigned(value).map(Value::from),
+        false => Some(value.into()),
+    }
+}
+
+/// Formats like Go's `%v`: the shortest digits, with an exponent for large and small values.
+fn fraction(text: &str) -> Option<String> {
+    let value = text.parse::<f64>().ok().filter(|value| value.is_finite())?;
+    let scientific = format!("{value:e}");
+    let (digits, exponent) = scientific.split_once('e')?;
+    Some(match exponent.parse::<i32>().ok()? {
+        -4..=5 => value.to_string(),
+        exponent => format!("{digits}e{exponent:+03}"),
+    })
+}

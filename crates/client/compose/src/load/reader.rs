@@ -1,0 +1,336 @@
+//! Combines files into one model: interpolation, `include`, `extends` and merging, in this order.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use serde_json::Value;
+
+use super::canonical::{self, RESOURCES};
+use super::interpolate::Interpolator;
+use super::origins::Origins;
+use super::yaml::{self, Document};
+use super::{Dialect, dotenv, merge, merge_stack, paths};
+use crate::error::{ComposeError, Result};
+use crate::field::Field;
+use crate::host::{Host, Variables, clean};
+
+/// The longest chain of `include` or of `extends`.
+const CHAIN_MAX: usize = 32;
+
+/// The most compose files that one project reads. A file counts each time it is included.
+const FILES_MAX: usize = 512;
+
+/// The most values that `extends` may copy in one project.
+const COPIED_MAX: usize = 1_000_000;
+
+/// What the files of one project, or of one `include`, have in common.
+pub(super) struct Scope<'a> {
+    /// Where relative paths begin.
+    pub dir: &'a Path,
+    pub variables: &'a Variables,
+    /// The files that led here by `include`.
+    pub parents: &'a [PathBuf],
+}
+
+/// A file whose services are extended.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    path: &'a Path,
+    /// Where its relative paths begin.
+    dir: &'a Path,
+    document: &'a Document,
+}
+
+/// The state of one load.
+pub(super) struct Reader<'a> {
+    pub host: &'a Host,
+    pub dialect: Dialect,
+    pub interpolator: Interpolator,
+    pub origins: Origins,
+    pub warnings: Vec<String>,
+    files_read: usize,
+    copied: usize,
+}
+
+/// Files that `extends` has read, within one scope.
+type Bases = BTreeMap<PathBuf, Rc<Document>>;
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(host: &'a Host, dialect: Dialect) -> Self {
+        Self {
+            host,
+            dialect,
+            interpolator: Interpolator::new(dialect),
+            origins: Origins::default(),
+            warnings: Vec::new(),
+            files_read: 0,
+            copied: 0,
+        }
+    }
+
+    /// Reads files in their order; later ones add to earlier ones and override them.
+    pub(super) fn model(&mut self, files: &[PathBuf], scope: &Scope<'_>) -> Result<Value> {
+        let (mut model, mut bases) = (Value::Null, Bases::new());
+        for path in files {
+            for mut document in self.documents(path, scope.variables)? {
+                let own = Origins::of(&self.host.shown(path), &document.lines);
+                let resolved = self.resolve(path, &mut document, scope, &mut bases);
+                resolved.map_err(|error| error.located(|key| own.find(key)))?;
+                self.origins.extend(own);
+                for path in &document.replaced {
+                    merge::discard(&mut model, path);
+                }
+                self.merge(&mut model, document.value, &[]);
+            }
+        }
+        Ok(model)
+    }
+
+    /// The documents of a file as they are written.
+    pub(super) fn parse(&self, path: &Path) -> Result<Vec<Document>> {
+        let shown = self.host.shown(path);
+        let unreadable = |why| ComposeError::Unreadable(format!("cannot read {shown}: {why}"));
+        let text = self.host.text(path).map_err(unreadable)?;
+        yaml::documents(&shown, &text, self.dialect)
+    }
+
+    fn documents(&mut self, path: &Path, variables: &Variables) -> Result<Vec<Document>> {
+        self.files_read += 1;
+        if self.files_read > FILES_MAX {
+            let why = format!("the project reads more than {FILES_MAX} compose files");
+            return Err(ComposeError::invalid("", why));
+        }
+        let mut documents = self.parse(path)?;
+        for Document { value, lines, .. } in &mut documents {
+            let prepared = self.prepare(value, variables);
+            let find = |key: &str| Origins::of(&self.host.shown(path), lines).find(key);
+            prepared.map_err(|error| error.located(find))?;
+        }
+        Ok(documents)
+    }
+
+    fn prepare(&mut self, value: &mut Value, variables: &Variables) -> Result<()> {
+        let whole = Field::at("", value);
+        for part in RESOURCES.into_iter().chain(["services"]) {
+            whole.get(part)?.map(|part| part.get("")).transpose()?;
+        }
+        let lookup = |name: &str| variables.get(name).cloned();
+        self.interpolator.tree(value, "", &lookup)?;
+        match self.dialect {
+            Dialect::Compose => canonical::document(value, &mut self.warnings),
+            Dialect::Stack => Ok(()),
+        }
+    }
+
+    fn merge(&self, under: &mut Value, over: Value, path: &[&str]) {
+        match self.dialect {
+            Dialect::Compose => merge::merge(under, over, path),
+            Dialect::Stack => merge_stack::merge(under, over, ""),
+        }
+    }
+
+    /// Replaces `include` and `extends` by what they refer to.
+    fn resolve(
+        &mut self,
+        path: &Path,
+        document: &mut Document,
+        scope: &Scope<'_>,
+        bases: &mut Bases,
+    ) -> Result<()> {
+        let fields = document.value.as_object_mut();
+        if let Some(include) = fields.and_then(|fields| fields.shift_remove("include")) {
+            let mut model = Value::Null;
+            for entry in Field::at("include", &include).items() {
+                let included = self.include(path, &entry, scope)?;
+                self.merge(&mut model, included, &[]);
+            }
+            for path in &document.replaced {
+                merge::discard(&mut model, path);
+            }
+            self.merge(&mut model, document.value.take(), &[]);
+            document.value = model;
+        }
+        let dir = scope.dir;
+        let source = Source {
+            path,
+            dir,
+            document,
+        };
+        let mut extended = Vec::new();
+        for (name, service) in document.value["services"].as_object().into_iter().flatten() {
+            if service.get("extends").is_some() {
+                let service = self.extended(source, name, scope.variables, bases, &[])?;
+                extended.push((name.clone(), service));
+            }
+        }
+        for (name, service) in extended {
+            document.value["services"][name] = service;
+        }
+        Ok(())
+    }
+
+    /// The services and resources of one entry of `include`, with paths that fit `scope`.
+    fn include(&mut self, from: &Path, entry: &Field<'_>, scope: &Scope<'_>) -> Result<Value> {
+        let (mut files, mut env_files, mut dir) = (Vec::new(), Vec::new(), None);
+        let fields = match entry.value.is_object() {
+            true => entry.map()?,
+            false => vec![("path", entry.clone())],
+        };
+        for (key, value) in fields {
+            let texts = value.texts()?.into_iter();
+            let mut paths = texts.map(|text| clean(&scope.dir.join(text)));
+            match key {
+                "path" => files.extend(paths),
+                "env_file" => env_files.extend(paths),
+                "project_directory" => dir = paths.next(),
+                _ => return value.fail("unknown key"),
+            }
+        }
+        let Some(first) = files.first() else {
+            return entry.fail("a path is required");
+        };
+        let parents = [scope.parents, &[from.to_owned()]].concat();
+        if let Some(again) = files.iter().find(|file| parents.contains(file)) {
+            let chain: Vec<_> = parents
+                .iter()
+                .chain([again])
+                .map(|p| self.host.shown(p))
+                .collect();
+            return entry.fail(format!("the files form a cycle: {}", chain.join(" -> ")));
+        }
+        if parents.len() > CHAIN_MAX {
+            return entry.fail(format!(
+                "files are nested more than {CHAIN_MAX} levels deep"
+            ));
+        }
+        let dir = dir.unwrap_or_else(|| first.parent().unwrap_or(first).to_owned());
+        if env_files.is_empty() && self.dialect == Dialect::Compose {
+            env_files.extend(Some(dir.join(".env")).filter(|path| path.is_file()));
+        }
+        let mut variables = scope.variables.clone();
+        self.add_variables(&env_files, &mut variables)?;
+        let inner = Scope {
+            dir: &dir,
+            variables: &variables,
+            parents: &parents,
+        };
+        let mut model = self.model(&files, &inner)?;
+        paths::map_model(&mut model, &|path| paths::rebased(path, &dir, scope.dir));
+        if let Some(fields) = model.as_object_mut() {
+            fields.retain(|key, _| key != "name" && key != "version");
+        }
+        Ok(model)
+    }
+
+    /// Adds the variables of env files to those that are set already, which take precedence.
+    pub(super) fn add_variables(&self, files: &[PathBuf], set: &mut Variables) -> Result<()> {
+        let mut read = Variables::new();
+        for path in files {
+            let shown = self.host.shown(path);
+            let unreadable = |why| ComposeError::Unreadable(format!("cannot read {shown}: {why}"));
+            let text = self.host.text(path).map_err(unreadable)?;
+            let outer = |name: &str| set.get(name).cloned();
+            dotenv::parse((&shown, &text), &self.interpolator, &outer, &mut read)?;
+        }
+        for (name, value) in read {
+            set.entry(name).or_insert(value);
+        }
+        Ok(())
+    }
+
+    /// A service merged into the one that it extends. `chain` has the services that led here.
+    fn extended(
+        &mut self,
+        source: Source<'_>,
+        name: &str,
+        variables: &Variables,
+        bases: &mut Bases,
+        chain: &[String],
+    ) -> Result<Value> {
+        let mut service = source.document.value["services"][name].clone();
+        self.copied += yaml::extent(&service).0;
+        let Some(extends) = service
+            .as_object_mut()
+            .and_then(|s| s.shift_remove("extends"))
+        else {
+            return Ok(service);
+        };
+        let field = Field::at(format!("services.{name}.extends"), &extends);
+        let file = self.host.shown(source.path);
+        let locate = |error: ComposeError| {
+            error.located(|key| Origins::of(&file, &source.document.lines).find(key))
+        };
+        let chain = self
+            .longer(chain, format!("{name} in {file}"), &field)
+            .map_err(locate)?;
+        let (base, other) = match extends.is_object() {
+            true => (field.text_of("service")?, field.text_of("file")?),
+            false if field.is_empty() => return Ok(service),
+            false => (field.text()?, String::new()),
+        };
+        let path = clean(&source.dir.join(&other));
+        let document = match other.is_empty() {
+            true => None,
+            false => Some(self.base_file(&path, variables, bases)?),
+        };
+        let from = document.as_deref().map_or(source, |document| Source {
+            path: &path,
+            dir: path.parent().unwrap_or(&path),
+            document,
+        });
+        if from.document.value["services"].get(&base).is_none() {
+            let why = format!("{} has no service \"{base}\"", self.host.shown(from.path));
+            return field.fail(why).map_err(locate);
+        }
+        let mut merged = self.extended(from, &base, variables, bases, &chain)?;
+        if from.dir != source.dir {
+            paths::map_service(&mut merged, &|path| {
+                paths::rebased(path, from.dir, source.dir)
+            });
+        }
+        for path in &source.document.replaced {
+            match &path[..] {
+                [part, own, rest @ ..] if part == "services" && own == name => {
+                    merge::discard(&mut merged, rest);
+                }
+                _ => {}
+            }
+        }
+        self.merge(&mut merged, service, &["services", name]);
+        Ok(merged)
+    }
+
+    /// A chain of `extends` with one more link, unless that closes a cycle or passes a limit.
+    fn longer(&self, chain: &[String], link: String, field: &Field<'_>) -> Result<Vec<String>> {
+        let is_cycle = chain.contains(&link);
+        let chain = [chain, &[link]].concat();
+        if is_cycle {
+            field.fail(format!("the services form a cycle: {}", chain.join(" -> ")))
+        } else if chain.len() > CHAIN_MAX {
+            field.fail(format!("the chain of extends is longer than {CHAIN_MAX}"))
+        } else if self.copied > COPIED_MAX {
+            field.fail(format!("extends copies more than {COPIED_MAX} values"))
+        } else {
+            Ok(chain)
+        }
+    }
+
+    fn base_file(
+        &mut self,
+        path: &Path,
+        variables: &Variables,
+        bases: &mut Bases,
+    ) -> Result<Rc<Document>> {
+        if !bases.contains_key(path) {
+            let mut whole = Document::default();
+            for document in self.documents(path, variables)? {
+                self.merge(&mut whole.value, document.value, &[]);
+                whole.replaced.extend(document.replaced);
+                whole.lines.extend(document.lines);
+            }
+            bases.insert(path.to_owned(), whole.into());
+        }
+        Ok(bases.get(path).cloned().unwrap_or_default())
+    }
+}

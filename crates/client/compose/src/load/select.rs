@@ -1,0 +1,102 @@
+//! Chooses the services that a command applies to, by their profiles and dependencies.
+
+use std::collections::BTreeSet;
+
+use super::{Dialect, Options};
+use crate::error::{ComposeError, Result};
+use crate::field::Field;
+use crate::host::Variables;
+
+/// The services that are enabled, and those among them that the command applies to.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Selection {
+    pub enabled: BTreeSet<String>,
+    pub selected: BTreeSet<String>,
+}
+
+pub(super) fn select(
+    services: &Field<'_>,
+    options: &Options,
+    variables: &Variables,
+) -> Result<Selection> {
+    let mut profiles = options.profiles.clone();
+    if let Some(listed) = variables
+        .get("COMPOSE_PROFILES")
+        .filter(|_| profiles.is_empty())
+    {
+        profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
+    }
+    for name in &options.services {
+        let missing = || ComposeError::invalid("", format!("no such service: {name}"));
+        profiles.extend(profiles_of(&services.get(name)?.ok_or_else(missing)?)?);
+    }
+    let mut enabled = BTreeSet::new();
+    for (name, service) in services.map()? {
+        let own = profiles_of(&service)?;
+        if own.is_empty() || profiles.iter().any(|p| p == "*" || own.contains(p)) {
+            enabled.insert(name.to_owned());
+        }
+    }
+    let mut open = match options.services.is_empty() {
+        true => enabled.iter().cloned().collect(),
+        false => options.services.clone(),
+    };
+    let mut selected = BTreeSet::new();
+    while let Some(name) = open.pop() {
+        let Some(service) = services.get(&name)?.filter(|_| selected.insert(name)) else {
+            continue;
+        };
+        // A stack may depend on services of other stacks.
+        if options.dialect == Dialect::Stack || options.no_deps {
+            continue;
+        }
+        for (other, field, is_required) in dependencies(&service)? {
+            match (enabled.contains(&other), services.get(&other)?) {
+                (true, _) => open.push(other),
+                _ if !is_required => {}
+                (_, None) => return field.fail(format!("service \"{other}\" is not defined")),
+                (_, Some(_)) => {
+                    let why = format!("service \"{other}\" is in a profile that is not enabled");
+                    let error = ComposeError::invalid(&field.path, why);
+                    return Err(error.with_hint("enable its profile with --profile"));
+                }
+            }
+        }
+    }
+    Ok(Selection { enabled, selected })
+}
+
+pub(super) fn profiles_of(service: &Field<'_>) -> Result<Vec<String>> {
+    service
+        .items_of("profiles")?
+        .iter()
+        .map(Field::text)
+        .collect()
+}
+
+/// The services that one needs, each with its key and whether it is required.
+fn dependencies<'a>(service: &Field<'a>) -> Result<Vec<(String, Field<'a>, bool)>> {
+    let mut found = Vec::new();
+    if let Some(depends_on) = service.get("depends_on")? {
+        for (name, options) in depends_on.named()? {
+            let is_required = options.truth_of("required", true)?;
+            found.push((name, options, is_required));
+        }
+    }
+    for item in [
+        service.items_of("links")?,
+        service.items_of("volumes_from")?,
+    ]
+    .concat()
+    {
+        let text = item.text()?;
+        if !text.starts_with("container:") {
+            found.push((
+                text.split(':').next().unwrap_or_default().to_owned(),
+                item,
+                true,
+            ));
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,44 @@
+//! Splits a command that is written as one text, as Docker Compose does.
+
+/// The words of a command. Compose runs no shell, and it ends the command at the first unquoted
+/// shell operator; that operator is returned too.
+pub(super) fn split(text: &str) -> Result<(Vec<String>, Option<char>), &'static str> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    // A quote, or the character that closes a command substitution, which stays a part of its word.
+    let mut closer = None;
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        match (c, closer) {
+            ('\\', _) if closer != Some('\'') => {
+                let next = chars.next().ok_or("nothing follows a backslash")?;
+                word.get_or_insert_default().push(next);
+            }
+            ('"' | '\'', Some(open)) if c == open => closer = None,
+            (_, Some(open)) => {
+                closer = closer.filter(|_| c != open);
+                word.get_or_insert_default().push(c);
+            }
+            ('"' | '\'', None) => {
+                closer = Some(c);
+                word.get_or_insert_default();
+            }
+            ('`' | '(', None) => {
+                closer = Some(if c == '(' { ')' } else { c });
+                word.get_or_insert_default().push(c);
+            }
+            (' ' | '\t' | '\r' | '\n', None) => words.extend(word.take()),
+            (';' | '&' | '|' | '<' | '>', None) => {
+                let is_descriptor = |word: &String| word.starts_with(|c: char| c.is_ascii_digit());
+                words.extend(word.filter(|word| c != '>' || !is_descriptor(word)));
+                return Ok((words, Some(c)));
+            }
+            (_, None) => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    match closer {
+        Some(_) => Err("a quote or parenthesis is not closed"),
+        None => Ok((words, None)),
+    }
+}

@@ -1,0 +1,316 @@
+//! YAML as a tree, with the line of each key.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::Chars;
+
+use serde_json::{Map, Value, json};
+use yaml_rust2::parser::{Event, Parser, Tag};
+use yaml_rust2::scanner::{Marker, TScalarStyle};
+
+use super::{Dialect, number};
+use crate::error::{ComposeError, Problem, Result};
+use crate::field::join;
+
+/// More levels than any file has; stops what would use up the stack.
+const DEPTH_MAX: usize = 64;
+
+/// How many values aliases may repeat. A text counts once more for each [`BYTES_PER_VALUE`].
+const REPEATED_MAX: usize = 100_000;
+const BYTES_PER_VALUE: usize = 256;
+
+/// How many bytes may be parsed again for the sake of misplaced brackets.
+const REPARSED_BYTES_MAX: usize = 32 << 20;
+
+/// Lines are not recorded for longer paths, so that their memory stays bounded.
+const PATH_BYTES_MAX: usize = 256;
+
+/// The parser needs a space after a colon, although YAML allows a tab. This stands for `:\t` while
+/// the text is parsed, and is unusual enough to be turned back inside of values.
+const COLON_TAB: &str = ": \t  \t   \t \t";
+
+/// A tagged value is wrapped in a mapping with one of these keys until the document is complete.
+const RESET: &str = "\0reset";
+const OVERRIDE: &str = "\0override";
+
+/// One document of a file.
+#[derive(Debug, Default)]
+pub(super) struct Document {
+    pub value: Value,
+    /// Keys with `!reset` or `!override`: what earlier files say there is discarded.
+    pub replaced: Vec<Vec<String>>,
+    /// The line of each key.
+    pub lines: Vec<(String, usize)>,
+}
+
+/// Reads all documents of the text of `file`.
+pub(super) fn documents(file: &str, text: &str, dialect: Dialect) -> Result<Vec<Document>> {
+    let mut text = text.trim_start_matches('\u{feff}').to_owned();
+    let (mut indented, mut has_tabs, mut reparsed) = (BTreeSet::new(), false, 0);
+    loop {
+        let mut reader = Reader::new(&text, dialect, has_tabs);
+        let fault = match reader.documents() {
+            Ok(documents) => return Ok(documents),
+            Err(fault) => fault,
+        };
+        reparsed += text.len();
+        if fault.why.starts_with("':' must be followed") && !has_tabs {
+            (text, has_tabs) = (text.replace(":\t", COLON_TAB), true);
+        } else if fault.why.starts_with("invalid indentation")
+            && reparsed < REPARSED_BYTES_MAX
+            && indented.insert(fault.line)
+        {
+            // Many files close a bracket further to the left than this parser accepts.
+            text = with_indented(&text, fault.line);
+        } else {
+            return Err(ComposeError::Invalid(Problem {
+                location: format!("{file}:{}", fault.line),
+                why: format!("not YAML: {}{}", fault.why, invisible_cause(&text)),
+                ..Problem::default()
+            }));
+        }
+    }
+}
+
+/// Names white space that looks like spaces in an editor.
+fn invisible_cause(text: &str) -> String {
+    let line = |is_it: fn(&str) -> bool| text.lines().position(is_it).map(|at| at + 1);
+    let tab = line(|line| line.trim_start_matches(' ').starts_with('\t') && line.trim() != "");
+    match (line(|line| line.contains('\u{a0}')), tab) {
+        (Some(line), _) => format!(" (line {line} has a no-break space, which is not white space)"),
+        (_, Some(line)) => format!(" (line {line} is indented with a tab instead of spaces)"),
+        _ => String::new(),
+    }
+}
+
+/// The text with a line further to the right.
+fn with_indented(text: &str, line: usize) -> String {
+    let lines = text.split_inclusive('\n').zip(1..);
+    let indented = |(text, number)| match number == line {
+        true => format!("{:64}{text}", ""),
+        false => String::from(text),
+    };
+    lines.map(indented).collect()
+}
+
+struct Fault {
+    line: usize,
+    why: String,
+}
+
+type Parsed<T> = std::result::Result<T, Fault>;
+
+fn wrong<T>(mark: Marker, why: impl Into<String>) -> Parsed<T> {
+    let (line, why) = (mark.line(), why.into());
+    Err(Fault { line, why })
+}
+
+struct Reader<'a> {
+    parser: Parser<Chars<'a>>,
+    dialect: Dialect,
+    has_tabs: bool,
+    anchors: BTreeMap<usize, Value>,
+    /// How many values aliases have repeated.
+    repeated: usize,
+    lines: Vec<(String, usize)>,
+}
+
+impl<'a> Reader<'a> {
+    fn new(text: &'a str, dialect: Dialect, has_tabs: bool) -> Self {
+        Self {
+            parser: Parser::new_from_str(text),
+            dialect,
+            has_tabs,
+            anchors: BTreeMap::new(),
+            repeated: 0,
+            lines: Vec::new(),
+        }
+    }
+
+    fn documents(&mut self) -> Parsed<Vec<Document>> {
+        let mut documents = Vec::new();
+        loop {
+            match self.next()? {
+                (Event::StreamEnd, _) => return Ok(documents),
+                (Event::DocumentStart, _) => {
+                    let first = self.next()?;
+                    let value = self.node(first, Some(""), 0)?;
+                    let mut replaced = Vec::new();
+                    documents.push(Document {
+                        value: untagged(value, &mut Vec::new(), &mut replaced).unwrap_or_default(),
+                        replaced,
+                        lines: std::mem::take(&mut self.lines),
+                    });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn next(&mut self) -> Parsed<(Event, Marker)> {
+        let event = self.parser.next_token();
+        event.or_else(|error| wrong(*error.marker(), error.info()))
+    }
+
+    /// What an alias stands for.
+    fn repeat(&mut self, anchor: usize, mark: Marker, depth: usize) -> Parsed<Value> {
+        let Some(value) = self.anchors.get(&anchor) else {
+            return wrong(mark, "an alias refers to the value that contains it");
+        };
+        let (count, height) = extent(value);
+        self.repeated += count;
+        if depth + height > DEPTH_MAX || self.repeated > REPEATED_MAX {
+            return wrong(mark, "too much is repeated by aliases");
+        }
+        Ok(value.clone())
+    }
+
+    /// Reads a value. `path` is absent where lines are not recorded.
+    fn node(&mut self, at: (Event, Marker), path: Option<&str>, depth: usize) -> Parsed<Value> {
+        let (event, mark) = at;
+        if depth > DEPTH_MAX {
+            return wrong(mark, "too many levels");
+        }
+        let (value, anchor, tag) = match event {
+            Event::Alias(anchor) => return self.repeat(anchor, mark, depth),
+            Event::Scalar(text, style, anchor, tag) => {
+                let is_text = tag.as_ref().is_some_and(|tag| tag.suffix == "str");
+                let value = match style == TScalarStyle::Plain && !is_text {
+                    true => scalar(text, self.dialect),
+                    false => self.restored(text).into(),
+                };
+                (value, anchor, tag)
+            }
+            Event::SequenceStart(anchor, tag) => (self.sequence(depth)?, anchor, tag),
+            Event::MappingStart(anchor, tag) => (self.mapping(path, depth)?, anchor, tag),
+            _ => return wrong(mark, "a value is missing"),
+        };
+        let value = tagged(value, tag, mark)?;
+        if anchor > 0 {
+            self.anchors.insert(anchor, value.clone());
+        }
+        Ok(value)
+    }
+
+    fn restored(&self, text: String) -> String {
+        match self.has_tabs {
+            true => text.replace(COLON_TAB, ":\t"),
+            false => text,
+        }
+    }
+
+    fn sequence(&mut self, depth: usize) -> Parsed<Value> {
+        let mut items = Vec::new();
+        loop {
+            match self.next()? {
+                (Event::SequenceEnd, _) => return Ok(Value::Array(items)),
+                item => items.push(self.node(item, None, depth + 1)?),
+            }
+        }
+    }
+
+    fn mapping(&mut self, path: Option<&str>, depth: usize) -> Parsed<Value> {
+        let (mut own, mut all) = (Map::new(), Map::new());
+        loop {
+            let (key, mark) = match self.next()? {
+                (Event::MappingEnd, _) => break,
+                (Event::Scalar(key, ..), mark) => (self.restored(key), mark),
+                (_, mark) => return wrong(mark, "a key must be a text"),
+            };
+            let path = path.map(|path| join(path, &key));
+            let path = path.filter(|path| path.len() <= PATH_BYTES_MAX);
+            let value = self.next()?;
+            let value = self.node(value, path.as_deref(), depth + 1)?;
+            self.lines.extend(path.map(|path| (path, mark.line())));
+            if key == "<<" {
+                inherit(&mut all, value);
+            } else if own.contains_key(&key) {
+                return wrong(mark, format!("the key {key} appears twice"));
+            } else {
+                own.insert(key, value);
+            }
+        }
+        all.extend(own);
+        Ok(Value::Object(all))
+    }
+}
+
+fn tagged(value: Value, tag: Option<Tag>, mark: Marker) -> Parsed<Value> {
+    let own = tag.filter(|tag| tag.handle == "!");
+    match own.as_ref().map(|tag| tag.suffix.as_str()) {
+        None => Ok(value),
+        Some("reset") => Ok(json!({RESET: null})),
+        Some("override") => Ok(json!({OVERRIDE: value})),
+        Some(other) => wrong(mark, format!("tag !{other} is not supported")),
+    }
+}
+
+/// Unwraps tagged values and collects their paths. A value that is reset is gone.
+fn untagged(value: Value, path: &mut Vec<String>, found: &mut Vec<Vec<String>>) -> Option<Value> {
+    match value {
+        Value::Object(mut fields)
+            if fields.contains_key(RESET) || fields.contains_key(OVERRIDE) =>
+        {
+            found.push(path.clone());
+            untagged(fields.shift_remove(OVERRIDE)?, path, found)
+        }
+        Value::Object(fields) => {
+            let fields = fields.into_iter().filter_map(|(key, value)| {
+                path.push(key);
+                let value = untagged(value, path, found);
+                path.pop().zip(value)
+            });
+            Some(Value::Object(fields.collect()))
+        }
+        Value::Array(items) => {
+            let item = |item| untagged(item, &mut Vec::new(), &mut Vec::new());
+            Some(items.into_iter().filter_map(item).collect())
+        }
+        value => Some(value),
+    }
+}
+
+/// How many values a value has, and on how many levels.
+pub(super) fn extent(value: &Value) -> (usize, usize) {
+    let (parts, bytes): (Vec<_>, _) = match value {
+        Value::Array(items) => (items.iter().map(extent).collect(), 0),
+        Value::Object(fields) => {
+            let keys = fields.keys().map(String::len).sum();
+            (fields.values().map(extent).collect(), keys)
+        }
+        value => (Vec::new(), value.as_str().map_or(0, str::len)),
+    };
+    let count: usize = parts.iter().map(|(count, _)| count).sum();
+    let height = parts.iter().map(|(_, height)| *height).max();
+    let height = height.map_or(0, |height| height + 1);
+    (count + 1 + bytes / BYTES_PER_VALUE, height)
+}
+
+/// A value without quotes. In a stack, a number stays as it was written where that says more than
+/// its value: `3.10` is a version, `0440` a file mode.
+fn scalar(text: String, dialect: Dialect) -> Value {
+    match text.as_str() {
+        "" | "~" | "null" | "Null" | "NULL" => Value::Null,
+        "true" | "True" | "TRUE" => Value::Bool(true),
+        "false" | "False" | "FALSE" => Value::Bool(false),
+        digits => match (digits.parse::<i64>(), dialect) {
+            (Ok(number), _) if number.to_string() == text => number.into(),
+            (_, Dialect::Compose) => number::parse(digits).unwrap_or(Value::String(text)),
+            (_, Dialect::Stack) => Value::String(text),
+        },
+    }
+}
+
+/// Takes over the fields of `<<`; of several mappings the first one counts.
+fn inherit(all: &mut Map<String, Value>, from: Value) {
+    let mappings = match from {
+        Value::Array(items) => items,
+        one => vec![one],
+    };
+    for mapping in mappings {
+        if let Value::Object(fields) = mapping {
+            for (key, value) in fields {
+                all.entry(key).or_insert(value);
+            }
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! A stack as the commands that would create it, which `stack deploy --dry-run` prints.
+
+use super::Stack;
+use super::files::{File, Source};
+use crate::field::quoted;
+
+impl Stack {
+    /// Commands that do the same, in their order. `switches` are added to each service.
+    pub fn commands(&self, switches: &[String]) -> Vec<String> {
+        let networks = self.networks.iter().map(|network| {
+            let line = [&network.flags[..], std::slice::from_ref(&network.name)].concat();
+            command("network create", &line)
+        });
+        let services = self.services.iter().map(|service| {
+            let image = [format!("--name={}", service.name), service.image.clone()];
+            let line = [&service.flags[..], switches, &image, &service.command].concat();
+            command("service create", &line)
+        });
+        networks
+            .chain(self.files.iter().map(file))
+            .chain(services)
+            .collect()
+    }
+}
+
+fn file(file: &File) -> String {
+    let (before, from) = match &file.source {
+        Source::File(path) => (String::new(), path.display().to_string()),
+        Source::Text(text) => (format!("printf %s {} | ", word(text)), "-".to_owned()),
+        Source::Variable(name) => (format!("printf %s \"${name}\" | "), "-".to_owned()),
+    };
+    let labels = file
+        .label_pairs
+        .iter()
+        .map(|label| format!("--label={label}"));
+    let driver = file
+        .template_driver
+        .iter()
+        .map(|driver| format!("--template-driver={driver}"));
+    let line: Vec<_> = labels
+        .chain(driver)
+        .chain([file.name.clone(), from])
+        .collect();
+    before + &command(&format!("{} create", file.kind.name()), &line)
+}
+
+fn command(verb: &str, words: &[String]) -> String {
+    let words: Vec<_> = words.iter().map(|text| word(text)).collect();
+    format!("swarmctl {verb} {}", words.join(" "))
+}
+
+/// A word as a shell takes it, in quotes only if it needs them.
+fn word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=/.,:@%+".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => quoted(&[text.to_owned()]),
+    }
+}

@@ -1,0 +1,190 @@
+//! The keys that concern the containers of a service alone.
+
+use docker_cli::flags::lists::List;
+use docker_cli::parse::{env, resource, scalar};
+
+use super::Pull;
+use super::keys::BUILD_HINT;
+use super::service::Builder;
+use crate::error::Result;
+use crate::field::{Field, quoted};
+use crate::load::environment::EnvFile;
+
+/// A key with a single value.
+pub(super) fn setting(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let flag = &value.key().replace('_', "-");
+    match value.key() {
+        "hostname" => {
+            let name = b.value::<String>(flag, value)?;
+            b.args.container.hostname = name.map(|name| b.context.literal(&name));
+        }
+        "user" => b.args.container.user = b.value(flag, value)?,
+        "working_dir" => b.args.container.workdir = b.value("workdir", value)?,
+        "stop_signal" => b.args.container.stop_signal = b.value(flag, value)?,
+        "oom_score_adj" => b.args.container.oom_score_adj = b.value(flag, value)?,
+        "init" => b.args.container.init = b.truth(flag, value)?,
+        "read_only" => b.args.container.read_only = b.truth(flag, value)?,
+        "stdin_open" => b.args.container.stdin_open = b.truth(flag, value)?,
+        "tty" => b.args.container.tty = b.truth(flag, value)?,
+        "isolation" => {
+            b.args.container.isolation =
+                b.one_of(flag, value, &["default", "process", "hyperv"])?;
+        }
+        "mem_swappiness" => {
+            b.args.resources.memory_swappiness = b.value("memory-swappiness", value)?
+        }
+        _ => return value.fail("unknown key"),
+    }
+    Ok(())
+}
+
+/// Accepts the values of a key that ask for what every task has anyway.
+pub(super) fn only(
+    b: &mut Builder<'_>,
+    value: &Field<'_>,
+    usual: &[&str],
+    hint: &'static str,
+) -> Result<()> {
+    if !usual.contains(&value.text()?.as_str()) {
+        b.context.refuse(value, hint);
+    }
+    Ok(())
+}
+
+pub(super) fn build(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let image = b.field.text_of("image")?;
+    b.context.warn(
+        value,
+        format_args!("nothing is built; the nodes must have or pull {image}"),
+    );
+    Ok(())
+}
+
+pub(super) fn pull_policy(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    match value.text()?.as_str() {
+        "missing" | "if_not_present" => b.pull = Some(Pull::Changed),
+        "always" | "refresh" | "daily" | "weekly" => b.pull = Some(Pull::Always),
+        policy if policy.starts_with("every_") => b.pull = Some(Pull::Always),
+        "never" => {
+            b.pull = Some(Pull::Never);
+            b.context.warn(
+                value,
+                "the tag is not resolved, but nodes may still pull the image",
+            );
+        }
+        "build" => b.context.refuse(value, BUILD_HINT),
+        _ => return value.fail("expected always, missing or never"),
+    }
+    Ok(())
+}
+
+pub(super) fn entrypoint(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let words = match (value.is_empty(), b.context.is_compose()) {
+        (false, _) => value.words()?,
+        // The engine takes one empty word for "none", and no word for "that of the image".
+        (true, true) => vec![String::new()],
+        (true, false) => {
+            let what = "an empty value keeps the entrypoint of the image, although `compose up` \
+                        would clear it; write [\"\"] to clear it";
+            b.context.warn(value, what);
+            return Ok(());
+        }
+    };
+    b.flag("entrypoint", quoted(&words));
+    b.args.container.entrypoint = Some(quoted(&words));
+    Ok(())
+}
+
+pub(super) fn environment(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = b.context;
+    for pair in value.pairs()? {
+        let variable = env::variable(&pair, |name| context.project.variables.get(name).cloned());
+        let variable =
+            variable.or_else(|why| value.fail(format!("\"{}\": {why}", env::name(&pair))))?;
+        b.flag("env", &pair);
+        b.container.env.push(context.literal(&variable));
+    }
+    Ok(())
+}
+
+/// The env files of a stack. In the other dialect the loader has read them.
+pub(super) fn env_files(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let project = b.context.project;
+    let mut variables = Vec::new();
+    for file in EnvFile::list(project, value.items())? {
+        b.flag("env-file", file.path.display());
+        variables.extend(file.raw(b.context.host, &project.variables)?);
+    }
+    b.container.env.splice(0..0, variables);
+    Ok(())
+}
+
+pub(super) fn hosts(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    for host in value.pairs()? {
+        resource::host(&host).or_else(|why| value.fail(format!("\"{host}\": {why}")))?;
+        b.add(List::Host, [host.replacen('=', ":", 1)]);
+    }
+    Ok(())
+}
+
+pub(super) fn ulimits(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    for (name, limit) in value.map()? {
+        let part = |key| {
+            limit
+                .get(key)?
+                .map_or(Ok("-1".to_owned()), |part| part.text())
+        };
+        let text = match limit.value.is_object() {
+            true => format!("{name}={}:{}", part("soft")?, part("hard")?),
+            false => format!("{name}={}", limit.text()?),
+        };
+        resource::ulimit(&text).or_else(|why| limit.fail(why))?;
+        b.add(List::Ulimit, [text]);
+    }
+    Ok(())
+}
+
+pub(super) fn logging(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    // Options alone are for the driver that the engines have unless told otherwise.
+    let driver = value.text_of("driver")?;
+    b.flag("log-driver", &driver);
+    b.args.container.log_driver = Some(driver);
+    for (key, value) in value.map()? {
+        match key {
+            "options" => {
+                for option in value.pairs()? {
+                    b.flag("log-opt", &option);
+                    b.args.container.log_opts.push(option);
+                }
+            }
+            _ if key == "driver" || key.starts_with("x-") => {}
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(())
+}
+
+/// `memswap_limit` counts memory and swap together, and a spec has the swap alone.
+pub(super) fn swap(b: &mut Builder<'_>) -> Result<()> {
+    let value = b.field.get("memswap_limit")?;
+    let Some(value) = value.filter(|value| b.context.is_compose() && !value.is_empty()) else {
+        return Ok(());
+    };
+    b.args.resources.memory_swap = match value.text()?.as_str() {
+        "0" => None,
+        "-1" => Some(-1),
+        text => {
+            let total = scalar::size(text).or_else(|why| value.fail(why))?;
+            match b
+                .args
+                .resources
+                .limit_memory
+                .filter(|memory| *memory <= total)
+            {
+                Some(memory) => Some(total - memory),
+                None => return value.fail("it needs a memory limit that is not larger"),
+            }
+        }
+    };
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! What the services of one project share while they are converted.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::path::PathBuf;
+
+use super::files::File;
+use super::{binds, health, networks};
+use crate::error::{Problem, Result};
+use crate::field::Field;
+use crate::host::Host;
+use crate::load::{Dialect, Project};
+
+/// What is found on the way.
+#[derive(Default)]
+pub(super) struct Notes {
+    pub ignored: Vec<String>,
+    pub warnings: Vec<String>,
+    pub unsupported: Vec<Problem>,
+    /// Files of the project that travel with it, by name.
+    pub files: BTreeMap<String, File>,
+}
+
+/// The project, and the facts about it that no single service has. These come from all services,
+/// so that a spec does not depend on which ones are selected.
+pub(super) struct Context<'a> {
+    pub project: &'a Project,
+    pub host: &'a Host,
+    /// Services that others wait for to complete.
+    pub jobs: BTreeSet<String>,
+    /// The names that `links` give to each service.
+    pub link_aliases: BTreeMap<String, BTreeSet<String>>,
+    /// Paths inside the project that a service may write to.
+    pub writable: BTreeSet<PathBuf>,
+    pub notes: RefCell<Notes>,
+}
+
+impl<'a> Context<'a> {
+    pub(super) fn new(project: &'a Project, host: &'a Host) -> Result<Self> {
+        let mut context = Self {
+            project,
+            host,
+            jobs: BTreeSet::new(),
+            link_aliases: BTreeMap::new(),
+            writable: BTreeSet::new(),
+            notes: RefCell::default(),
+        };
+        for (_, service) in project.part("services").map()? {
+            context.jobs.extend(health::awaited_jobs(&service)?);
+            if context.is_compose() {
+                context.writable.extend(binds::writable(&service)?);
+                for (other, alias) in networks::links(&service)? {
+                    context.link_aliases.entry(other).or_default().insert(alias);
+                }
+            }
+        }
+        Ok(context)
+    }
+
+    pub(super) fn is_compose(&self) -> bool {
+        self.project.dialect == Dialect::Compose
+    }
+
+    /// What the file says of a name in one of its parts (`networks`, `volumes` …).
+    pub(super) fn declared(&self, part: &str, name: &str) -> Result<Option<Field<'a>>> {
+        self.project.part(part).get(name)
+    }
+
+    pub(super) fn warn(&self, field: &Field<'_>, what: impl Display) {
+        let warning = format!("{}: {what}", field.path);
+        let warnings = &mut self.notes.borrow_mut().warnings;
+        if warnings.last() != Some(&warning) {
+            warnings.push(warning);
+        }
+    }
+
+    /// Notes a key that the stack dialect does not carry out.
+    pub(super) fn ignore(&self, what: String) {
+        self.notes.borrow_mut().ignored.push(what);
+    }
+
+    /// Refuses a key. The conversion continues, so that all such keys are reported together.
+    pub(super) fn refuse(&self, field: &Field<'_>, hint: &'static str) {
+        self.refuse_because(field, "the cluster does not support this", hint);
+    }
+
+    pub(super) fn refuse_because(&self, field: &Field<'_>, why: impl Display, hint: &'static str) {
+        self.notes.borrow_mut().unsupported.push(Problem {
+            location: String::new(),
+            path: field.path.clone(),
+            why: why.to_string(),
+            hint: Some(hint),
+        });
+    }
+
+    /// Leaves a key out of a stack, as `docker stack` does, and refuses it otherwise.
+    pub(super) fn leave_out(&self, field: &Field<'_>, hint: &'static str) {
+        match self.is_compose() {
+            true => self.refuse(field, hint),
+            false => self.ignore(field.path.clone()),
+        }
+    }
+
+    /// A text for a field in which nodes expand templates. Compose has none, so braces stay text.
+    pub(super) fn literal(&self, text: &str) -> String {
+        match self.is_compose() {
+            true => text.replace("{{", r#"{{"{{"}}"#),
+            false => text.to_owned(),
+        }
+    }
+}
+
+pub(super) fn is_external(declared: &Field<'_>) -> Result<bool> {
+    match declared.get("external")? {
+        Some(external) if external.value.is_object() => Ok(true),
+        Some(external) => external.truth(),
+        None => Ok(false),
+    }
+}

@@ -1,0 +1,249 @@
+//! How many tasks a service has, where they run, and when they are replaced.
+
+use docker_cli::flags::lists::List;
+use docker_cli::flags::policy::Policy;
+use docker_cli::parse::scalar;
+use docker_cli::spec::mode;
+use wire::api::Platform;
+
+use super::PLATFORM_LABEL;
+use super::keys::{DEVICE_HINT, REMOVE_HINT};
+use super::service::Builder;
+use crate::error::Result;
+use crate::field::Field;
+
+/// The fields of a mapping that say something to the cluster.
+fn given<'a>(field: &Field<'a>) -> Result<Vec<(&'a str, Field<'a>)>> {
+    let mut fields = field.map()?;
+    fields.retain(|(key, value)| !value.is_empty() && !key.starts_with("x-"));
+    Ok(fields)
+}
+
+pub(super) fn deploy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    for (key, value) in field.map()?.iter().filter(|(_, value)| !value.is_empty()) {
+        match *key {
+            "mode" => b.mode = b.one_of("mode", value, &mode::NAMES)?.unwrap_or_default(),
+            "replicas" => b.args.replicas = b.value("replicas", value)?,
+            "endpoint_mode" => {
+                b.args.endpoint_mode = b.one_of("endpoint-mode", value, &["vip", "dnsrr"])?
+            }
+            "labels" => b.pairs(List::Label, value)?,
+            "update_config" => b.policies.update = policy(b, "update", value)?,
+            "rollback_config" => b.policies.rollback = policy(b, "rollback", value)?,
+            "restart_policy" => restart_policy(b, value)?,
+            "resources" => resources(b, value)?,
+            "placement" => placement(b, value)?,
+            "x-schedule" => schedule(b, value)?,
+            _ if key.starts_with("x-") => {}
+            _ => b.context.leave_out(value, REMOVE_HINT),
+        }
+    }
+    Ok(())
+}
+
+/// When a job runs: a cron expression, or a mapping with one.
+fn schedule(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    if !field.value.is_object() {
+        b.args.options.schedule = b.value("schedule", field)?;
+        return Ok(());
+    }
+    for (key, value) in field.map()? {
+        let flag = &format!("schedule-{key}");
+        match key {
+            "cron" => b.args.options.schedule = b.value("schedule", &value)?,
+            "timezone" => b.args.options.schedule_timezone = b.value(flag, &value)?,
+            "concurrency" => b.args.options.schedule_concurrency = b.value(flag, &value)?,
+            "missed" => b.args.options.schedule_missed = b.value(flag, &value)?,
+            "history" => b.args.options.schedule_history = b.value(flag, &value)?,
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(())
+}
+
+fn policy(b: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy> {
+    let actions: &[_] = match prefix {
+        "update" => &["pause", "continue", "rollback"],
+        _ => &["pause", "continue"],
+    };
+    let mut policy = Policy::default();
+    for (key, value) in &given(field)? {
+        let flag = &format!("{prefix}-{}", key.replace('_', "-"));
+        match *key {
+            "parallelism" => policy.parallelism = b.value(flag, value)?,
+            "delay" => policy.delay = b.duration(flag, value)?,
+            "monitor" => policy.monitor = b.duration(flag, value)?,
+            "failure_action" => policy.failure_action = b.one_of(flag, value, actions)?,
+            "max_failure_ratio" => {
+                policy.max_failure_ratio = b.parsed(flag, value, scalar::ratio)?
+            }
+            "order" => policy.order = b.one_of(flag, value, &["stop-first", "start-first"])?,
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(policy)
+}
+
+fn restart_policy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    for (key, value) in &given(field)? {
+        let flag = &format!("restart-{}", key.replace('_', "-"));
+        match *key {
+            "condition" => match value.text()?.as_str() {
+                "any" | "always" | "unless-stopped" => condition(b, "any"),
+                "on-failure" => condition(b, "on-failure"),
+                "none" | "no" => condition(b, "none"),
+                _ => return value.fail("expected none, on-failure or any"),
+            },
+            "delay" => b.args.restart.restart_delay = b.duration(flag, value)?,
+            "max_attempts" => b.args.restart.restart_max_attempts = b.value(flag, value)?,
+            "window" => b.args.restart.restart_window = b.duration(flag, value)?,
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(())
+}
+
+fn condition(b: &mut Builder<'_>, condition: &str) {
+    b.flag("restart-condition", condition);
+    b.args.restart.restart_condition = Some(condition.to_owned());
+}
+
+fn has_restart_policy(b: &Builder<'_>) -> bool {
+    b.field.value.pointer("/deploy/restart_policy").is_some()
+}
+
+/// `restart`, which `deploy.restart_policy` overrides.
+pub(super) fn restart(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let text = value.text()?;
+    match (
+        text.split_once(':').unwrap_or((&text, "")),
+        b.context.is_compose(),
+    ) {
+        (_, true) if has_restart_policy(b) => {}
+        (_, false) if has_restart_policy(b) => b.context.ignore(value.path.clone()),
+        (("always" | "unless-stopped", _), _) => {}
+        (("on-failure", attempts), _) => {
+            condition(b, "on-failure");
+            if !attempts.is_empty() {
+                let attempts = serde_json::Value::from(attempts);
+                let attempts = Field::at(&value.path, &attempts);
+                b.args.restart.restart_max_attempts = b.value("restart-max-attempts", &attempts)?;
+            }
+        }
+        (("no" | "false", _), true) => condition(b, "none"),
+        (_, true) => return value.fail("expected no, always, on-failure or unless-stopped"),
+        (_, false) => b.context.ignore(value.path.clone()),
+    }
+    Ok(())
+}
+
+/// Sets what follows from keys that are absent.
+pub(super) fn defaults(b: &mut Builder<'_>) -> Result<()> {
+    let is_implied_job = b.context.jobs.contains(b.name) && !b.mode.ends_with("-job");
+    if is_implied_job {
+        b.mode.push_str("-job");
+        b.flag("mode", b.mode.clone());
+    }
+    let restart = b.field.text_of("restart")?;
+    let is_unsaid = !has_restart_policy(b) && b.args.restart.restart_condition.is_none();
+    match (b.context.is_compose(), b.mode.ends_with("-job")) {
+        _ if !is_unsaid || ["always", "unless-stopped"].contains(&restart.as_str()) => {}
+        (true, true) => condition(b, "none"),
+        // Compose never restarts it. A cluster must, or the service would end with its node.
+        (true, false) => condition(b, "on-failure"),
+        (false, _) if is_implied_job => condition(b, "none"),
+        (false, _) => {}
+    }
+    Ok(())
+}
+
+fn resources(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    for (part, amounts) in given(field)? {
+        let prefix = match part {
+            "limits" => "limit",
+            "reservations" => "reserve",
+            _ => return amounts.fail("unknown key"),
+        };
+        for (key, value) in given(&amounts)? {
+            amount(b, (prefix, key), &value)?;
+        }
+    }
+    Ok(())
+}
+
+/// One limit or reservation.
+pub(super) fn amount(b: &mut Builder<'_>, which: (&str, &str), value: &Field<'_>) -> Result<()> {
+    match which {
+        ("limit", "cpus") => {
+            b.args.resources.limit_cpu = b.parsed("limit-cpu", value, scalar::cpus)?
+        }
+        ("limit", "memory") => {
+            b.args.resources.limit_memory = b.parsed("limit-memory", value, scalar::size)?
+        }
+        ("limit", "pids") => pids(b, value)?,
+        ("reserve", "cpus") => {
+            b.args.resources.reserve_cpu = b.parsed("reserve-cpu", value, scalar::cpus)?
+        }
+        ("reserve", "memory") => {
+            b.args.resources.reserve_memory = b.parsed("reserve-memory", value, scalar::size)?
+        }
+        ("reserve", "generic_resources") => generic(b, value)?,
+        ("reserve", "devices") => b.context.refuse(value, DEVICE_HINT),
+        _ => return value.fail("unknown key"),
+    }
+    Ok(())
+}
+
+pub(super) fn pids(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    if value.text()? != "-1" {
+        b.args.resources.limit_pids = b.value("limit-pids", value)?;
+    }
+    Ok(())
+}
+
+fn generic(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    for resource in field.items() {
+        let Some(spec) = resource.get("discrete_resource_spec")? else {
+            return resource.fail("expected discrete_resource_spec");
+        };
+        let wanted = format!("{}={}", spec.text_of("kind")?, spec.text_of("value")?);
+        b.add(List::Generic, [wanted]);
+    }
+    Ok(())
+}
+
+fn placement(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    for (key, value) in given(field)? {
+        match key {
+            "constraints" => b.texts(List::Constraint, &value)?,
+            "max_replicas_per_node" => {
+                b.args.resources.replicas_max_per_node =
+                    b.value("replicas-max-per-node", &value)?;
+            }
+            "preferences" => {
+                for preference in value.items() {
+                    b.pairs(List::Preference, &preference)?;
+                }
+            }
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(())
+}
+
+/// `OS[/ARCHITECTURE[/VARIANT]]`, or an architecture alone. Nodes report no variant.
+pub(super) fn platform(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let text = value.text()?.to_lowercase();
+    let (os, architecture) = match text.split('/').collect::<Vec<_>>()[..] {
+        [os @ ("linux" | "windows")] => (os, ""),
+        [architecture] => ("linux", architecture),
+        [os, architecture] | [os, architecture, _] => (os, architecture),
+        _ => return value.fail("expected a platform such as linux/amd64"),
+    };
+    b.platform = Some(Platform {
+        os: os.to_owned(),
+        architecture: architecture.to_owned(),
+    });
+    b.add(List::Label, [format!("{PLATFORM_LABEL}={text}")]);
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! When a container is healthy, and which other services one waits for.
+
+use docker_cli::flags::lists::List;
+use docker_cli::spec::container::HealthArgs;
+
+use super::networks;
+use super::service::Builder;
+use crate::error::Result;
+use crate::field::{Field, quoted};
+
+const COMPLETED: &str = "service_completed_successfully";
+
+pub(super) fn health(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    let test = &field.value["test"];
+    if field.truth_of("disable", false)? || test[0] == "NONE" {
+        b.flags.push("--no-healthcheck".to_owned());
+        b.args.health = HealthArgs {
+            no_healthcheck: true,
+            ..HealthArgs::default()
+        };
+        return Ok(());
+    }
+    for (key, value) in &field.map()? {
+        let flag = &format!("health-{}", key.replace('_', "-"));
+        match *key {
+            "test" => command(b, value)?,
+            "interval" => b.args.health.health_interval = b.duration(flag, value)?,
+            "timeout" => b.args.health.health_timeout = b.duration(flag, value)?,
+            "retries" => b.args.health.health_retries = b.value(flag, value)?,
+            "start_period" => b.args.health.health_start_period = b.duration(flag, value)?,
+            "start_interval" => b.args.health.health_start_interval = b.duration(flag, value)?,
+            _ if *key == "disable" || key.starts_with("x-") => {}
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(())
+}
+
+fn command(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let words = value.texts()?;
+    let line = match words.split_first() {
+        Some((line, _)) if value.value.is_string() => line.clone(),
+        Some((kind, command)) if kind == "CMD-SHELL" => command.join(" "),
+        Some((kind, command)) if kind == "CMD" => {
+            b.flag("health-exec", quoted(command));
+            b.args.health.health_exec = Some(quoted(command));
+            return Ok(());
+        }
+        _ => return value.fail("the first word must be CMD, CMD-SHELL or NONE"),
+    };
+    b.flag("health-cmd", &line);
+    b.args.health.health_cmd = Some(line);
+    Ok(())
+}
+
+/// The services that this one waits for to complete.
+pub(super) fn awaited_jobs(service: &Field<'_>) -> Result<Vec<String>> {
+    let named = service
+        .get("depends_on")?
+        .map_or(Ok(Vec::new()), |list| list.named())?;
+    let jobs = named
+        .into_iter()
+        .filter(|(_, options)| options.value["condition"] == COMPLETED);
+    Ok(jobs.map(|(name, _)| name).collect())
+}
+
+/// Docker's orchestrators start everything at once; here a service can wait for others.
+pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = b.context;
+    for (name, mut options) in value.named()? {
+        if !options.value.is_object() {
+            options.value = &serde_json::Value::Null;
+        }
+        let other = context.declared("services", &name)?;
+        let Some(other) = other.filter(|_| context.project.selection.enabled.contains(&name))
+        else {
+            match (options.truth_of("required", true)?, context.is_compose()) {
+                (false, _) => {}
+                (true, true) => context.warn(
+                    &options,
+                    "that service is not enabled, so it is not waited for",
+                ),
+                (true, false) => {
+                    context.ignore(format!("{} (this stack has no {name})", options.path))
+                }
+            }
+            continue;
+        };
+        if context.is_compose() && options.truth_of("restart", false)? {
+            context.warn(
+                &options,
+                format_args!("{} is not restarted when {name} is updated", b.name),
+            );
+        }
+        let mode = other.value["deploy"]["mode"].as_str().unwrap_or_default();
+        let is_job = mode.ends_with("-job") || context.jobs.contains(&name);
+        let until = match options.text_of("condition")?.as_str() {
+            "" | "service_started" => "started",
+            COMPLETED => "completed",
+            "service_healthy" if !is_job => "healthy",
+            "service_healthy" => {
+                return options.fail(format!("{name} is a job; wait for {COMPLETED}"));
+            }
+            unknown => return options.fail(format!("there is no condition {unknown}")),
+        };
+        let name = context.project.service_name(&name);
+        b.add(List::DependsOn, [format!("{name}:{until}")]);
+    }
+    Ok(())
+}
+
+/// A link is also a dependency.
+pub(super) fn links(b: &mut Builder<'_>, _: &Field<'_>) -> Result<()> {
+    for (name, _) in networks::links(&b.field)? {
+        if b.field.value["depends_on"].get(&name).is_none() {
+            let name = b.context.project.service_name(&name);
+            b.add(List::DependsOn, [format!("{name}:started")]);
+        }
+    }
+    Ok(())
+}

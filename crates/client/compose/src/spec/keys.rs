@@ -1,0 +1,224 @@
+//! The keys of a service and what each dialect does with them. The manual's table is made from this.
+
+use docker_cli::flags::lists::List;
+use docker_cli::parse::scalar;
+
+use super::service::Builder;
+use super::{container, deploy, files, health, mounts, networks, ports, security};
+use crate::error::Result;
+use crate::field::Field;
+
+type Convert = fn(&mut Builder<'_>, &Field<'_>) -> Result<()>;
+
+#[derive(Clone, Copy)]
+enum Rule {
+    Convert(Convert),
+    /// Read by the loader, or together with another key.
+    Elsewhere,
+    /// Has no effect on a running container under Docker either.
+    NoEffect,
+    /// Left out with a warning, which names what to write instead, if anything.
+    LeftOut(&'static str),
+    /// Refused, with the note as the hint.
+    Refused,
+}
+
+struct Key {
+    name: &'static str,
+    compose: Rule,
+    stack: Rule,
+    note: &'static str,
+}
+
+const fn key(name: &'static str, compose: Rule, stack: Rule, note: &'static str) -> Key {
+    Key {
+        name,
+        compose,
+        stack,
+        note,
+    }
+}
+
+const fn both(name: &'static str, convert: Convert, note: &'static str) -> Key {
+    key(name, Rule::Convert(convert), Rule::Convert(convert), note)
+}
+
+/// A key that `docker stack` leaves out.
+const fn compose(name: &'static str, convert: Convert, note: &'static str) -> Key {
+    key(name, Rule::Convert(convert), LEFT_OUT, note)
+}
+
+/// A key that `docker stack` leaves out and that a service spec cannot express.
+const fn missing(name: &'static str, hint: &'static str) -> Key {
+    key(name, Rule::Refused, LEFT_OUT, hint)
+}
+
+const fn refused(name: &'static str, hint: &'static str) -> Key {
+    key(name, Rule::Refused, Rule::Refused, hint)
+}
+
+const fn loaded(name: &'static str, note: &'static str) -> Key {
+    key(name, Rule::Elsewhere, Rule::Elsewhere, note)
+}
+
+const LEFT_OUT: Rule = Rule::LeftOut("");
+
+pub(super) const BUILD_HINT: &str =
+    "build the image, push it to a registry and name it with `image`";
+pub(super) const REMOVE_HINT: &str = "remove the key";
+pub(super) const DEVICE_HINT: &str =
+    "run this service as a standalone container on the node that has the device";
+const CPU_HINT: &str = "limit the processor time with `cpus`";
+const NAMESPACE_HINT: &str = "remove the key, or run this service as a standalone container";
+const HOOK_HINT: &str = "run the command in the entrypoint, or in a service that others depend on";
+
+#[rustfmt::skip]
+const KEYS: &[Key] = &[
+    missing("annotations", "use `labels`"),
+    key("attach", Rule::Elsewhere, LEFT_OUT, "`false` hides the output in `compose up`"),
+    missing("blkio_config", REMOVE_HINT),
+    compose("build", container::build, "needs `image`, which is pulled; nothing is built"),
+    both("cap_add", |b, v| b.texts(List::CapAdd, v), ""),
+    both("cap_drop", |b, v| b.texts(List::CapDrop, v), ""),
+    missing("cgroup", NAMESPACE_HINT),
+    missing("cgroup_parent", REMOVE_HINT),
+    missing("cgroupns_mode", NAMESPACE_HINT),
+    both("command", |b, v| v.words().map(|words| b.container.args = words), ""),
+    both("configs", files::references, ""),
+    key("container_name", Rule::Elsewhere, LEFT_OUT, "becomes a network alias"),
+    missing("cpu_count", CPU_HINT),
+    missing("cpu_percent", CPU_HINT),
+    missing("cpu_period", CPU_HINT),
+    missing("cpu_quota", CPU_HINT),
+    missing("cpu_rt_period", CPU_HINT),
+    missing("cpu_rt_runtime", CPU_HINT),
+    missing("cpu_shares", CPU_HINT),
+    key("cpus", Rule::Convert(|b, v| deploy::amount(b, ("limit", "cpus"), v)),
+        Rule::LeftOut("deploy.resources.limits.cpus"), ""),
+    missing("cpuset", CPU_HINT),
+    both("credential_spec", security::credentials, "Windows nodes only"),
+    both("depends_on", health::depends_on,
+        "a service that others wait for to complete becomes a job"),
+    both("deploy", deploy::deploy, "all but `resources.reservations.devices`"),
+    key("develop", Rule::NoEffect, LEFT_OUT, ""),
+    missing("device_cgroup_rules", DEVICE_HINT),
+    missing("devices", DEVICE_HINT),
+    both("dns", |b, v| b.texts(List::Dns, v), ""),
+    both("dns_opt", |b, v| b.texts(List::DnsOption, v), ""),
+    both("dns_search", |b, v| b.texts(List::DnsSearch, v), ""),
+    missing("domainname", "write the full name in `hostname`"),
+    both("entrypoint", container::entrypoint, "an empty value clears it in `compose up` only"),
+    both("env_file", container::env_files, ""),
+    both("environment", container::environment, ""),
+    key("expose", Rule::NoEffect, Rule::NoEffect, "all ports are open within a network"),
+    loaded("extends", ""),
+    missing("external_links", "put both services on an external network"),
+    both("extra_hosts", container::hosts, ""),
+    refused("gpus", DEVICE_HINT),
+    both("group_add", |b, v| b.texts(List::Group, v), ""),
+    both("healthcheck", health::health, ""),
+    both("hostname", container::setting, "also a network alias in `compose up`"),
+    loaded("image", ""),
+    both("init", container::setting, ""),
+    compose("ipc", |b, v| container::only(b, v, &["private", "shareable"], NAMESPACE_HINT),
+        "`private` and `shareable` only"),
+    both("isolation", container::setting, ""),
+    key("label_file", Rule::Elsewhere, LEFT_OUT, ""),
+    both("labels", |b, v| b.pairs(List::ContainerLabel, v), "labels of the containers"),
+    compose("links", health::links, "becomes a dependency and a network alias"),
+    both("logging", container::logging, ""),
+    missing("mac_address", REMOVE_HINT),
+    key("mem_limit", Rule::Convert(|b, v| deploy::amount(b, ("limit", "memory"), v)),
+        Rule::LeftOut("deploy.resources.limits.memory"), ""),
+    key("mem_reservation", Rule::Convert(|b, v| deploy::amount(b, ("reserve", "memory"), v)),
+        Rule::LeftOut("deploy.resources.reservations.memory"), "also counted by the scheduler"),
+    compose("mem_swappiness", container::setting, ""),
+    key("memswap_limit", Rule::Elsewhere, LEFT_OUT, ""),
+    refused("models", "run the model server as a service"),
+    key("network_mode", Rule::Convert(networks::mode),
+        Rule::LeftOut("an external network named host, bridge or none"),
+        "`host`, `bridge` and `none` only"),
+    both("networks", networks::attach_all, "without fixed addresses"),
+    missing("oom_kill_disable", "lower `oom_score_adj`"),
+    both("oom_score_adj", container::setting, ""),
+    missing("pid", NAMESPACE_HINT),
+    both("pids_limit", deploy::pids, ""),
+    compose("platform", deploy::platform, "chooses nodes of that platform; nothing is emulated"),
+    both("ports", ports::publish, "on all addresses or on 127.0.0.1, of every node"),
+    refused("post_start", HOOK_HINT),
+    refused("pre_start", HOOK_HINT),
+    refused("pre_stop", HOOK_HINT),
+    missing("privileged", "grant what the service needs with `cap_add`"),
+    loaded("profiles", ""),
+    refused("provider", "run it as a service with an `image`"),
+    compose("pull_policy", container::pull_policy, "says when the tag is resolved again"),
+    missing("pull_refresh_after", "use `pull_policy: always`"),
+    both("read_only", container::setting, ""),
+    both("restart", deploy::restart, "`stack deploy` leaves `no` out"),
+    both("runtime", |b, v| container::only(b, v, &["runc"], NAMESPACE_HINT), "`runc` only"),
+    both("scale", |b, v| b.value("replicas", v).map(|n| b.args.replicas = n), ""),
+    both("secrets", files::references, ""),
+    compose("security_opt", security::options,
+        "`no-new-privileges`, `seccomp`, `label` and `apparmor=unconfined`"),
+    compose("shm_size", mounts::shared_memory, "becomes a tmpfs at `/dev/shm`"),
+    both("stdin_open", container::setting, ""),
+    both("stop_grace_period", |b, v| {
+        let period = b.parsed("stop-grace-period", v, scalar::duration);
+        period.map(|period| b.args.container.stop_grace_period = period)
+    }, ""),
+    both("stop_signal", container::setting, ""),
+    missing("storage_opt", REMOVE_HINT),
+    both("sysctls", |b, v| b.pairs(List::Sysctl, v), ""),
+    both("tmpfs", mounts::in_memory, ""),
+    both("tty", container::setting, ""),
+    both("ulimits", container::ulimits, ""),
+    refused("use_api_socket", "bind `/var/run/docker.sock` with `volumes`"),
+    both("user", container::setting, ""),
+    missing("userns_mode", NAMESPACE_HINT),
+    missing("uts", NAMESPACE_HINT),
+    both("volumes", mounts::volumes, ""),
+    loaded("volumes_from", "the volumes that the other service has in the file"),
+    both("working_dir", container::setting, ""),
+];
+
+/// Applies one key of a service.
+pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) -> Result<()> {
+    let context = builder.context;
+    let is_cleared = name == "entrypoint" && !value.is_null();
+    if name.starts_with("x-") || (value.is_empty() && !is_cleared) {
+        return Ok(());
+    }
+    let Some(key) = KEYS.iter().find(|key| key.name == name) else {
+        return value.fail("unknown key");
+    };
+    match if context.is_compose() {
+        key.compose
+    } else {
+        key.stack
+    } {
+        Rule::Convert(convert) => convert(builder, value)?,
+        Rule::Elsewhere | Rule::NoEffect => {}
+        Rule::LeftOut("") => context.ignore(value.path.clone()),
+        Rule::LeftOut(instead) => context.ignore(format!("{} (use {instead})", value.path)),
+        // `privileged: false` asks for nothing.
+        Rule::Refused if value.truth() == Ok(false) => {}
+        Rule::Refused => context.refuse(value, key.note),
+    }
+    Ok(())
+}
+
+/// The keys of a service as a Markdown table.
+pub fn key_table() -> String {
+    let word = |rule| match rule {
+        Rule::Convert(_) | Rule::Elsewhere => "supported",
+        Rule::NoEffect => "no effect",
+        Rule::LeftOut(_) => "left out",
+        Rule::Refused => "refused",
+    };
+    let rows = KEYS.iter().map(|key| {
+        let (compose, stack) = (word(key.compose), word(key.stack));
+        format!("| `{}` | {compose} | {stack} | {} |\n", key.name, key.note)
+    });
+    let head = "| Key | `compose up` | `stack deploy` | Notes |\n|---|---|---|---|\n";
+    rows.fold(head.to_owned(), |table, row| table + &row)
+}

@@ -1,0 +1,158 @@
+//! From the model to specs.
+
+mod binds;
+mod commands;
+mod container;
+mod context;
+mod deploy;
+mod files;
+mod health;
+mod keys;
+mod mounts;
+mod names;
+mod networks;
+mod ports;
+mod security;
+mod service;
+
+use std::collections::BTreeSet;
+
+pub use types::naming::STACK_LABEL;
+use wire::api::{NetworkSpec, ServiceSpec};
+
+use self::context::Context;
+pub use self::files::{File, FileKind};
+pub use self::keys::key_table;
+use crate::error::{ComposeError, Result};
+use crate::field::Field;
+use crate::host::Host;
+use crate::load::Project;
+
+/// Docker's label with the image of a service as the file names it.
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+
+/// The label of a service with the platform that the file names.
+pub const PLATFORM_LABEL: &str = "swarmctl.platform";
+
+/// Marks a volume that must exist already.
+pub const EXTERNAL_LABEL: &str = "swarm.volume.external";
+
+/// Marks a volume that stands for a directory of the project. The value is its relative path.
+pub const DIRECTORY_LABEL: &str = "swarmctl.project-directory";
+
+/// Everything that a project declares. Specs refer to other objects by name, not by id.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Stack {
+    /// The name of the stack.
+    pub name: String,
+    /// The networks that are created for it. External ones are not listed.
+    pub networks: Vec<Network>,
+    /// The secrets and configs that are created for it.
+    pub files: Vec<File>,
+    /// The selected services.
+    pub services: Vec<Service>,
+    /// The names in the cluster of all services in the files, whether selected or not.
+    pub declared: BTreeSet<String>,
+    /// The keys that the stack dialect leaves out.
+    pub ignored: Vec<String>,
+    /// Where the result differs from what a single machine would do.
+    pub warnings: Vec<String>,
+}
+
+/// A network of a stack.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Network {
+    /// The name in the cluster.
+    pub name: String,
+    /// The spec.
+    pub spec: NetworkSpec,
+    /// The flags of `network create` that give the same spec, for display.
+    pub(crate) flags: Vec<String>,
+}
+
+/// A service of a stack.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Service {
+    /// The name in the cluster.
+    pub name: String,
+    /// The image as the file names it.
+    pub image: String,
+    /// The spec.
+    pub spec: ServiceSpec,
+    /// When the tag is resolved, if the file says so.
+    pub pull: Option<Pull>,
+    /// Whether `compose up` shows its output.
+    pub is_attached: bool,
+    /// The flags of `service create` that give the same spec, for display.
+    pub(crate) flags: Vec<String>,
+    pub(crate) command: Vec<String>,
+}
+
+/// When the registry is asked which image a tag means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pull {
+    /// At each deploy.
+    Always,
+    /// When the file names another image than the service has.
+    Changed,
+    /// Never; each node finds out by itself.
+    Never,
+}
+
+impl Stack {
+    /// Converts the selected services and what they use, and reads the files that they name.
+    ///
+    /// # Errors
+    /// At the first value that is invalid, or with all keys that are not supported.
+    pub fn of(project: &Project, host: &Host) -> Result<Self> {
+        Self::convert(project, host).map_err(|error| project.located(error))
+    }
+
+    fn convert(project: &Project, host: &Host) -> Result<Self> {
+        let context = Context::new(project, host)?;
+        for (key, part) in Field::at("", &project.model).map()? {
+            match key {
+                "version" | "name" | "services" | "networks" | "volumes" | "secrets"
+                | "configs" => {}
+                "models" => context.refuse(&part, "run the model server as a service"),
+                _ if key.starts_with("x-") => {}
+                _ => return part.fail("unknown key"),
+            }
+        }
+        let (mut services, mut declared) = (Vec::new(), BTreeSet::new());
+        for (name, field) in project.part("services").map()? {
+            let full = project.service_name(name);
+            if !declared.insert(full.clone()) {
+                return field.fail(format!(
+                    "another service is also named {full} in the cluster"
+                ));
+            }
+            if project.selection.selected.contains(name) {
+                services.push(service::convert(&context, name, field)?);
+            }
+        }
+        if services.is_empty() {
+            let error = ComposeError::invalid("services", "at least one is needed");
+            return Err(match declared.is_empty() {
+                true => error,
+                false => error.with_hint("enable a profile with --profile"),
+            });
+        }
+        let networks = networks::declared(&context, &services)?;
+        let mut files = files::declared(&context, &services)?;
+        let notes = context.notes.take();
+        if !notes.unsupported.is_empty() {
+            return Err(ComposeError::Unsupported(notes.unsupported));
+        }
+        files.extend(notes.files.into_values());
+        Ok(Self {
+            name: project.name.clone(),
+            networks,
+            files,
+            services,
+            declared,
+            ignored: notes.ignored,
+            warnings: notes.warnings,
+        })
+    }
+}

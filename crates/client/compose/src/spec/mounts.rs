@@ -1,0 +1,314 @@
+//! Volumes and other mounts of a service.
+
+use docker_cli::parse::mount;
+
+use super::context::{Context, is_external};
+use super::keys::REMOVE_HINT;
+use super::service::Builder;
+use super::{EXTERNAL_LABEL, STACK_LABEL, binds, names};
+use crate::error::Result;
+use crate::field::{Field, keyed};
+use crate::host::clean;
+use crate::load::short::{checked_volume_parts, is_path, is_propagation, volume_parts};
+
+/// The longest chain of `volumes_from`.
+const INHERITED_MAX: usize = 8;
+
+/// A mount as the keys and values of `--mount`.
+pub(super) type Pairs = Vec<(&'static str, String)>;
+
+/// Adds a mount. One that the service has already is no second one.
+pub(super) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Result<()> {
+    let owned = pairs
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), value.clone()));
+    let mount = mount::from_pairs(owned).or_else(|why| field.fail(why))?;
+    if !b.container.mounts.contains(&mount) {
+        b.flag("mount", keyed(pairs));
+        b.container.mounts.push(mount);
+    }
+    Ok(())
+}
+
+pub(super) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let owner = b.name;
+    value
+        .items()
+        .iter()
+        .try_for_each(|item| volume(b, owner, item, false))
+}
+
+/// Adds an entry of `volumes` of the service `owner`.
+fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -> Result<()> {
+    let context = b.context;
+    if let Some(bind) = binds::inside_project(item)? {
+        let is_read_only = read_only || bind.is_read_only;
+        if binds::convert(
+            b,
+            &binds::Bind {
+                is_read_only,
+                ..bind
+            },
+        )? {
+            return Ok(());
+        }
+    }
+    let mut pairs = match item.value.is_object() {
+        true => long(context, item)?,
+        false => short(context, item)?,
+    };
+    let has = |key: &str| {
+        pairs
+            .iter()
+            .find(|(name, _)| *name == key)
+            .map(|(_, v)| v.clone())
+    };
+    if has("type").is_some_and(|kind| kind == "volume") && has("source").is_none() {
+        if context.is_compose() {
+            // Compose keeps an anonymous volume when it replaces the container.
+            let target = has("target").unwrap_or_default();
+            let name = names::derived(&format!("{}_{owner}{target}", context.project.name));
+            pairs.push(("source", name + "-{{.Task.Slot}}"));
+            pairs.push(stack_label(context));
+        } else if owner != b.name {
+            context.refuse_because(
+                item,
+                "an anonymous volume cannot be shared",
+                "give the volume a name",
+            );
+        }
+    }
+    pairs.extend(read_only.then(|| ("readonly", "true".to_owned())));
+    add(b, item, &pairs)
+}
+
+fn target_of(item: &Field<'_>) -> String {
+    let short = || Some(volume_parts(item.value.as_str()?)?.1);
+    item.value["target"]
+        .as_str()
+        .or_else(short)
+        .unwrap_or_default()
+        .to_owned()
+}
+
+/// Adds the mounts of `volumes_from`, except where the service has one of its own.
+pub(super) fn inherit(b: &mut Builder<'_>) -> Result<()> {
+    let own = b.field.items_of("volumes")?;
+    let mut targets: std::collections::BTreeSet<_> = own.iter().map(target_of).collect();
+    let mut open = vec![(b.field.clone(), false)];
+    let mut count = 0;
+    while let Some((service, read_only)) = open.pop() {
+        for entry in service.items_of("volumes_from")? {
+            let text = entry.text()?;
+            let (name, mode) = text.split_once(':').unwrap_or((&text, ""));
+            let Some(other) = b.context.declared("services", name)? else {
+                b.context.refuse(&entry, "share a named volume instead");
+                continue;
+            };
+            count += 1;
+            if count > INHERITED_MAX {
+                return entry.fail(format!(
+                    "it leads to a cycle or to more than {INHERITED_MAX} services"
+                ));
+            }
+            b.context.warn(
+                &entry,
+                format_args!("volumes that only the image of {name} declares are not shared"),
+            );
+            let read_only = read_only || mode == "ro";
+            for item in other.items_of("volumes")? {
+                if targets.insert(target_of(&item)) {
+                    volume(b, name, &item, read_only)?;
+                }
+            }
+            open.push((other, read_only));
+        }
+    }
+    Ok(())
+}
+
+/// `SOURCE:TARGET:OPTIONS` in a stack; a source that looks like a path is one of the node.
+fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
+    let text = field.text()?;
+    let (source, target, options) = checked_volume_parts(field, &text)?;
+    let mut pairs = match is_path(source) {
+        true => bind(context, field, source)?,
+        false => named_volume(context, field, source)?,
+    };
+    pairs.push(("target", target.to_owned()));
+    for option in options.split(',').filter(|option| !option.is_empty()) {
+        match option {
+            "ro" => pairs.push(("readonly", "true".to_owned())),
+            "rw" | "z" | "Z" | "delegated" | "cached" | "consistent" => {}
+            "nocopy" if !is_path(source) => pairs.push(("volume-nocopy", "true".to_owned())),
+            _ if is_propagation(option) && is_path(source) => {
+                pairs.push(("bind-propagation", option.to_owned()))
+            }
+            // Docker passes over these without a word.
+            _ => context.ignore(format!("{}:{option}", field.path)),
+        }
+    }
+    Ok(pairs)
+}
+
+fn long(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
+    let (kind, source) = (field.text_of("type")?, field.text_of("source")?);
+    let mut pairs = match kind.as_str() {
+        "" | "volume" => named_volume(context, field, &source)?,
+        "bind" if source.is_empty() => return field.fail("a bind needs a source"),
+        "bind" => bind(context, field, &source)?,
+        _ if source.is_empty() => vec![("type", kind)],
+        _ => vec![("type", kind), ("source", source)],
+    };
+    for (key, value) in field.map()? {
+        match key {
+            "type" | "source" => {}
+            "target" => pairs.push(("target", context.literal(&value.text()?))),
+            "read_only" => pairs.push(("readonly", value.truth()?.to_string())),
+            "consistency" => pairs.push(("consistency", value.text()?)),
+            "bind" | "volume" | "tmpfs" => options(context, &value, &mut pairs)?,
+            "image" => context.refuse(&value, "copy the files into a volume with a job"),
+            _ if key.starts_with("x-") => {}
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(pairs)
+}
+
+/// The options for one type of mount.
+fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Result<()> {
+    for (option, value) in field.map()? {
+        match (field.key(), option) {
+            ("bind", "propagation") => pairs.push(("bind-propagation", value.text()?)),
+            ("bind", "create_host_path") => {
+                pairs.push(("bind-create-src", value.truth()?.to_string()))
+            }
+            ("bind", "recursive") => pairs.push(("bind-recursive", value.text()?)),
+            ("bind", "selinux") if context.is_compose() => {
+                context.warn(
+                    &value,
+                    "the path is not relabeled; on a node with SELinux, label it yourself",
+                );
+            }
+            ("volume", "labels") => {
+                pairs.extend(
+                    value
+                        .pairs()?
+                        .iter()
+                        .map(|label| ("volume-label", context.literal(label))),
+                );
+            }
+            ("volume", "nocopy") => pairs.push(("volume-nocopy", value.truth()?.to_string())),
+            ("volume", "subpath") => pairs.push(("volume-subpath", value.text()?)),
+            ("tmpfs", "size") => pairs.push(("tmpfs-size", value.text()?)),
+            ("tmpfs", "mode") => pairs.push(("tmpfs-mode", value.mode()?)),
+            _ if option.starts_with("x-") => {}
+            _ => context.leave_out(&value, REMOVE_HINT),
+        }
+    }
+    Ok(())
+}
+
+/// A path on the nodes; one that is relative begins at the project directory.
+fn bind(context: &Context<'_>, field: &Field<'_>, source: &str) -> Result<Pairs> {
+    let path = clean(&context.project.path(field, source)?);
+    let source = context.literal(&path.display().to_string());
+    Ok(vec![("type", "bind".to_owned()), ("source", source)])
+}
+
+pub(super) fn stack_label(context: &Context<'_>) -> (&'static str, String) {
+    (
+        "volume-label",
+        format!("{STACK_LABEL}={}", context.project.name),
+    )
+}
+
+/// A volume by its name in the file; without one the engine makes one for the container.
+fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<Pairs> {
+    let mut pairs = vec![("type", "volume".to_owned())];
+    if name.is_empty() {
+        return Ok(pairs);
+    }
+    let Some(declared) = context.declared("volumes", name)? else {
+        return field.fail(format!("volume \"{name}\" is not declared under volumes"));
+    };
+    pairs.push(("source", context.project.full_name(name, &declared)?));
+    pairs.push(match is_external(&declared)? {
+        true => ("volume-label", format!("{EXTERNAL_LABEL}=true")),
+        false => stack_label(context),
+    });
+    for (key, value) in declared.map()? {
+        let each = |flag| {
+            let texts = value.pairs()?.into_iter();
+            Result::Ok(texts.map(move |text| (flag, context.literal(&text))))
+        };
+        match key {
+            "driver" => pairs.push(("volume-driver", value.text()?)),
+            "driver_opts" => pairs.extend(each("volume-opt")?),
+            "labels" => pairs.extend(each("volume-label")?),
+            "x-pin" => pairs.push((
+                "volume-label",
+                format!("swarm.volume.pin={}", value.truth()?),
+            )),
+            "x-exclusive" if value.truth()? => {
+                pairs.push(("volume-label", "swarm.volume.exclusive=true".to_owned()))
+            }
+            "name" | "external" => {}
+            _ if key.starts_with("x-") => {}
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(pairs)
+}
+
+/// `tmpfs`: a list of `TARGET[:OPTIONS]`.
+pub(super) fn in_memory(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = b.context;
+    for item in value.items() {
+        let text = item.text()?;
+        let (target, options) = text.split_once(':').unwrap_or((&text, ""));
+        let mut pairs = vec![
+            ("type", "tmpfs".to_owned()),
+            ("target", context.literal(target)),
+        ];
+        if context.is_compose() {
+            // The engine gets the options as they are written, as it does from Compose.
+            pairs.extend((!options.is_empty()).then(|| ("tmpfs-options", options.to_owned())));
+        }
+        for option in options
+            .split(',')
+            .filter(|o| !o.is_empty() && !context.is_compose())
+        {
+            match option.split_once('=') {
+                Some(("size", size)) => pairs.push(("tmpfs-size", size.to_owned())),
+                Some(("mode", mode)) => pairs.push(("tmpfs-mode", mode.to_owned())),
+                // Engines set these anyway.
+                None if ["rw", "noexec", "nosuid", "nodev"].contains(&option) => {}
+                None if option == "exec" => pairs.push(("tmpfs-options", option.to_owned())),
+                _ => context.ignore(format!("{} ({option})", item.path)),
+            }
+        }
+        add(b, &item, &pairs)?;
+    }
+    Ok(())
+}
+
+/// `shm_size`. A mount at the same place takes precedence, as it does in the engine.
+pub(super) fn shared_memory(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    const PATH: &str = "/dev/shm";
+    let mounts = [b.field.items_of("volumes")?, b.field.items_of("tmpfs")?].concat();
+    if mounts.iter().any(|item| target_of(item) == PATH) {
+        return Ok(());
+    }
+    let pairs = [
+        ("type", "tmpfs"),
+        ("target", PATH),
+        ("tmpfs-mode", "1777"),
+        ("tmpfs-size", &value.text()?),
+    ];
+    add(
+        b,
+        value,
+        &pairs.map(|(key, value)| (key, value.to_owned())).to_vec(),
+    )
+}

@@ -1,0 +1,62 @@
+//! Names in the cluster, which allow less than names in a compose file.
+
+use std::collections::BTreeMap;
+
+use crate::load::Project;
+
+/// The longest name of a service or network.
+const NAME_BYTES_MAX: usize = 63;
+
+/// The longest name of a secret or config that leaves room for the number of a version.
+const FILE_NAME_BYTES_MAX: usize = 56;
+
+impl Project {
+    /// The name in the cluster of a service in the files.
+    pub fn service_name(&self, name: &str) -> String {
+        fitted(&format!("{}_{name}", self.name))
+    }
+
+    /// The names in the files of all services, selected or not, by their names in the cluster.
+    pub fn service_names(&self) -> BTreeMap<String, String> {
+        let names = self.model["services"].as_object().into_iter().flatten();
+        names
+            .map(|(name, _)| (self.service_name(name), name.clone()))
+            .collect()
+    }
+}
+
+/// The name of a service or network. One that is valid stays as it is.
+pub(super) fn fitted(name: &str) -> String {
+    let slug = name.replace('.', "-");
+    match slug.len() <= NAME_BYTES_MAX && slug.ends_with(|c: char| c.is_ascii_alphanumeric()) {
+        true => slug,
+        false => hashed(name, NAME_BYTES_MAX),
+    }
+}
+
+/// The same for a secret or config.
+pub(super) fn fitted_file(name: &str) -> String {
+    match name.len() <= FILE_NAME_BYTES_MAX && name.ends_with(|c: char| c.is_ascii_alphanumeric()) {
+        true => name.to_owned(),
+        false => derived(name),
+    }
+}
+
+/// A name for an object that has none in the files, made from a text that identifies it.
+pub(super) fn derived(text: &str) -> String {
+    hashed(text, FILE_NAME_BYTES_MAX)
+}
+
+/// The readable part of a text, followed by a hash of all of it. Volumes are found again by such
+/// names, so the result must never change.
+fn hashed(text: &str, bytes_max: usize) -> String {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let mut slug = words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join("-");
+    slug.truncate(bytes_max - 9);
+    // FNV-1a.
+    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    format!("{slug}-{:08x}", text.bytes().fold(0x811c_9dc5, step))
+}

@@ -1,0 +1,273 @@
+//! Networks, and the names that services have on them.
+
+use std::collections::BTreeSet;
+
+use docker_cli::parse::keyed::labels;
+use serde_json::Value;
+use types::network::{MTU_OPTION, NODE_NETWORKS, OVERLAY};
+use wire::api::{
+    Annotations, Driver, IpamConfig, IpamOptions, NetworkAttachmentConfig, NetworkSpec,
+};
+
+use super::context::{Context, is_external};
+use super::keys::REMOVE_HINT;
+use super::service::Builder;
+use super::{Network, STACK_LABEL, Service, names};
+use crate::error::Result;
+use crate::field::{Field, keyed};
+
+const IPV4_ONLY: &str = "the network has IPv4 addresses only";
+
+/// The services that one links to, each with the name by which it knows it.
+pub(super) fn links(service: &Field<'_>) -> Result<Vec<(String, String)>> {
+    let link = |item: &Field<'_>| {
+        let text = item.text()?;
+        let (name, alias) = text.split_once(':').unwrap_or((&text, &text));
+        Ok((name.to_owned(), alias.to_owned()))
+    };
+    service.items_of("links")?.iter().map(link).collect()
+}
+
+pub(super) fn mode(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    if b.field
+        .get("networks")?
+        .is_some_and(|networks| !networks.is_empty())
+    {
+        return value.fail("it cannot be combined with networks");
+    }
+    let target = match value.text()?.as_str() {
+        "default" => "bridge".to_owned(),
+        mode if NODE_NETWORKS.contains(&mode) => mode.to_owned(),
+        _ => {
+            b.context.refuse(
+                value,
+                "put both services on one network and connect by service name",
+            );
+            return Ok(());
+        }
+    };
+    b.networks.push(NetworkAttachmentConfig {
+        target,
+        ..<_>::default()
+    });
+    Ok(())
+}
+
+pub(super) fn attach_all(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let mut named = value.named()?.into_iter();
+    named.try_for_each(|(name, options)| attach(b, &name, &options))
+}
+
+/// A service that names no network is on the default one.
+pub(super) fn attach_default(b: &mut Builder<'_>) -> Result<()> {
+    match b.networks.is_empty() {
+        true => attach(b, "default", &Field::at(&b.field.path, &Value::Null)),
+        false => Ok(()),
+    }
+}
+
+fn name_in_cluster(context: &Context<'_>, name: &str, declared: &Field<'_>) -> Result<String> {
+    let full = context.project.full_name(name, declared)?;
+    Ok(if is_external(declared)? {
+        full
+    } else {
+        names::fitted(&full)
+    })
+}
+
+/// Puts a service on a network, where the others of its stack know it by its own name.
+fn attach(b: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<()> {
+    let context = b.context;
+    let target = match context.declared("networks", name)? {
+        Some(declared) => name_in_cluster(context, name, &declared)?,
+        None if name == "default" => name_in_cluster(context, name, &Field::at("", &Value::Null))?,
+        None => return options.fail(format!("network \"{name}\" is not declared under networks")),
+    };
+    let mut aliases = Vec::new();
+    if NODE_NETWORKS.contains(&target.as_str()) {
+        b.flag("network", &target);
+    } else {
+        aliases = self::aliases(b, options)?;
+        let pairs = aliases.iter().map(|alias| ("alias", alias.clone()));
+        let pairs: Vec<_> = [("name", target.clone())]
+            .into_iter()
+            .chain(pairs)
+            .collect();
+        b.flag("network", keyed(&pairs));
+    }
+    b.networks.retain(|known| known.target != target);
+    b.networks.push(NetworkAttachmentConfig {
+        target,
+        aliases,
+        ..<_>::default()
+    });
+    Ok(())
+}
+
+fn aliases(b: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
+    let mut aliases = vec![b.name.to_owned()];
+    for (key, value) in options.map().unwrap_or_default() {
+        match key {
+            "aliases" => aliases.extend(value.texts()?),
+            "ipv4_address" | "ipv6_address" => {
+                b.context
+                    .leave_out(&value, "remove the address and connect by service name");
+            }
+            "driver_opts" | "gw_priority" | "interface_name" | "link_local_ips" | "mac_address" => {
+                b.context.leave_out(&value, REMOVE_HINT);
+            }
+            "priority" if b.context.is_compose() => b.context.warn(&value, "it has no effect"),
+            _ if key == "priority" || key.starts_with("x-") => {}
+            _ => return value.fail("unknown key"),
+        }
+    }
+    if b.context.is_compose() {
+        aliases.extend([
+            b.field.text_of("container_name")?,
+            b.field.text_of("hostname")?,
+        ]);
+        aliases.extend(
+            b.context
+                .link_aliases
+                .get(b.name)
+                .into_iter()
+                .flatten()
+                .cloned(),
+        );
+        let mut known = BTreeSet::new();
+        aliases.retain(|alias| !alias.is_empty() && known.insert(alias.clone()));
+    }
+    Ok(aliases)
+}
+
+/// The networks that services are on and that are not external.
+pub(super) fn declared(context: &Context<'_>, services: &[Service]) -> Result<Vec<Network>> {
+    let tasks = services.iter().flat_map(|service| &service.spec.task);
+    let mut used: BTreeSet<_> = tasks
+        .flat_map(|task| &task.networks)
+        .map(|n| &n.target)
+        .collect();
+    let mut declared = context.project.part("networks").map()?;
+    if !declared.iter().any(|(name, _)| *name == "default") {
+        declared.insert(0, ("default", Field::at("networks.default", &Value::Null)));
+    }
+    let (mut networks, mut given) = (Vec::new(), std::collections::BTreeMap::new());
+    for (name, field) in declared {
+        let full = context.project.full_name(name, &field)?;
+        let name = name_in_cluster(context, name, &field)?;
+        if given
+            .insert(name.clone(), full.clone())
+            .is_some_and(|other| other != full)
+        {
+            return field.fail(format!(
+                "another network is also named {name} in the cluster"
+            ));
+        }
+        if !is_external(&field)? && !NODE_NETWORKS.contains(&name.as_str()) && used.remove(&name) {
+            networks.push(network(context, name, &field)?);
+        }
+    }
+    Ok(networks)
+}
+
+fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Network> {
+    let (mut spec, mut flags) = (NetworkSpec::default(), Vec::new());
+    let mut annotations = Annotations {
+        name: name.clone(),
+        ..<_>::default()
+    };
+    let mut driver = Driver {
+        name: OVERLAY.to_owned(),
+        ..<_>::default()
+    };
+    let pairs = |flag: &str, value: &Field<'_>, flags: &mut Vec<String>| {
+        let pairs = value.pairs()?;
+        flags.extend(pairs.iter().map(|pair| format!("--{flag}={pair}")));
+        labels(&pairs).or_else(|why| value.fail(why))
+    };
+    let configs = field.value["ipam"]["config"].as_array();
+    let drops_ipv6 = context.is_compose() || configs.is_some_and(|all| all.iter().any(is_ipv6));
+    for (key, value) in field.map()? {
+        match key {
+            "driver" => match value.text()?.as_str() {
+                "" | "bridge" => {}
+                OVERLAY => flags.push(format!("--driver={OVERLAY}")),
+                _ => context.refuse(&value, "remove the driver to get an overlay network"),
+            },
+            "driver_opts" => {
+                driver.options = pairs("opt", &value, &mut flags)?;
+                let options = value.named()?.into_iter().filter(|_| context.is_compose());
+                for (_, option) in options.filter(|(name, _)| name != MTU_OPTION) {
+                    context.refuse(&option, REMOVE_HINT);
+                }
+            }
+            "labels" => annotations.labels = pairs("label", &value, &mut flags)?,
+            "enable_ipv6" if value.truth()? && drops_ipv6 => context.warn(&value, IPV4_ONLY),
+            "internal" | "attachable" | "enable_ipv6" if value.truth()? => {
+                flags.push(format!("--{}", key.trim_start_matches("enable_")));
+                spec.internal |= key == "internal";
+                spec.attachable |= key == "attachable";
+                spec.ipv6_enabled |= key == "enable_ipv6";
+            }
+            "enable_ipv4" if !value.truth()? => context.refuse(&value, REMOVE_HINT),
+            "ipam" => spec.ipam = ipam(context, &value, &mut flags)?,
+            "name" | "external" | "internal" | "attachable" | "enable_ipv4" | "enable_ipv6" => {}
+            _ if key.starts_with("x-") => {}
+            _ => return value.fail("unknown key"),
+        }
+    }
+    let stack = &context.project.name;
+    flags.push(format!("--label={STACK_LABEL}={stack}"));
+    annotations
+        .labels
+        .insert(STACK_LABEL.to_owned(), stack.clone());
+    (spec.annotations, spec.driver_config) = (Some(annotations), Some(driver));
+    Ok(Network { name, spec, flags })
+}
+
+fn is_ipv6(config: &Value) -> bool {
+    config["subnet"]
+        .as_str()
+        .is_some_and(|subnet| subnet.contains(':'))
+}
+
+fn ipam(
+    context: &Context<'_>,
+    field: &Field<'_>,
+    flags: &mut Vec<String>,
+) -> Result<Option<IpamOptions>> {
+    for (key, value) in field.map()? {
+        if key != "config" && !value.is_empty() && *value.value != "default" {
+            context.leave_out(&value, REMOVE_HINT);
+        }
+    }
+    let mut configs = Vec::new();
+    for item in field.items_of("config")? {
+        if is_ipv6(item.value) {
+            context.warn(&item, IPV4_ONLY);
+            continue;
+        }
+        let mut config = IpamConfig::default();
+        for (key, value) in item.map()? {
+            let (flag, texts) = match key {
+                "aux_addresses" => ("aux-address".to_owned(), value.pairs()?),
+                _ => (key.replace('_', "-"), vec![value.text()?]),
+            };
+            flags.extend(texts.iter().map(|text| format!("--{flag}={text}")));
+            match key {
+                "subnet" => config.subnet = value.text()?,
+                "gateway" => config.gateway = value.text()?,
+                "ip_range" => config.range = value.text()?,
+                "aux_addresses" => {
+                    config.reserved = labels(&texts).or_else(|why| value.fail(why))?
+                }
+                _ => return value.fail("unknown key"),
+            }
+        }
+        configs.extend(Some(config).filter(|config| *config != IpamConfig::default()));
+    }
+    Ok((!configs.is_empty()).then_some(IpamOptions {
+        driver: None,
+        configs,
+    }))
+}

@@ -1,0 +1,73 @@
+//! Published ports.
+
+use std::collections::HashSet;
+
+use docker_cli::flags::lists::List;
+use docker_cli::parse::port;
+
+use super::service::Builder;
+use crate::error::Result;
+use crate::field::{Field, keyed};
+
+const ADDRESS_HINT: &str = "to keep the port on the node of its task, use `mode: host`";
+
+pub(super) fn publish(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    if b.context.is_compose() && b.field.value["network_mode"] == "host" {
+        b.context
+            .warn(value, "ports have no effect with network_mode: host");
+        return Ok(());
+    }
+    let mut known = HashSet::new();
+    for item in value.items() {
+        let text = match item.value.is_object() {
+            true => long(b, &item)?,
+            false => short(b, &item)?,
+        };
+        port::publish(&text).or_else(|why| item.fail(why))?;
+        // Files list a port twice to publish it on both 0.0.0.0 and [::].
+        if known.insert(text.clone()) || !b.context.is_compose() {
+            b.add(List::Publish, [text]);
+        }
+    }
+    Ok(())
+}
+
+/// Whether a port with this address is for localhost alone.
+fn is_localhost(b: &Builder<'_>, field: &Field<'_>, address: &str) -> bool {
+    port::is_localhost(address).unwrap_or_else(|why| {
+        b.context.refuse_because(field, why, ADDRESS_HINT);
+        false
+    })
+}
+
+fn short(b: &Builder<'_>, field: &Field<'_>) -> Result<String> {
+    let text = field.text()?;
+    Ok(match text.rsplitn(3, ':').collect::<Vec<_>>()[..] {
+        [target, published, address] if !is_localhost(b, field, address) => match published {
+            "" => target.to_owned(),
+            published => format!("{published}:{target}"),
+        },
+        _ => text,
+    })
+}
+
+fn long(b: &Builder<'_>, field: &Field<'_>) -> Result<String> {
+    let mut pairs = Vec::new();
+    for (key, value) in field.map()? {
+        match key {
+            // Compose takes one free port of a range.
+            "published" if b.context.is_compose() => {
+                let text = value.text()?;
+                pairs.push((key, text.split('-').next().unwrap_or_default().to_owned()));
+            }
+            "target" | "published" | "protocol" | "mode" => pairs.push((key, value.text()?)),
+            "host_ip" if is_localhost(b, &value, &value.text()?) => {
+                pairs.push((key, value.text()?))
+            }
+            "name" | "app_protocol" | "host_ip" => {}
+            _ if key.starts_with("x-") => {}
+            _ => return value.fail("unknown key"),
+        }
+    }
+    Ok(keyed(&pairs))
+}

@@ -1,0 +1,233 @@
+//! Builds the spec of one service.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::str::FromStr;
+use std::time::Duration;
+
+use docker_cli::flags::lists::{Edits, List};
+use docker_cli::flags::policy::Policies;
+use docker_cli::parse::reference::Ids;
+use docker_cli::parse::{env, scalar};
+use docker_cli::spec::args::SpecArgs;
+use docker_cli::spec::error::SpecError;
+use docker_cli::spec::{build, mode};
+use wire::api::{ContainerSpec, NetworkAttachmentConfig, Platform, ServiceSpec};
+
+use super::context::Context;
+use super::{IMAGE_LABEL, Pull, STACK_LABEL, Service, container, deploy, keys, mounts, networks};
+use crate::error::Result;
+use crate::field::Field;
+
+/// A service under construction.
+///
+/// Settings go through the typed options of `docker_cli::spec`, so that a file and the command line
+/// have the same defaults. Each setting also records its flag, which `--dry-run` prints.
+pub(super) struct Builder<'a> {
+    pub context: &'a Context<'a>,
+    /// The name in the file.
+    pub name: &'a str,
+    pub field: Field<'a>,
+    pub mode: String,
+    pub args: SpecArgs,
+    pub policies: Policies,
+    edits: Edits,
+    /// Arguments, variables, mounts, secrets, configs and privileges.
+    pub container: ContainerSpec,
+    pub networks: Vec<NetworkAttachmentConfig>,
+    pub platform: Option<Platform>,
+    pub pull: Option<Pull>,
+    pub flags: Vec<String>,
+}
+
+/// Converts a service of the model.
+pub(super) fn convert<'a>(
+    context: &'a Context<'a>,
+    name: &'a str,
+    field: Field<'a>,
+) -> Result<Service> {
+    let mut builder = Builder {
+        context,
+        name,
+        field: field.clone(),
+        mode: mode::NAMES[0].to_owned(),
+        args: SpecArgs::default(),
+        policies: Policies::default(),
+        edits: Edits::default(),
+        container: ContainerSpec::default(),
+        networks: Vec::new(),
+        platform: None,
+        pull: None,
+        flags: Vec::new(),
+    };
+    for (key, value) in field.map()? {
+        keys::apply(&mut builder, key, &value)?;
+    }
+    networks::attach_default(&mut builder)?;
+    mounts::inherit(&mut builder)?;
+    deploy::defaults(&mut builder)?;
+    container::swap(&mut builder)?;
+    builder.finish()
+}
+
+impl Builder<'_> {
+    /// Records a flag.
+    pub(super) fn flag(&mut self, flag: &str, value: impl Display) {
+        self.flags.push(format!("--{flag}={value}"));
+    }
+
+    /// Parses a value and records its flag.
+    pub(super) fn parsed<T, E: Display>(
+        &mut self,
+        flag: &str,
+        field: &Field<'_>,
+        parse: impl Fn(&str) -> std::result::Result<T, E>,
+    ) -> Result<Option<T>> {
+        let text = field.text()?;
+        self.flag(flag, &text);
+        let invalid = |why| field.fail(format!("invalid value \"{text}\": {why}"));
+        parse(&text).map(Some).or_else(invalid)
+    }
+
+    /// A text or a number.
+    pub(super) fn value<T: FromStr<Err: Display>>(
+        &mut self,
+        flag: &str,
+        field: &Field<'_>,
+    ) -> Result<Option<T>> {
+        self.parsed(flag, field, str::parse)
+    }
+
+    pub(super) fn duration(&mut self, flag: &str, field: &Field<'_>) -> Result<Option<Duration>> {
+        self.parsed(flag, field, scalar::duration)
+    }
+
+    pub(super) fn truth(&mut self, flag: &str, field: &Field<'_>) -> Result<Option<bool>> {
+        let truth = field.truth()?;
+        self.flag(flag, truth);
+        Ok(Some(truth))
+    }
+
+    pub(super) fn one_of(
+        &mut self,
+        flag: &str,
+        field: &Field<'_>,
+        words: &[&str],
+    ) -> Result<Option<String>> {
+        self.parsed(flag, field, |text| match words.contains(&text) {
+            true => Ok(text.to_owned()),
+            false => Err(format!("expected one of {}", words.join(", "))),
+        })
+    }
+
+    /// Adds values to a list of the spec.
+    pub(super) fn add(&mut self, list: List, values: impl IntoIterator<Item = String>) {
+        for value in values {
+            self.flag(&self.edits.flag(list), &value);
+            self.edits.push(list, value);
+        }
+    }
+
+    /// Adds the items of a field to a list.
+    pub(super) fn texts(&mut self, list: List, field: &Field<'_>) -> Result<()> {
+        field.texts().map(|texts| self.add(list, texts))
+    }
+
+    /// Adds the `KEY=VALUE` pairs of a field to a list.
+    pub(super) fn pairs(&mut self, list: List, field: &Field<'_>) -> Result<()> {
+        field.pairs().map(|pairs| self.add(list, pairs))
+    }
+
+    fn image(&self) -> Result<String> {
+        let image = self.field.text_of("image")?;
+        match self.field.get("build")? {
+            _ if image.ends_with(':') => {
+                return self
+                    .field
+                    .fail(format!("image \"{image}\" has an empty tag"));
+            }
+            _ if !image.is_empty() => {}
+            Some(build) => self.context.refuse_because(
+                &build,
+                "an image is required: nodes cannot build one",
+                keys::BUILD_HINT,
+            ),
+            None if self.field.get("provider")?.is_some() => {}
+            None => return self.field.fail("an image is required"),
+        }
+        Ok(image)
+    }
+
+    fn finish(mut self) -> Result<Service> {
+        let (name, image) = (self.context.project.service_name(self.name), self.image()?);
+        let of_stack = format!("{STACK_LABEL}={}", self.context.project.name);
+        self.add(
+            List::Label,
+            [of_stack.clone(), format!("{IMAGE_LABEL}={image}")],
+        );
+        self.add(List::ContainerLabel, [of_stack]);
+        let spec = self.spec(&name, &image).or_else(|error| match error {
+            SpecError::Flag { flag, value, why } => self
+                .field
+                .fail(format!("invalid {flag} \"{value}\": {why}")),
+            error => self.field.fail(error),
+        })?;
+        Ok(Service {
+            name,
+            image,
+            spec,
+            pull: self.pull,
+            is_attached: self.field.truth_of("attach", true).unwrap_or(true),
+            flags: self.flags,
+            command: self.container.args,
+        })
+    }
+
+    fn spec(&self, name: &str, image: &str) -> std::result::Result<ServiceSpec, SpecError> {
+        let own = self.container.clone();
+        let new = build::New {
+            name,
+            mode: &self.mode,
+            image,
+            args: &own.args,
+        };
+        let changes = build::Changes {
+            spec: &self.args,
+            policies: &self.policies,
+            edits: &self.edits,
+            ids: &Ids::default(),
+        };
+        let mut spec = build::create(&new, &changes)?;
+        let task = spec.task.get_or_insert_default();
+        task.networks.clone_from(&self.networks);
+        if let Some(platform) = self.platform.clone() {
+            task.placement.get_or_insert_default().platforms = vec![platform];
+        }
+        let container = build::container_mut(task)?;
+        container.env = last_of_each_name(own.env);
+        container.mounts = own.mounts;
+        container.secrets = own.secrets;
+        container.configs.extend(own.configs);
+        if let Some(mut privileges) = own.privileges {
+            privileges.credential_spec =
+                container.privileges.take().and_then(|p| p.credential_spec);
+            container.privileges = Some(privileges);
+        }
+        Ok(spec)
+    }
+}
+
+/// A later value of a variable takes the place of an earlier one.
+fn last_of_each_name(variables: Vec<String>) -> Vec<String> {
+    let (mut kept, mut places) = (Vec::new(), HashMap::new());
+    for variable in variables {
+        let place = *places
+            .entry(env::name(&variable).to_owned())
+            .or_insert(kept.len());
+        match kept.get_mut(place) {
+            Some(old) => *old = variable,
+            None => kept.push(variable),
+        }
+    }
+    kept
+}

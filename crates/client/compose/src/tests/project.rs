@@ -1,0 +1,252 @@
+//! What the keys mean in the Compose dialect.
+
+use std::os::unix::fs::{PermissionsExt, symlink};
+
+use docker_cli::spec::build::container_mut;
+use wire::api::restart_policy::RestartCondition;
+use wire::api::{ContainerSpec, TaskSpec, config_reference};
+
+use super::Dir;
+use crate::{ComposeError, FileKind, Options, Stack, key_table};
+
+fn stack(dir: &Dir, services: &str) -> Result<Stack, ComposeError> {
+    dir.write("compose.yaml", format!("services:\n{services}"));
+    dir.stack(&Options::default())
+}
+
+/// The task and the container of a service with these keys.
+fn converted(keys: &str) -> (TaskSpec, ContainerSpec) {
+    let stack = stack(&Dir::with(&[]), &format!("  web: {{image: a, {keys}}}"));
+    parts(&stack.unwrap_or_else(|error| panic!("{error}")), 0)
+}
+
+fn parts(stack: &Stack, at: usize) -> (TaskSpec, ContainerSpec) {
+    let mut task = stack.services[at].spec.task.clone().unwrap();
+    let container = container_mut(&mut task).unwrap().clone();
+    (task, container)
+}
+
+#[test]
+fn keys_that_a_stack_leaves_out_keep_their_meaning() {
+    let (task, container) = converted(
+        "mem_limit: 1g, memswap_limit: 3g, cpus: 0.50, shm_size: 128m, platform: linux/arm64/v8, \
+         security_opt: ['no-new-privileges:true', seccomp=unconfined, 'label:type:t'], entrypoint: '', \
+         container_name: shop-web, hostname: www, privileged: false, expose: [80], \
+         environment: {FORMAT: '{{.Name}}'}",
+    );
+    let resources = task.resources.unwrap();
+    let limits = resources.limits.unwrap();
+    assert_eq!(
+        (limits.memory_bytes, limits.nano_cpus),
+        (1 << 30, 500_000_000)
+    );
+    assert_eq!(resources.swap_bytes, Some(2 << 30));
+    assert_eq!(task.placement.unwrap().platforms[0].architecture, "arm64");
+    assert_eq!(task.networks[0].aliases, ["web", "shop-web", "www"]);
+    let shm = &container.mounts[0];
+    assert_eq!(
+        (&*shm.target, shm.tmpfs_options.as_ref().unwrap().size_bytes),
+        ("/dev/shm", 128 << 20)
+    );
+    let privileges = container.privileges.unwrap();
+    assert!(privileges.no_new_privileges && privileges.seccomp.is_some());
+    assert_eq!(privileges.selinux_context.unwrap().r#type, "t");
+    assert_eq!(container.command, [""]);
+    assert_eq!(container.env, [r#"FORMAT={{"{{"}}.Name}}"#]);
+    assert_eq!(converted("network_mode: none").0.networks[0].target, "none");
+}
+
+#[test]
+fn a_container_that_compose_would_not_restart_does_not_run_for_ever() {
+    for (keys, condition) in [
+        ("", RestartCondition::OnFailure),
+        ("restart: 'no'", RestartCondition::None),
+        ("restart: unless-stopped", RestartCondition::Any),
+        ("deploy: {mode: replicated-job}", RestartCondition::None),
+        (
+            "restart: 'no', deploy: {restart_policy: {delay: 1s}}",
+            RestartCondition::Any,
+        ),
+    ] {
+        let policy = converted(keys).0.restart;
+        assert_eq!(
+            policy.map_or(RestartCondition::Any, |p| p.condition()),
+            condition,
+            "{keys}"
+        );
+    }
+}
+
+#[test]
+fn a_link_is_an_alias_and_an_anonymous_volume_stays_with_its_slot() {
+    let stack = stack(
+        &Dir::with(&[]),
+        "  web: {image: a, links: ['db:sql']}\n  db: {image: a, volumes: [/data]}",
+    )
+    .unwrap();
+    assert!(
+        stack.services[0]
+            .flags
+            .contains(&"--depends-on=shop_db:started".to_owned())
+    );
+    let (task, container) = parts(&stack, 1);
+    assert_eq!(task.networks[0].aliases, ["db", "sql"]);
+    // Data is found again by this name.
+    assert_eq!(
+        container.mounts[0].source,
+        "shop_db-data-0d7479cd-{{.Task.Slot}}"
+    );
+}
+
+#[test]
+fn all_keys_without_the_same_meaning_are_refused_together_with_line_and_hint() {
+    let keys = [
+        ("privileged: true", "privileged"),
+        ("devices: [/dev/fuse]", "devices"),
+        ("pid: host", "pid"),
+        ("network_mode: 'container:vpn'", "network_mode"),
+        ("security_opt: ['apparmor:own']", "security_opt[0]"),
+        ("ports: ['10.0.0.5:80:80']", "ports[0].host_ip"),
+        (
+            "deploy: {resources: {reservations: {devices: [{count: 1}]}}}",
+            "deploy.resources.reservations.devices",
+        ),
+        ("build: .", "build"),
+    ];
+    let lines: Vec<_> = keys.iter().map(|(line, _)| *line).collect();
+    let Err(ComposeError::Unsupported(problems)) = stack(
+        &Dir::with(&[]),
+        &format!("  web:\n    {}", lines.join("\n    ")),
+    ) else {
+        panic!("the keys were not refused");
+    };
+    assert_eq!(problems.len(), keys.len());
+    for ((problem, (_, path)), line) in problems.iter().zip(keys).zip(3..) {
+        assert_eq!(problem.path, format!("services.web.{path}"));
+        assert_eq!(problem.location, format!("compose.yaml:{line}"));
+        assert!(!problem.hint.unwrap().is_empty());
+    }
+}
+
+#[test]
+fn files_and_read_only_directories_of_the_project_travel() {
+    let dir = Dir::with(&[
+        ("app.conf", "a"),
+        ("key.pem", "k"),
+        ("site/index.html", "b"),
+        ("site/css/empty.css", ""),
+    ]);
+    std::fs::set_permissions(dir.path().join("key.pem"), PermissionsExt::from_mode(0o600)).unwrap();
+    let volumes = "['./app.conf:/app.conf:ro', './key.pem:/key:ro', './site:/www:ro', '../up:/up', '/abs:/abs']";
+    let stack = stack(&dir, &format!("  web: {{image: a, volumes: {volumes}}}")).unwrap();
+    let (_, container) = parts(&stack, 0);
+    let files = container.configs.iter().map(|config| {
+        let Some(config_reference::Target::File(target)) = &config.target else {
+            panic!("{config:?}");
+        };
+        let file = stack
+            .files
+            .iter()
+            .find(|file| file.name == config.config_name)
+            .unwrap();
+        (
+            target.name.as_str(),
+            target.mode,
+            str::from_utf8(&file.data).unwrap(),
+        )
+    });
+    let expected = [
+        ("/app.conf", 0o644, "a"),
+        ("/www/css/empty.css", 0o644, r#"{{""}}"#),
+        ("/www/index.html", 0o644, "b"),
+    ];
+    assert_eq!(files.collect::<Vec<_>>(), expected);
+    let secret = stack
+        .files
+        .iter()
+        .find(|file| file.kind == FileKind::Secret)
+        .unwrap();
+    assert_eq!(
+        (&secret.name, &secret.data[..]),
+        (&container.secrets[0].secret_name, &b"k"[..])
+    );
+    let mounts: Vec<_> = container
+        .mounts
+        .iter()
+        .map(|m| (m.target.as_str(), m.source.as_str()))
+        .collect();
+    let up = dir.root.path().join("up").display().to_string();
+    assert_eq!(mounts, [("/www", ""), ("/up", &up), ("/abs", "/abs")]);
+    assert!(container.mounts[2].bind_options.unwrap().createmountpoint);
+    assert_eq!(stack.warnings, [""; 0]);
+}
+
+#[test]
+fn a_data_directory_becomes_one_volume_for_writers_and_readers_unless_it_has_content() {
+    let dir = Dir::with(&[("data/.gitkeep", "")]);
+    let services =
+        "  a: {image: a, volumes: ['./data:/a']}\n  b: {image: a, volumes: ['./data/:/b:ro']}";
+    let converted = stack(&dir, services).unwrap();
+    for at in 0..2 {
+        let mount = &parts(&converted, at).1.mounts[0];
+        // Data is found again by this name.
+        assert_eq!(
+            (mount.source.as_str(), mount.readonly),
+            ("shop_data-56bad212", at == 1)
+        );
+    }
+    let nested = stack(&dir, &services.replace("./data/:", "./data/sub:"))
+        .unwrap_err()
+        .to_string();
+    assert!(nested.contains("./data/sub is inside ./data"), "{nested}");
+    dir.write("data/rows", "1");
+    let said = stack(&dir, services).unwrap_err().to_string();
+    assert!(
+        said.contains("./data is a writable directory with content"),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_directory_that_is_too_large_or_links_out_of_the_project_is_refused() {
+    let dir = Dir::with(&[("out/a", "a"), ("loop/a", "a"), ("../outside", "private")]);
+    symlink("../../outside", dir.path().join("out/link")).unwrap();
+    symlink(".", dir.path().join("loop/again")).unwrap();
+    dir.write("large/a", vec![0; 1 << 20]);
+    (0..300).for_each(|n| dir.write(&format!("many/{n}"), "a"));
+    for (name, why) in [
+        ("out", "the link link does not lead into the project"),
+        ("loop", "./loop cannot be deployed"),
+        ("large", "./large/a is too large"),
+        ("many", "more than 256 files"),
+    ] {
+        let said = stack(
+            &dir,
+            &format!("  a: {{image: a, volumes: ['./{name}:/a:ro']}}"),
+        );
+        let said = said.unwrap_err().to_string();
+        assert!(said.contains(why), "{said}");
+    }
+}
+
+#[test]
+fn the_manual_has_the_table_of_keys() {
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../docs/reference/compose-file.md"
+    );
+    let page = std::fs::read_to_string(path).unwrap();
+    let start = page.find("| Key | `compose up` |").unwrap();
+    let end = page[start..]
+        .find("\n\n")
+        .map_or(page.len(), |at| start + at + 1);
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
+        return std::fs::write(path, [&page[..start], &key_table(), &page[end..]].concat())
+            .unwrap();
+    }
+    assert_eq!(
+        page[start..end],
+        key_table(),
+        "UPDATE_EXPECT=1 writes the table"
+    );
+}

@@ -1,0 +1,176 @@
+//! Makes the changes of a plan and waits for them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use docker_cli::spec::options;
+use manager_client::client::{Client, afresh};
+use manager_client::error::{CliError, Result};
+use manager_client::wait::{self, Target, WaitArgs};
+use manager_client::{network, out, resolve, service};
+use types::options::DependencyCondition;
+use wire::api::{self, NetworkSpec};
+
+use crate::order::{self, Node};
+use crate::plan::{Action, Plan, exactly};
+
+impl Plan {
+    /// Creates and changes what differs, then waits for the services as `wait` says. An update that
+    /// must follow a job is waited for in any case.
+    ///
+    /// # Errors
+    /// If the cluster refuses a change, or a service does not converge.
+    pub async fn apply(mut self, client: &Client, wait: &WaitArgs) -> Result<()> {
+        let orphans: Vec<_> = self
+            .orphans()
+            .filter(|_| self.options.prune)
+            .cloned()
+            .collect();
+        // Nobody waits for their tasks.
+        let detached = WaitArgs {
+            detach: true,
+            ..WaitArgs::default()
+        };
+        let pruned = service::remove_all(client, &orphans, &detached).await;
+        Box::pin(self.make_resources(client)).await?;
+        // The timeout is for all waits together.
+        let mut waited = Duration::ZERO;
+        let remaining = |detach, waited| WaitArgs {
+            detach,
+            timeout: wait.timeout.map(|timeout| timeout.saturating_sub(waited)),
+            quiet: wait.quiet,
+        };
+        let nodes = Box::pin(self.nodes(client)).await?;
+        let waves = order::waves(&nodes, !wait.detach);
+        let mut open = BTreeMap::new();
+        for (number, wave) in waves.iter().enumerate() {
+            for &at in &wave.send {
+                let mut target = afresh(async || Box::pin(self.send(client, at)).await).await?;
+                let mut edges = nodes.iter().flat_map(|node| &node.dependencies);
+                target.is_dependency =
+                    edges.any(|edge| edge.0 == at && edge.1 != DependencyCondition::Started);
+                open.insert(at, target);
+            }
+            if !wave.wait.is_empty() {
+                let targets = wave.wait.iter().filter_map(|at| open.remove(at)).collect();
+                let began = Instant::now();
+                let converged = wait::converge(client, targets, &remaining(false, waited)).await;
+                waited += Duration::from_secs(began.elapsed().as_secs());
+                let held = waves[number + 1..].iter().flat_map(|wave| &wave.send);
+                let held = held.filter(|at| nodes[**at].action != Action::Keep);
+                converged.map_err(|error| self.with_held(error, held))?;
+            }
+        }
+        pruned?;
+        wait::converge(
+            client,
+            open.into_values().collect(),
+            &remaining(wait.detach, waited),
+        )
+        .await
+    }
+
+    /// Adds to the error of a wait which services were not sent because of it.
+    fn with_held<'a>(&self, error: CliError, held: impl Iterator<Item = &'a usize>) -> CliError {
+        let names: Vec<_> = held
+            .map(|at| self.stack.services[*at].name.as_str())
+            .collect();
+        let more = format!(
+            "; not deployed, and left as they were: {}\nhint: deploy again to continue",
+            names.join(", ")
+        );
+        match error {
+            CliError::NotConverged(why) => CliError::NotConverged(why + &more),
+            error => CliError::Failed(format!("{error}{more}")),
+        }
+    }
+
+    async fn make_resources(&mut self, client: &Client) -> Result<()> {
+        for compose::Network { name, spec, .. } in &self.stack.networks {
+            if !self.networks.contains_key(name) {
+                let id = make_network(client, spec.clone()).await?;
+                self.networks.insert(
+                    name.clone(),
+                    api::Network {
+                        id,
+                        ..<_>::default()
+                    },
+                );
+                out::print(&format!("created network {name}"))?;
+            }
+        }
+        for file in &self.files {
+            let id = file.make(client).await?;
+            self.file_ids.insert((file.kind, file.declared.clone()), id);
+        }
+        Ok(())
+    }
+
+    /// What happens to each service, and which others of this deploy it depends on.
+    async fn nodes(&self, client: &Client) -> Result<Vec<Node>> {
+        let services = &self.stack.services;
+        let mut nodes = Vec::new();
+        for (at, service) in services.iter().enumerate() {
+            let (action, spec) = self
+                .decide(Some(client), at, self.services.get(&service.name))
+                .await?;
+            let dependencies = options::read(&spec)
+                .0
+                .depends_on
+                .into_iter()
+                .filter_map(|wanted| {
+                    let other = services
+                        .iter()
+                        .position(|other| other.name == wanted.service)?;
+                    Some((other, wanted.condition))
+                });
+            nodes.push(Node {
+                action,
+                dependencies: dependencies.collect(),
+            });
+        }
+        Ok(nodes)
+    }
+
+    async fn send(&self, client: &Client, at: usize) -> Result<Target> {
+        let name = &self.stack.services[at].name;
+        let before = exactly(resolve::service(client, name).await, name)?;
+        let (action, spec) = self.decide(Some(client), at, before.as_ref()).await?;
+        let (done, service) = match before {
+            None => ("created", service::create(client, spec).await?),
+            Some(same) if action == Action::Keep => ("unchanged", same),
+            Some(other) => {
+                let request = api::UpdateServiceRequest {
+                    service_id: other.id,
+                    service_version: other.meta.and_then(|meta| meta.version),
+                    spec: Some(spec),
+                    ..<_>::default()
+                };
+                let attempt = format!("update service {name}");
+                ("updated", service::update(client, &attempt, request).await?)
+            }
+        };
+        out::print(&format!("{done} service {name}"))?;
+        Ok(Target {
+            is_unchanged: action == Action::Keep,
+            ..Target::of(&service)
+        })
+    }
+}
+
+/// Creates a network, but not as attachable if the leader is too old for that: many stack files ask
+/// for it and never use it.
+async fn make_network(client: &Client, mut spec: NetworkSpec) -> Result<String> {
+    match network::make(client, spec.clone()).await {
+        Err(refusal)
+            if refusal
+                .to_string()
+                .contains(types::network::OLD_LEADERS_REFUSAL) =>
+        {
+            out::note("attachable is left out: the leader runs swarmd 0.1.0");
+            spec.attachable = false;
+            network::make(client, spec).await
+        }
+        made => made,
+    }
+}

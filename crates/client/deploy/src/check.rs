@@ -1,0 +1,118 @@
+//! Checks a whole stack before its first change. The leader does; where it cannot, this program
+//! applies the same rules to what it can read of the cluster.
+
+use control::check::{Checker, Listed};
+use manager_client::check::check;
+use manager_client::client::Client;
+use manager_client::error::{CliError, Result};
+use manager_client::payload::New;
+use manager_client::{list, out};
+use store::{Action, Draft, State};
+use wire::api::{self, Annotations, NetworkSpec};
+use wire::swarm::v1::proposed_change::Change;
+use wire::swarm::v1::{CheckChangesResponse, ProposedChange};
+
+use crate::files;
+use crate::plan::{PLACEHOLDER_ID, Plan};
+
+/// Fails if the cluster would refuse a part.
+pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
+    match check(client, plan.changes()?).await {
+        Err(error) if error.is_unimplemented() => {}
+        answer => return verdict(&answer?),
+    }
+    name_log_drivers(plan);
+    let listed = Listed {
+        nodes: list::nodes(client, Vec::new()).await?,
+        networks: list::networks(client, <_>::default()).await?,
+        services: list::services(client, <_>::default()).await?,
+    };
+    locally(Checker::with_listed(listed, out::human::now()), plan)
+}
+
+/// Fails if a new cluster of this release that has the external objects would refuse a part.
+pub(crate) fn without_cluster(plan: &Plan) -> Result<()> {
+    let failed = |error: &dyn std::fmt::Display| CliError::Failed(error.to_string());
+    let cluster = api::Cluster {
+        id: PLACEHOLDER_ID.to_owned(),
+        ..<_>::default()
+    };
+    let mut cluster = types::Cluster::try_from(cluster).map_err(|e| failed(&e))?;
+    cluster.feature_level = types::level::NEWEST;
+    let now = out::human::now();
+    let mut draft = Draft::new(&State::default(), now);
+    control::crud::run(&mut draft, Action::Create(cluster.into())).map_err(|e| failed(&e))?;
+    locally(Checker::new(draft.state(), now), plan)
+}
+
+fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
+    let mut changes = plan.changes()?;
+    // After the stack's own networks, which may want the subnets that these would be given.
+    let at = changes.partition_point(|change| !matches!(change, Change::Service(_)));
+    changes.splice(at..at, placeholders(plan));
+    for change in changes {
+        let taken = checker.take(ProposedChange {
+            change: Some(change),
+        });
+        taken.map_err(|error| CliError::Failed(error.to_string()))?;
+    }
+    verdict(&checker.finish())
+}
+
+/// Objects with the names of those that are somebody else's.
+fn placeholders(plan: &Plan) -> Vec<Change> {
+    let file = |(kind, name)| {
+        files::change(
+            kind,
+            &New {
+                name,
+                data: vec![0],
+                ..New::default()
+            },
+        )
+    };
+    let network = |name| {
+        let annotations = Some(Annotations {
+            name,
+            ..<_>::default()
+        });
+        Change::Network(NetworkSpec {
+            annotations,
+            ..<_>::default()
+        })
+    };
+    let files = plan.external_files().into_iter().map(file);
+    let networks = plan.external_networks().into_iter().map(network);
+    files.chain(networks).collect()
+}
+
+/// Managers that cannot check a stack also refuse log options without a driver.
+fn name_log_drivers(plan: &mut Plan) {
+    for service in &mut plan.stack.services {
+        let driver = service
+            .spec
+            .task
+            .as_mut()
+            .and_then(|task| task.log_driver.as_mut());
+        if let Some(driver) = driver.filter(|driver| driver.name.is_empty()) {
+            driver.name = "json-file".to_owned();
+            out::note(&format!(
+                "warning: service {}: managers of this version need logging.driver, so it is \
+                 json-file",
+                service.name
+            ));
+        }
+    }
+}
+
+fn verdict(answer: &CheckChangesResponse) -> Result<()> {
+    for warning in &answer.warnings {
+        out::note(&format!("warning: {warning}"));
+    }
+    match answer.refusals.join("; ").as_str() {
+        "" => Ok(()),
+        why => Err(CliError::Failed(format!(
+            "cannot deploy the stack, nothing was changed: {why}"
+        ))),
+    }
+}

@@ -1,0 +1,129 @@
+//! What a service keeps when its stack is deployed again, so that only a change of meaning
+//! replaces tasks.
+
+use std::collections::HashSet;
+use std::hash::Hash;
+
+use compose::{EXTERNAL_LABEL, IMAGE_LABEL, PLATFORM_LABEL, STACK_LABEL};
+use docker_cli::spec::build::container_mut;
+use manager_client::error::Result;
+use wire::api::update_status::UpdateState;
+use wire::api::{ContainerSpec, Mount, Service, ServiceSpec};
+
+/// What the command leaves as the service has it.
+#[derive(Clone, Copy)]
+pub(crate) struct Kept {
+    /// The digest, if the file names the same image.
+    pub image: bool,
+    pub credentials: bool,
+}
+
+/// Takes over what a file does not say, or says in another order.
+pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> Result<()> {
+    let keeps_image = kept.image && names_same_image(before, spec);
+    if let (Some(old), Some(new)) = (&before.endpoint, &mut spec.endpoint) {
+        keep_order(&old.ports, &mut new.ports, Clone::clone);
+    }
+    let mut old = before.task.clone().unwrap_or_default();
+    let new = spec.task.get_or_insert_default();
+    new.force_update = old.force_update;
+    // Release 0.1.0 stored this for options without a driver; the same file must replace no task.
+    if let (Some(old), Some(new)) = (&old.log_driver, &mut new.log_driver)
+        && new.name.is_empty()
+        && old.name == "json-file"
+        && old.options == new.options
+    {
+        new.name.clone_from(&old.name);
+    }
+    keep_order(&old.networks, &mut new.networks, |network| {
+        let mut aliases = network.aliases.clone();
+        aliases.sort();
+        (network.target.clone(), aliases)
+    });
+    if let Some(placement) = old
+        .placement
+        .take()
+        .filter(|p| keeps_image && !p.platforms.is_empty())
+    {
+        new.placement.get_or_insert_default().platforms = placement.platforms;
+    }
+    let (old, new) = (container_mut(&mut old)?, container_mut(new)?);
+    if keeps_image {
+        new.image.clone_from(&old.image);
+    }
+    if kept.credentials {
+        new.pull_options = old.pull_options.take();
+    }
+    let declared = new.mounts.clone();
+    keep_lists(old, new);
+    // Labels that were not worth a restart are added when the tasks are replaced anyway.
+    if meaning(spec).map(|spec| spec.task) != meaning(before).map(|spec| spec.task) {
+        container_mut(spec.task.get_or_insert_default())?.mounts = declared;
+    }
+    Ok(())
+}
+
+fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
+    keep_order(&old.env, &mut new.env, Clone::clone);
+    keep_order(&old.groups, &mut new.groups, Clone::clone);
+    keep_order(&old.ulimits, &mut new.ulimits, Clone::clone);
+    keep_order(&old.secrets, &mut new.secrets, Clone::clone);
+    keep_order(&old.configs, &mut new.configs, Clone::clone);
+    let mut options = old.mounts.iter().flat_map(|mount| &mount.volume_options);
+    let ignored: &[_] = match options.any(|volume| volume.labels.contains_key(EXTERNAL_LABEL)) {
+        true => &[STACK_LABEL],
+        false => &[STACK_LABEL, EXTERNAL_LABEL],
+    };
+    keep_order(&old.mounts, &mut new.mounts, |mount| {
+        without_labels(mount, ignored)
+    });
+    // Of two addresses for one name the first counts.
+    let names: HashSet<_> = new
+        .hosts
+        .iter()
+        .map(|line| line.split(' ').nth(1))
+        .collect();
+    if names.len() == new.hosts.len() {
+        keep_order(&old.hosts, &mut new.hosts, Clone::clone);
+    }
+}
+
+/// Whether the files of two deploys name the same image for the same platform.
+pub(crate) fn names_same_image(before: &ServiceSpec, spec: &ServiceSpec) -> bool {
+    let named = |spec: &ServiceSpec| {
+        let labels = &spec.annotations.as_ref()?.labels;
+        let image = labels.get(IMAGE_LABEL)?.trim_end_matches(":latest");
+        Some((image.to_owned(), labels.get(PLATFORM_LABEL).cloned()))
+    };
+    named(before) == named(spec)
+}
+
+/// A spec as the cluster stores it; `None` if it would be refused.
+pub(crate) fn meaning(spec: &ServiceSpec) -> Option<types::ServiceSpec> {
+    control::service::spec(Some(spec.clone())).ok()
+}
+
+/// Whether a service has this spec. One whose last update did not succeed does not: it tries again.
+pub(crate) fn has_spec(service: &Service, spec: &ServiceSpec) -> bool {
+    let update = service.update_status.as_ref();
+    update.is_none_or(|update| update.state() == UpdateState::Completed)
+        && meaning(spec).is_some_and(|new| Some(new) == service.spec.as_ref().and_then(meaning))
+}
+
+fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, meaning: impl Fn(&T) -> K) {
+    let set = |items: &[T]| items.iter().map(&meaning).collect::<HashSet<_>>();
+    if set(old) == set(new) {
+        old.clone_into(new);
+    }
+}
+
+/// A mount without labels that earlier releases did not set: a volume that is in use exists, and
+/// new tasks would not give it a label that it lacks.
+fn without_labels(mount: &Mount, labels: &[&str]) -> String {
+    let mut mount = mount.clone();
+    let options = mount.volume_options.get_or_insert_default();
+    options
+        .labels
+        .retain(|key, _| !labels.contains(&key.as_str()));
+    format!("{mount:?}")
+}

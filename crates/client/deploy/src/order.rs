@@ -1,0 +1,186 @@
+//! The order in which services are sent.
+//!
+//! The cluster holds back only the first tasks of a service. For an update to wait for its
+//! migration, the client must send it after the migration has completed.
+
+use std::collections::BTreeSet;
+
+use types::options::DependencyCondition;
+
+use crate::plan::Action;
+
+/// A service of the stack. Services are known by their positions.
+#[derive(Debug, Clone)]
+pub(crate) struct Node {
+    pub action: Action,
+    pub dependencies: Vec<(usize, DependencyCondition)>,
+}
+
+/// Services that are sent together, and those that must converge before the next ones are.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Wave {
+    pub send: Vec<usize>,
+    pub wait: Vec<usize>,
+}
+
+/// Each service is sent in exactly one wave. Jobs are always waited for, and changed services that
+/// must be healthy if `waits_for_health` says so.
+pub(crate) fn waves(nodes: &[Node], waits_for_health: bool) -> Vec<Wave> {
+    let mut unsent: BTreeSet<_> = (0..nodes.len()).collect();
+    let mut converged = BTreeSet::new();
+    let mut waves = Vec::new();
+    while !unsent.is_empty() {
+        let is_gate = |(other, condition): (usize, DependencyCondition)| {
+            !converged.contains(&other)
+                && match condition {
+                    DependencyCondition::Completed => true,
+                    DependencyCondition::Healthy => {
+                        waits_for_health && nodes[other].action != Action::Keep
+                    }
+                    DependencyCondition::Started => false,
+                }
+        };
+        let held = held(nodes, &unsent, is_gate);
+        let mut send: Vec<_> = unsent.difference(&held).copied().collect();
+        let gates = held.iter().flat_map(|at| &nodes[*at].dependencies);
+        let gates = gates.filter(|edge| is_gate(**edge) && !held.contains(&edge.0));
+        // What the gates wait for is watched too, or its failure would go unnoticed.
+        let mut wait = with_dependencies(nodes, gates.map(|edge| edge.0).collect());
+        wait.retain(|at| !held.contains(at) && !converged.contains(at));
+        if send.is_empty() && wait.is_empty() {
+            // A cycle, which the cluster refuses.
+            send.extend(held);
+        }
+        unsent.retain(|at| !send.contains(at));
+        converged.extend(wait.iter().copied());
+        waves.push(Wave {
+            send,
+            wait: wait.into_iter().collect(),
+        });
+    }
+    waves
+}
+
+/// The services that cannot be sent yet.
+fn held(
+    nodes: &[Node],
+    unsent: &BTreeSet<usize>,
+    is_gate: impl Fn((usize, DependencyCondition)) -> bool,
+) -> BTreeSet<usize> {
+    let mut held = BTreeSet::new();
+    loop {
+        let must_wait = |at: &usize| {
+            let node = &nodes[*at];
+            node.dependencies.iter().any(|edge| {
+                // The cluster holds a new service until its new dependency is ready.
+                let both_are_new =
+                    node.action == Action::Create && nodes[edge.0].action == Action::Create;
+                let is_gated = node.action != Action::Keep && !both_are_new && is_gate(*edge);
+                is_gated || held.contains(&edge.0)
+            })
+        };
+        let found: BTreeSet<_> = unsent.iter().copied().filter(must_wait).collect();
+        if found == held {
+            return held;
+        }
+        held = found;
+    }
+}
+
+fn with_dependencies(nodes: &[Node], mut open: Vec<usize>) -> BTreeSet<usize> {
+    let mut all = BTreeSet::new();
+    while let Some(at) = open.pop() {
+        if all.insert(at) {
+            open.extend(nodes[at].dependencies.iter().map(|edge| edge.0));
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use DependencyCondition::{Completed, Healthy, Started};
+    use types::entropy::{Entropy, SeededEntropy};
+
+    use super::*;
+
+    /// A proxy, an application, its migration and their database.
+    fn shop(actions: [Action; 4]) -> Vec<Node> {
+        let edges = [
+            vec![(1, Started)],
+            vec![(2, Completed)],
+            vec![(3, Healthy)],
+            vec![],
+        ];
+        let node = |(action, dependencies)| Node {
+            action,
+            dependencies,
+        };
+        actions.into_iter().zip(edges).map(node).collect()
+    }
+
+    fn sent(nodes: &[Node], waits_for_health: bool) -> Vec<Vec<usize>> {
+        waves(nodes, waits_for_health)
+            .into_iter()
+            .map(|wave| wave.send)
+            .collect()
+    }
+
+    #[test]
+    fn only_what_follows_a_migration_or_a_changed_dependency_is_held() {
+        use Action::{Create, Keep, Update};
+        assert_eq!(sent(&shop([Create; 4]), true), [vec![0, 1, 2, 3]]);
+        assert_eq!(
+            sent(&shop([Keep, Keep, Update, Keep]), true),
+            [vec![0, 1, 2, 3]]
+        );
+        assert_eq!(
+            sent(&shop([Update, Update, Update, Keep]), true),
+            [vec![2, 3], vec![0, 1]]
+        );
+        assert_eq!(
+            sent(&shop([Update; 4]), true),
+            [vec![3], vec![2], vec![0, 1]]
+        );
+        assert_eq!(sent(&shop([Update; 4]), false), [vec![2, 3], vec![0, 1]]);
+    }
+
+    #[test]
+    fn every_service_is_sent_once_and_no_update_before_its_job_has_completed() {
+        for seed in 0..2_000 {
+            let mut random = SeededEntropy::new(seed);
+            let mut below = |bound: usize| random.below(bound as u64) as usize;
+            let mut nodes = Vec::new();
+            for at in 0..=below(7) {
+                let edges = (0..below(3).min(at))
+                    .map(|_| (below(at), [Started, Healthy, Completed][below(3)]));
+                let dependencies = edges.collect();
+                let action = [Action::Create, Action::Update, Action::Keep][below(3)];
+                nodes.push(Node {
+                    action,
+                    dependencies,
+                });
+            }
+            let (mut sent, mut converged) = (BTreeSet::new(), BTreeSet::new());
+            for wave in waves(&nodes, seed % 2 == 0) {
+                for at in wave.send {
+                    assert!(sent.insert(at), "seed {seed}");
+                    let mut jobs = nodes[at]
+                        .dependencies
+                        .iter()
+                        .filter(|edge| edge.1 == Completed);
+                    let is_safe = jobs.all(|edge| converged.contains(&edge.0));
+                    assert!(is_safe || nodes[at].action != Action::Update, "seed {seed}");
+                }
+                // A wait would never end for a service whose new dependency is not sent.
+                for at in with_dependencies(&nodes, wave.wait.clone()) {
+                    let is_there = sent.contains(&at) || nodes[at].action != Action::Create;
+                    assert!(is_there, "seed {seed}");
+                }
+                assert!(wave.wait.iter().all(|at| sent.contains(at)), "seed {seed}");
+                converged.extend(wave.wait);
+            }
+            assert_eq!(sent.len(), nodes.len(), "seed {seed}");
+        }
+    }
+}

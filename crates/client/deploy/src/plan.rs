@@ -1,0 +1,381 @@
+//! A stack beside what the cluster has of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose::{Dialect, Pull, Stack};
+use docker_cli::spec::args::SpecArgs;
+use docker_cli::spec::build::container_mut;
+use docker_cli::spec::{mode, options};
+use manager_client::client::{Client, call};
+use manager_client::error::{CliError, Result};
+use manager_client::payload::Kind;
+use manager_client::pin::{self, Pinned};
+use manager_client::resolve::{self, Named};
+use manager_client::{out, registry};
+use types::network::NODE_NETWORKS;
+use wire::Refusal;
+use wire::api::privileges::credential_spec::Source;
+use wire::api::task_spec::Runtime;
+use wire::api::{ContainerSpec, Network, Service, ServiceSpec, config_reference};
+use wire::swarm::v1::proposed_change::Change;
+use wire::swarm::v1::service_progress::Phase;
+use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
+
+use crate::files::{self, File};
+use crate::keep::{Kept, has_spec, keep, names_same_image};
+use crate::{check, conflicts, remove};
+
+/// A valid id for an object that does not exist.
+pub(crate) const PLACEHOLDER_ID: &str = "0000000000000000000000001";
+
+/// How a stack is deployed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options {
+    /// Whose habits apply: those of `docker compose` or of `docker stack`.
+    pub dialect: Dialect,
+    /// Whether services that the files do not declare are removed.
+    pub prune: bool,
+    /// When tags are resolved. Without it the files decide.
+    pub pull: Option<Pull>,
+    /// Whether the user's registry credentials are sent to the nodes.
+    pub with_registry_auth: bool,
+    /// Whether tasks are replaced even if nothing has changed.
+    pub force: bool,
+}
+
+/// What a deploy does with a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    Create,
+    Update,
+    Keep,
+}
+
+/// The ids of secrets and configs, by the names that the stack declares.
+pub(crate) type FileIds = BTreeMap<(Kind, String), String>;
+
+/// The changes that a stack needs, after they have been checked.
+pub struct Plan {
+    pub(crate) stack: Stack,
+    pub(crate) options: Options,
+    pub(crate) files: Vec<File>,
+    /// The services that the cluster has under the names or with the label of the stack.
+    pub(crate) services: BTreeMap<String, Service>,
+    /// The networks that exist, by the names that the stack uses.
+    pub(crate) networks: BTreeMap<String, Network>,
+    /// The secrets and configs that exist.
+    pub(crate) file_ids: FileIds,
+    /// One for each service of the stack.
+    images: Vec<Pinned>,
+}
+
+impl Plan {
+    /// The plan for an empty cluster.
+    fn new(stack: Stack, options: Options) -> Self {
+        Self {
+            options,
+            files: stack.files.iter().map(File::new).collect(),
+            services: BTreeMap::new(),
+            networks: BTreeMap::new(),
+            file_ids: FileIds::new(),
+            images: stack
+                .services
+                .iter()
+                .map(|s| Pinned::as_named(&s.image))
+                .collect(),
+            stack,
+        }
+    }
+
+    /// Compares a stack with the cluster and checks all changes. Nothing is changed.
+    ///
+    /// # Errors
+    /// If an external object is missing, or the cluster would refuse a change.
+    pub async fn prepare(client: &Client, stack: Stack, options: Options) -> Result<Self> {
+        let mut plan = Self::new(stack, options);
+        Box::pin(plan.look_up(client)).await?;
+        Box::pin(plan.check(client)).await?;
+        Ok(plan)
+    }
+
+    /// The same for a dry run. Without a cluster, it plans for an empty one.
+    ///
+    /// # Errors
+    /// As [`Self::prepare`].
+    pub async fn preview(
+        client: Result<&Client, &CliError>,
+        stack: Stack,
+        options: Options,
+    ) -> Result<Self> {
+        let mut plan = Self::new(stack, options);
+        let why = match client {
+            Ok(client) => match Box::pin(plan.look_up(client)).await {
+                Ok(()) => return Box::pin(plan.check(client)).await.map(|()| plan),
+                Err(error) if error.is(Refusal::NoManager) || error.is_passing() => {
+                    error.to_string()
+                }
+                Err(error) => return Err(error),
+            },
+            Err(error) => error.to_string(),
+        };
+        out::note(&format!("checking the files alone: {why}"));
+        let plan = Self::new(plan.stack, options);
+        check::without_cluster(&plan).map(|()| plan)
+    }
+
+    /// The services of the stack that its files do not declare.
+    pub fn orphans(&self) -> impl Iterator<Item = &String> {
+        self.services
+            .keys()
+            .filter(|name| !self.stack.declared.contains(*name))
+    }
+
+    /// Secrets and configs that services use and that the stack does not create.
+    pub(crate) fn external_files(&self) -> BTreeSet<(Kind, String)> {
+        let used = self.stack.services.iter().flat_map(compose::Service::files);
+        let mut used: BTreeSet<_> = used
+            .map(|(kind, name)| (files::kind(kind), name.to_owned()))
+            .collect();
+        for file in &self.files {
+            used.remove(&(file.kind, file.declared.clone()));
+        }
+        used
+    }
+
+    /// The same for networks of the cluster.
+    pub(crate) fn external_networks(&self) -> BTreeSet<String> {
+        let tasks = self
+            .stack
+            .services
+            .iter()
+            .flat_map(|service| &service.spec.task);
+        let mut used: BTreeSet<_> = tasks
+            .flat_map(|task| &task.networks)
+            .map(|n| n.target.clone())
+            .collect();
+        for name in self
+            .stack
+            .networks
+            .iter()
+            .map(|n| n.name.as_str())
+            .chain(NODE_NETWORKS)
+        {
+            used.remove(name);
+        }
+        used
+    }
+
+    /// Finds out what the cluster has. What is external must be there.
+    async fn look_up(&mut self, client: &Client) -> Result<()> {
+        for (kind, name) in self.external_files() {
+            let id = kind.find(client, &name).await?.id;
+            self.file_ids.insert((kind, name), id);
+        }
+        for name in self.external_networks() {
+            let network = resolve::network(client, &name).await?;
+            self.networks.insert(name, network);
+        }
+        for compose::Network { name, .. } in &self.stack.networks {
+            let found = exactly(resolve::network(client, name).await, name)?;
+            self.networks
+                .extend(found.map(|found| (name.clone(), found)));
+        }
+        for file in &mut self.files {
+            file.choose_version(client).await?;
+            let key = (file.kind, file.declared.clone());
+            self.file_ids
+                .extend(file.found.as_ref().map(|found| (key, found.id.clone())));
+        }
+        for service in remove::services(client, Some(&self.stack.name)).await? {
+            self.services.insert(service.name().to_owned(), service);
+        }
+        for compose::Service { name, .. } in &self.stack.services {
+            if !self.services.contains_key(name) {
+                let found = exactly(resolve::service(client, name).await, name)?;
+                self.services
+                    .extend(found.map(|found| (name.clone(), found)));
+            }
+        }
+        Ok(())
+    }
+
+    async fn check(&mut self, client: &Client) -> Result<()> {
+        conflicts::check(self)?;
+        for (at, service) in self.stack.services.iter().enumerate() {
+            let before = self
+                .services
+                .get(&service.name)
+                .and_then(|s| s.spec.as_ref());
+            let args = SpecArgs {
+                no_resolve_image: !self.resolves(service, before),
+                with_registry_auth: self.options.with_registry_auth,
+                ..SpecArgs::default()
+            };
+            let image = before.and_then(container).map_or("", |c| &c.image);
+            self.images[at] = pin::image(client, &service.image, image, &args).await?;
+        }
+        check::with_cluster(client, self).await
+    }
+
+    /// Whether the registry is asked what the tag of a service means now.
+    fn resolves(&self, service: &compose::Service, before: Option<&ServiceSpec>) -> bool {
+        match self.options.pull.or(service.pull).unwrap_or(Pull::Changed) {
+            Pull::Always => true,
+            Pull::Changed => before.is_none_or(|before| !names_same_image(before, &service.spec)),
+            Pull::Never => false,
+        }
+    }
+
+    /// What deploying does, in its order. The check finds secrets and configs by name.
+    pub(crate) fn changes(&self) -> Result<Vec<Change>> {
+        let pruned = self.orphans().filter(|_| self.options.prune);
+        let pruned = pruned.map(|name| Change::RemoveServiceId(self.services[name].id.clone()));
+        let networks = self
+            .stack
+            .networks
+            .iter()
+            .map(|n| Change::Network(n.spec.clone()));
+        let files = self
+            .files
+            .iter()
+            .map(|file| files::change(file.kind, &file.new));
+        let mut changes: Vec<_> = pruned.chain(networks).chain(files).collect();
+        for (at, service) in self.stack.services.iter().enumerate() {
+            let before = self.services.get(&service.name);
+            changes.push(Change::Service(self.spec(at, before, &FileIds::new())?));
+        }
+        Ok(changes)
+    }
+
+    /// The spec to send for the service at a position of the stack.
+    fn spec(&self, at: usize, before: Option<&Service>, ids: &FileIds) -> Result<ServiceSpec> {
+        let service = &self.stack.services[at];
+        let mut spec = service.spec.clone();
+        self.images[at].apply(&mut spec)?;
+        if self.options.with_registry_auth {
+            registry::attach(&mut spec)?;
+        }
+        let task = spec.task.get_or_insert_default();
+        let declared = service
+            .spec
+            .task
+            .as_ref()
+            .and_then(|task| task.placement.as_ref());
+        if declared.is_some_and(|placement| !placement.platforms.is_empty()) {
+            task.placement = declared.cloned();
+        }
+        for attachment in &mut task.networks {
+            if let Some(network) = self.networks.get(&attachment.target) {
+                attachment.target.clone_from(&network.id);
+            }
+        }
+        self.bind_files(container_mut(task)?, ids);
+        if let Some(before) = before.and_then(|service| service.spec.as_ref()) {
+            let kept = Kept {
+                image: !self.resolves(service, Some(before)),
+                credentials: !self.options.with_registry_auth,
+            };
+            keep(kept, before, &mut spec)?;
+        }
+        Ok(spec)
+    }
+
+    /// Gives references to secrets and configs their ids and the names of their versions.
+    fn bind_files(&self, container: &mut ContainerSpec, ids: &FileIds) {
+        let bind = |kind, name: &mut String, id: &mut String| {
+            *id = ids.get(&(kind, name.clone())).cloned().unwrap_or_default();
+            if let Some(file) = self
+                .files
+                .iter()
+                .find(|f| f.kind == kind && f.declared == *name)
+            {
+                name.clone_from(&file.new.name);
+            }
+        };
+        for secret in &mut container.secrets {
+            bind(Kind::Secret, &mut secret.secret_name, &mut secret.secret_id);
+        }
+        for config in &mut container.configs {
+            bind(Kind::Config, &mut config.config_name, &mut config.config_id);
+            let privileges = container.privileges.as_mut();
+            let source = privileges.and_then(|p| p.credential_spec.as_mut()?.source.as_mut());
+            if let (Some(config_reference::Target::Runtime(_)), Some(Source::Config(id))) =
+                (&config.target, source)
+            {
+                id.clone_from(&config.config_id);
+            }
+        }
+    }
+
+    /// What to do with the service at a position, given what the cluster has, and with which spec.
+    pub(crate) async fn decide(
+        &self,
+        client: Option<&Client>,
+        at: usize,
+        before: Option<&Service>,
+    ) -> Result<(Action, ServiceSpec)> {
+        let mut spec = self.spec(at, before, &self.file_ids)?;
+        let Some((client, before)) = client.zip(before) else {
+            return Ok((Action::Create, spec));
+        };
+        let is_compose = self.options.dialect == Dialect::Compose;
+        let is_scheduled = options::read(&spec).0.schedule.is_some();
+        let (action, is_forced) = if self.options.force {
+            // Forcing a scheduled job would run it out of turn.
+            (Action::Update, !is_scheduled)
+        } else if !has_spec(before, &spec) || (is_scheduled && !is_compose) {
+            (Action::Update, false)
+        } else if mode::is_job(spec.mode.as_ref()) && !is_scheduled {
+            // An update runs a job again, and would cut off a run that is under way.
+            let runs = progress(client, before)
+                .await
+                .is_some_and(|p| p.phase() == Phase::Converging);
+            (if runs { Action::Keep } else { Action::Update }, false)
+        } else if is_compose
+            && !is_scheduled
+            && progress(client, before).await.is_some_and(has_stopped)
+        {
+            (Action::Update, true)
+        } else {
+            (Action::Keep, false)
+        };
+        spec.task.get_or_insert_default().force_update += u64::from(is_forced);
+        Ok((action, spec))
+    }
+}
+
+/// Whether tasks have ended that the restart policy does not replace. Compose starts such again.
+fn has_stopped(progress: ServiceProgress) -> bool {
+    matches!(progress.phase(), Phase::Converged | Phase::Failed)
+        && progress.tasks_running < progress.tasks_desired
+}
+
+/// The state of a service now, if the manager tells it.
+async fn progress(client: &Client, service: &Service) -> Option<ServiceProgress> {
+    let request = WatchServiceRequest {
+        service_id: service.id.clone(),
+        tasks_max: 1,
+        until_settled: true,
+    };
+    let mut cluster = client.cluster();
+    let mut news = call("look at the service", cluster.watch_service(request))
+        .await
+        .ok()?;
+    news.message().await.ok()?
+}
+
+pub(crate) fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
+    match spec.task.as_ref()?.runtime.as_ref()? {
+        Runtime::Container(container) => Some(container),
+        _ => None,
+    }
+}
+
+/// What has this name; not what has an id that begins so.
+pub(crate) fn exactly<T: Named>(found: Result<T>, name: &str) -> Result<Option<T>> {
+    match found {
+        Ok(found) => Ok(Some(found).filter(|found| found.name() == name)),
+        Err(CliError::NoSuch { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,118 @@
+//! Pins the image of a service to what its tag means now, so that every node runs the same and a
+//! tag that moved is a change. What a registry does not tell is no reason to stop.
+
+use docker_cli::spec::args::SpecArgs;
+use docker_cli::spec::build::container_mut;
+use wire::Refusal;
+use wire::api::{Platform, ServiceSpec};
+use wire::swarm::v1::{ResolveImageRequest, ResolveImageResponse};
+
+use crate::client::{Client, call};
+use crate::error::Result;
+use crate::{out, registry};
+
+/// An image as a spec is to name it.
+#[derive(Debug, PartialEq)]
+pub struct Pinned {
+    image: String,
+    /// What it was built for; `None` leaves what the spec says.
+    platforms: Option<Vec<Platform>>,
+}
+
+impl Pinned {
+    /// The image as the user named it.
+    pub fn as_named(image: &str) -> Self {
+        Self {
+            image: image.to_owned(),
+            platforms: Some(Vec::new()),
+        }
+    }
+
+    /// Puts it into a spec.
+    ///
+    /// # Errors
+    /// If tasks are no containers.
+    pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
+        let task = spec.task.get_or_insert_default();
+        container_mut(task)?.image.clone_from(&self.image);
+        match &self.platforms {
+            Some(known) if !known.is_empty() || task.placement.is_some() => {
+                task.placement
+                    .get_or_insert_default()
+                    .platforms
+                    .clone_from(known);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Asks what the tag of an image means now, unless the flags say not to. `before` is the image that
+/// the service has.
+///
+/// # Errors
+/// If there is nobody to ask: the machine has no manager.
+pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) -> Result<Pinned> {
+    let as_named = Pinned::as_named(image);
+    if args.no_resolve_image {
+        return Ok(as_named);
+    }
+    // Nodes that have an image by its digest do not know it by its tag.
+    let kept = is_pinned(before, image).then(|| Pinned {
+        image: before.to_owned(),
+        platforms: None,
+    });
+    match look_up(client, image, args).await {
+        Ok(found) if found.image.is_empty() => Ok(kept.unwrap_or(as_named)),
+        Ok(found) => Ok(Pinned {
+            image: found.image,
+            platforms: Some(found.platforms),
+        }),
+        Err(why) if why.is(Refusal::NoManager) => Err(why),
+        Err(why) => {
+            let then = match &kept {
+                Some(_) => "the service keeps the one it has",
+                None => "each node finds out by itself, and they may run different ones",
+            };
+            out::note(&format!("warning: {why}; {then}"));
+            Ok(kept.unwrap_or(as_named))
+        }
+    }
+}
+
+async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<ResolveImageResponse> {
+    // Nodes get no credentials without the flag: what only these can see, they could not pull.
+    let login = match args.with_registry_auth {
+        true => registry::auth(image)?,
+        false => None,
+    };
+    let request = ResolveImageRequest {
+        image: image.to_owned(),
+        registry_auth: login.unwrap_or_default(),
+    };
+    let attempt = format!("look up image {image}");
+    match call(&attempt, client.images().resolve(request)).await {
+        Err(error) if error.is_unimplemented() => Ok(ResolveImageResponse::default()),
+        found => found,
+    }
+}
+
+/// Whether an image has a digest and is otherwise called like this.
+fn is_pinned(before: &str, image: &str) -> bool {
+    let name = before.split_once('@').map(|(name, _)| name);
+    name.is_some_and(|name| name == image || name.strip_suffix(":latest") == Some(image))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_does_not_change_what_an_image_is_called() {
+        assert!(is_pinned("app:1@sha256:00", "app:1"));
+        assert!(is_pinned("host:5000/app:latest@sha256:00", "host:5000/app"));
+        assert!(!is_pinned("app:1@sha256:00", "app"));
+        assert!(!is_pinned("app:1", "app:1"));
+    }
+}

@@ -1,0 +1,248 @@
+//! `compose up`, and what it shares with `stack deploy`: a deploy never makes things worse.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use integration::{Cluster, Output};
+
+use crate::commands::{ctl, has};
+
+const SOON: Duration = Duration::from_secs(60);
+
+/// The lines that deploy the project; no registry is asked.
+const UP: &str = "compose -f FILE up -d --pull never --wait-timeout 90";
+const DEPLOY: &str = "stack deploy -c FILE --resolve-image never --timeout 90s shop";
+
+/// One manager with the simulated executor, and a project named `shop`.
+struct Shop(Cluster);
+
+impl Shop {
+    fn new() -> Result<Self> {
+        let mut cluster = Cluster::loopback("sim")?;
+        cluster.form(1, 0)?;
+        std::fs::create_dir(cluster.dir().join("shop"))?;
+        Ok(Self(cluster))
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<()> {
+        Ok(std::fs::write(self.0.dir().join("shop").join(name), text)?)
+    }
+
+    fn run(&self, line: &str) -> Result<Output> {
+        let file = self.0.dir().join("shop/compose.yaml");
+        ctl(&self.0, &line.replace("FILE", &file.display().to_string()))
+    }
+
+    fn deploy(&self, line: &str, text: &str) -> Result<Output> {
+        self.write("compose.yaml", text)?;
+        self.run(line)
+    }
+
+    fn spec(&self, service: &str) -> Result<String> {
+        self.run(&format!(
+            "service inspect --format {{{{json(.Spec)}}}} {service}"
+        ))?
+        .ok()
+    }
+}
+
+/// Services that count as stable at once.
+const QUICK: &str = "x-quick: &quick {image: a, deploy: {update_config: {monitor: 1ms}}}\n";
+
+#[test]
+fn a_project_is_previewed_deployed_changed_and_removed() -> Result<()> {
+    let shop = Shop::new()?;
+    let file = format!(
+        "{QUICK}services:
+  web: {{<<: *quick, environment: [PW=$PW], volumes: ['./site.conf:/site.conf:ro'],
+        labels: [sim.log=hello]}}
+  db: {{<<: *quick, labels: [sim.log=ready]}}
+  debug: {{<<: *quick, profiles: [tools]}}\n"
+    );
+    shop.write(".env", "PW='first word'")?;
+    shop.write("site.conf", "one")?;
+    let preview = format!("{UP} --dry-run");
+    has(
+        shop.deploy(&preview, &file)?.ok()?,
+        "+ service shop_web (a)\n+ service shop_db (a)\n",
+    );
+    assert_eq!(shop.run("service ls -q")?.ok()?, "");
+    shop.run(UP)?.ok()?;
+    has(shop.spec("shop_web")?, "PW=first word");
+    assert_eq!(
+        shop.run(UP)?.ok()?,
+        "unchanged service shop_web\nunchanged service shop_db\n"
+    );
+    let listed = shop.run("compose -f FILE ps --format {{.Name}}/{{.Service}}/{{.State}}")?;
+    assert_eq!(
+        listed.ok()?,
+        "shop_db.1/db/running\nshop_web.1/web/running\n"
+    );
+    let logs = shop.run("compose -f FILE logs")?.ok()?;
+    assert!(
+        logs.contains("| hello") && logs.contains("| ready"),
+        "{logs}"
+    );
+    assert_eq!(
+        shop.run("compose -p shop logs --no-log-prefix db")?.ok()?,
+        "ready\n"
+    );
+
+    shop.write(".env", "PW=second")?;
+    shop.write("site.conf", "two")?;
+    let fewer = file.replace("  db:", "  cache:");
+    let diff = shop
+        .deploy(&format!("{preview} --remove-orphans --scale web=2"), &fewer)?
+        .ok()?;
+    for line in [
+        "- service shop_db\n+ config shop_site-conf-",
+        "~ service shop_web\n",
+        "    + Env: PW=(hidden)\n",
+        "Replicas: 2\n",
+    ] {
+        has(&diff, line);
+    }
+    assert!(
+        !diff.contains("second") && !diff.contains("Image"),
+        "{diff}"
+    );
+    let changed = shop.run(UP)?;
+    has(&changed.err, "the files do not declare shop_db");
+    has(
+        changed.ok()?,
+        ".v2\nupdated service shop_web\ncreated service shop_cache",
+    );
+
+    has(shop.run("compose -f FILE down")?.err, "are kept for db");
+    shop.run("compose -f FILE down --remove-orphans")?.ok()?;
+    for kind in ["service", "config", "network"] {
+        assert_eq!(shop.run(&format!("{kind} ls -q"))?.ok()?, "", "{kind}");
+    }
+    has(shop.run("compose -f FILE down")?.err, "nothing to remove");
+    Ok(())
+}
+
+fn migrated(version: u32, exit_code: u32, run_ms: u32) -> String {
+    format!(
+        "{QUICK}services:
+  app: {{<<: *quick, environment: [V={version}],
+        depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}
+  migrate: {{image: a, labels: [sim.run-ms={run_ms}, sim.exit-code={exit_code}]}}\n"
+    )
+}
+
+#[test]
+fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> Result<()> {
+    for (line, detached) in [(UP, "--no-wait"), (DEPLOY, "--detach")] {
+        let shop = Shop::new()?;
+        has(
+            shop.deploy(line, &migrated(1, 1, 50))?.refused(1)?,
+            "service shop_migrate: ",
+        );
+        shop.deploy(line, &migrated(1, 0, 50))?.ok()?;
+        let old = shop.0.wait_running(0, "shop_app", 1, SOON)?;
+        for line in [line.to_owned(), format!("{line} {detached}")] {
+            let said = shop.deploy(&line, &migrated(2, 1, 50))?.refused(1)?;
+            has(said, "left as they were: shop_app");
+        }
+        assert_eq!(
+            shop.0.wait_running(0, "shop_app", 1, SOON)?[0].id,
+            old[0].id
+        );
+        let said = shop.deploy(line, &migrated(2, 0, 50))?.ok()?;
+        assert_eq!(
+            said,
+            "updated service shop_migrate\nupdated service shop_app\n"
+        );
+
+        // A run that is under way is left to finish.
+        let line = format!("{line} {detached}");
+        has(
+            shop.deploy(&line, &migrated(2, 0, 600_000))?.ok()?,
+            "updated service shop_migrate",
+        );
+        has(shop.run(&line)?.ok()?, "unchanged service shop_migrate");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_changed_network_or_volume_is_refused_by_up_and_named_by_deploy() -> Result<()> {
+    let shop = Shop::new()?;
+    let file = "services: {a: {image: a, networks: [back], volumes: ['data:/data']}}
+networks: {back: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}
+volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
+    let (up, deploy) = (format!("{UP} --no-wait"), format!("{DEPLOY} --detach"));
+    shop.deploy(&deploy, file)?.ok()?;
+    assert_eq!(shop.run(&deploy)?.err, "");
+    for (old, new, said) in [
+        (
+            "back: {",
+            "back: {internal: true, ",
+            "network shop_back exists with other settings (internal",
+        ),
+        (
+            "10.9.",
+            "10.8.",
+            "subnet is \"10.9.0.0/24\", not \"10.8.0.0/24\"",
+        ),
+        (
+            "/srv/old",
+            "/srv/new",
+            "volume shop_data exists with another driver",
+        ),
+    ] {
+        let before = shop.spec("shop_a")?;
+        has(shop.deploy(&up, &file.replace(old, new))?.refused(1)?, said);
+        assert_eq!(shop.spec("shop_a")?, before);
+        let deployed = shop.run(&deploy)?;
+        has(&deployed.err, said);
+        deployed.ok()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
+    let shop = Shop::new()?;
+    let deploy = format!("{DEPLOY} --detach");
+    let file =
+        "services: {a: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {external: true}}";
+    shop.deploy(&deploy, file)?.ok()?;
+    // As release 0.2.0 created it.
+    shop.run("service rm -d shop_a")?.ok()?;
+    let commands = shop.run(&format!("{deploy} --dry-run"))?.ok()?;
+    let create = commands.lines().last().unwrap_or_default();
+    let create = create.replace("swarmctl service create", "service create -d");
+    shop.run(&create.replace("volume-label=swarm.volume.external=true,", ""))?
+        .ok()?;
+    assert_eq!(shop.run(&deploy)?.ok()?, "unchanged service shop_a\n");
+    assert!(!shop.spec("shop_a")?.contains("swarm.volume.external"));
+    shop.deploy(&deploy, &file.replace("image: a", "image: b"))?
+        .ok()?;
+    has(shop.spec("shop_a")?, "swarm.volume.external");
+    Ok(())
+}
+
+#[test]
+fn up_starts_a_service_again_that_has_ended() -> Result<()> {
+    let shop = Shop::new()?;
+    let file = format!("{QUICK}services: {{once: {{<<: *quick, labels: [sim.run-ms=50]}}}}");
+    let ended = |count| {
+        shop.0.wait("the end of the task", SOON, |_| {
+            let states = shop
+                .run("compose -p shop ps -a --format {{.State}}")?
+                .ok()?;
+            Ok((states == "complete\n".repeat(count)).then_some(()))
+        })
+    };
+    shop.deploy(UP, &file)?.ok()?;
+    ended(1)?;
+    has(
+        shop.run(&format!("{UP} --dry-run"))?.ok()?,
+        "~ service shop_once (started again)",
+    );
+    // Without -d, the command ends with the last service.
+    shop.run(&UP.replace(" -d", ""))?.ok()?;
+    ended(2)
+}
