@@ -25,3 +25,4 @@ mod stack;
 mod stock_engine;
 mod support;
 mod volumes;
+mod writers;

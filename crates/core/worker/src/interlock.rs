@@ -9,15 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use template::spec::{TemplateContext, expand_text};
+use types::claim::EXCLUSIVE_LABEL;
 use types::container::{Mount, MountKind};
 use types::naming::task_name;
 use types::node::Platform;
 use types::{ServiceId, Task, TaskId};
 
 use crate::input::Attempt;
-
-/// Volume label with which a writable mount excludes all other writers on its node.
-pub(crate) const EXCLUSIVE_LABEL: &str = "swarm.volume.exclusive";
 
 /// What a task may have running on the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

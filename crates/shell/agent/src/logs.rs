@@ -462,6 +462,16 @@ mod tests {
             Box::pin(pending())
         }
 
+        fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+            self.remove(task)
+        }
+
+        fn task_containers(
+            &self,
+        ) -> BoxFuture<'_, Result<Vec<executor::TaskContainer>, ExecError>> {
+            Box::pin(std::future::ready(Ok(Vec::new())))
+        }
+
         fn command(
             &self,
             _: TaskId,

@@ -491,6 +491,14 @@ impl Executor for Flaky {
         self.answer(self.inner.remove(task))
     }
 
+    fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        self.remove(task)
+    }
+
+    fn task_containers(&self) -> BoxFuture<'_, Result<Vec<executor::TaskContainer>, ExecError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     fn command(
         &self,
         task: TaskId,

@@ -7,16 +7,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use executor::ExecError;
 use types::Labels;
+use types::claim::{EXTERNAL_LABEL, MUST_EXIST_LABEL};
 use types::container::{Mount, MountKind, VolumeOptions};
 
 use crate::engine::{Engine, is_not_found};
-
-/// Volume label that the leader adds when the volume must not be created. It is an instruction for
-/// this node, and the engine never sees it.
-pub(crate) const MUST_EXIST_LABEL: &str = "swarm.volume.must-exist";
-
-/// Volume label of a volume that its owner creates outside of the cluster.
-const EXTERNAL_LABEL: &str = "swarm.volume.external";
 
 /// The engine's own driver. Only its options are compared: plugins need not report theirs.
 const LOCAL_DRIVER: &str = "local";

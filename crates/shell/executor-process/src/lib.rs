@@ -129,6 +129,14 @@ impl Executor for ProcessExecutor {
         Box::pin(self.lifecycle.remove(task))
     }
 
+    fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        self.remove(task)
+    }
+
+    fn task_containers(&self) -> BoxFuture<'_, Result<Vec<executor::TaskContainer>, ExecError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     fn command(
         &self,
         _: TaskId,

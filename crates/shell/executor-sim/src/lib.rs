@@ -165,6 +165,14 @@ impl Executor for SimExecutor {
         Box::pin(self.engine.clone().logs(task, options))
     }
 
+    fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
+        self.remove(task)
+    }
+
+    fn task_containers(&self) -> BoxFuture<'_, Result<Vec<executor::TaskContainer>, ExecError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     fn command(
         &self,
         task: TaskId,

@@ -159,18 +159,14 @@ pub trait Executor: Send + Sync + 'static {
     /// # Errors
     ///
     /// As [`Self::remove`].
-    fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>> {
-        self.remove(task)
-    }
+    fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>>;
 
     /// The containers of tasks in this node's engine, whichever node or cluster they belong to.
     ///
     /// # Errors
     ///
     /// [`ExecError::Retry`] when the engine cannot be reached.
-    fn task_containers(&self) -> BoxFuture<'_, Result<Vec<TaskContainer>, ExecError>> {
-        Box::pin(std::future::ready(Ok(Vec::new())))
-    }
+    fn task_containers(&self) -> BoxFuture<'_, Result<Vec<TaskContainer>, ExecError>>;
 
     /// What the task wrote, oldest first. A follower of a prepared task either hears from its start
     /// on, or is told [`ExecError::NotFound`] and asks again.

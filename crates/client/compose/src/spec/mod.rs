@@ -34,8 +34,7 @@ pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 /// The label of a service with the platform that the file names.
 pub const PLATFORM_LABEL: &str = "swarmctl.platform";
 
-/// Marks a volume that must exist already.
-pub const EXTERNAL_LABEL: &str = "swarm.volume.external";
+pub use types::claim::EXTERNAL_LABEL;
 
 /// Marks a volume that stands for a directory of the project. The value is its relative path.
 pub const DIRECTORY_LABEL: &str = "swarmctl.project-directory";

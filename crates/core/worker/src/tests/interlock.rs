@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use types::TaskState::*;
+use types::claim::EXCLUSIVE_LABEL;
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::{ServiceId, Task, TaskId};
 
 use super::history::{self, Op};
 use super::rig::*;
-use crate::interlock::EXCLUSIVE_LABEL;
 use crate::*;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

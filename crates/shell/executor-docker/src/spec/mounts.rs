@@ -6,12 +6,12 @@ use bollard::models::{
 };
 use executor::ExecError;
 use types::ContainerSpec;
+use types::claim::MUST_EXIST_LABEL;
 use types::container::{BindOptions, Mount, MountKind, Propagation, TmpfsOptions, VolumeOptions};
 
 use super::{map, some, text};
 use crate::engine::ApiVersion;
 use crate::files::PlacedFile;
-use crate::volumes::MUST_EXIST_LABEL;
 
 /// First API with a path within a volume.
 const API_SUBPATH: ApiVersion = ApiVersion(1, 45);

@@ -92,7 +92,11 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
     if vault.is_locked() && key.is_none_or(|key| vault.unlock(key).is_err()) {
         return true;
     }
-    !Replayed::read(dir).is_err_and(|error| error.is_data_loss() || error.lacks_key())
+    match Replayed::read(dir) {
+        // A start that found no log has left an empty one.
+        Ok(replayed) => replayed.tables.cluster().is_some(),
+        Err(error) => !error.is_data_loss() && !error.lacks_key(),
+    }
 }
 
 /// Refuses a directory that holds half of a restore.

@@ -15,11 +15,17 @@ impl Supervisor {
             return;
         }
         let own = self.credentials.identity().node_id;
+        // A manager that was stopped right after it joined has learned the others only from its log.
+        let managing = self.managing.iter();
+        let members: Vec<_> = managing
+            .flat_map(|m| m.manager.quorum().members())
+            .collect();
         let addrs: BTreeSet<_> = self
             .config
             .managers
             .iter()
             .chain(self.memory.managers.values())
+            .chain(members.iter().map(|member| &member.addr))
             .collect();
         for addr in addrs {
             self.discovery
