@@ -43,8 +43,8 @@ pub enum Problem {
     TablesDiffer(u64),
     /// The manager at this address was forced and lacks something.
     #[error(
-        "the manager at {0} was forced to go on alone, without changes that this one has: there \
-         are two clusters; {GIVE_ONE_UP}"
+        "the manager at {0} was forced to continue alone, without changes that this one has: \
+         there are two clusters; {GIVE_ONE_UP}"
     )]
     SecondCluster(String),
     /// The manager at this address was left behind by a recovery, and runs with its old log.
