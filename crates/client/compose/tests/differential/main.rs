@@ -1,6 +1,7 @@
 //! Compares the loader with Docker's own programs on generated input.
 //!
-//! `DOCKER_COMPOSE` names the program of Docker Compose 5 or later, and `docker` (25 or later) must
+//! Docker Compose 5 is `docker-compose-5` from `.ci/tools`, or what `DOCKER_COMPOSE` names.
+//! `docker` (25 or later) must
 //! be in the path. Neither needs an engine. `DIFFERENTIAL_SEED` sets the first seed and
 //! `DIFFERENTIAL_CASES` their number.
 
@@ -138,7 +139,7 @@ fn normalized(key: &str, value: Value) -> Value {
 }
 
 fn with_compose(generate: fn(&mut Generator) -> Case) {
-    let program = std::env::var("DOCKER_COMPOSE").expect("DOCKER_COMPOSE must name docker-compose");
+    let program = std::env::var("DOCKER_COMPOSE").unwrap_or_else(|_| "docker-compose-5".into());
     compare(generate, |dir| {
         let ours = Project::load(&host(dir), &Options::default()).map_err(|e| e.to_string());
         let theirs = run(&program, &["config", "--format", "json"], dir);
