@@ -14,8 +14,9 @@ use crate::out;
 use crate::parse::scalar;
 use crate::wait::WaitArgs;
 
-const BACKUPS_OUTDATED: &str = "Existing backups hold the old root CA, and nodes will not connect to a \
-    manager restored from them. When the rotation is complete, run `swarmctl cluster backup FILE`.";
+const BACKUPS_OUTDATED: &str = "Existing backups hold the old root CA, and nodes will not \
+    connect to a manager restored from them. When the rotation is complete, run \
+    `swarmctl cluster backup FILE`.";
 
 /// Flags of `ca`: those of `docker swarm ca`, and `--abort`.
 #[derive(Debug, Args)]

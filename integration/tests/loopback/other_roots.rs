@@ -33,7 +33,8 @@ fn a_backup_from_before_a_rotation_is_not_restored_beside_its_cluster() -> Resul
     cluster.form(1, 0)?;
     let (old, spare) = (backup(&cluster)?, cluster.add(&[]));
     let new = format!("{old}.new");
-    // After one rotation the manager rejects the backup's root, after two it is the other way round.
+    // After one rotation the manager rejects the backup's root, after two it is the other way
+    // round.
     for _ in 0..2 {
         let again = advice("run `swarmctl cluster backup FILE`").heard(&rotate(&cluster)?)?;
         again.with(&[&new]).run(&mut cluster, 0)?;

@@ -12,7 +12,7 @@ use super::{File, literals, markdown};
 const BASELINE: &str = "xtask/wording-baseline.txt";
 
 /// The most entries that the baseline may have. Lower it when the baseline shrinks.
-const BASELINE_MAX: usize = 101;
+const BASELINE_MAX: usize = 78;
 
 /// The pages that users read.
 const USER_PAGES: [&str; 3] = ["README.md", "docs/", "packaging/"];

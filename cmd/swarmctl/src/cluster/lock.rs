@@ -105,8 +105,8 @@ pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<
     match args.quiet {
         true => Ok(()),
         false => out::print(
-            "\nSuccessfully rotated manager unlock key.\nKeep the old one for managers that are off \
-             now, and for backups that were taken with it.",
+            "\nSuccessfully rotated manager unlock key.\nKeep the old one for managers that \
+             are off now, and for backups that were taken with it.",
         ),
     }
 }

@@ -11,7 +11,8 @@ use crate::out;
 
 /// Flags of `compose config`.
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("part").args(["quiet", "names", "volumes", "networks", "all_profiles", "images"]))]
+#[command(group = clap::ArgGroup::new("part")
+    .args(["quiet", "names", "volumes", "networks", "all_profiles", "images"]))]
 pub(super) struct ConfigArgs {
     /// Output format
     #[arg(long, value_parser = ["yaml", "json"], default_value = "yaml")]

@@ -18,8 +18,8 @@ pub const CHOSEN_KEY_METADATA: &str = "swarm-unlock-key-bin";
 /// ignore it and generate their own.
 pub const TAKES_KEY_METADATA: &str = "swarm-takes-unlock-key";
 
-/// Replaces the key that an update in this draft has generated, if it has, by the client's. `before`
-/// is the key from before the update.
+/// Replaces the key that an update in this draft has generated, if it has, by the client's.
+/// `before` is the key from before the update.
 pub fn use_chosen(
     draft: &mut Draft,
     updated: Arc<Cluster>,

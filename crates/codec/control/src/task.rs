@@ -45,7 +45,8 @@ pub fn stranded(state: &State, task: &Task) -> Option<String> {
     })
 }
 
-/// A task as clients see it. Its node reported its status, so that cannot say that the node is down.
+/// A task as clients see it. Its node reported its status, so that cannot say that the node is
+/// down.
 pub fn shown<'a>(state: &State, task: &'a Arc<Task>) -> Cow<'a, Arc<Task>> {
     let Some(why) = stranded(state, task) else {
         return Cow::Borrowed(task);

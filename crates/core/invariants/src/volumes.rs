@@ -126,7 +126,8 @@ fn is_at_its_claims(state: &State, task: &Task) -> Verdict {
     Ok(())
 }
 
-/// A task that was told to stop may write until its node reports the end, even if that node is down.
+/// A task that was told to stop may write until its node reports the end, even if that node is
+/// down.
 fn is_the_only_writer((before, after): (&State, &State), task: &Task) -> Verdict {
     // Start-first runs two on purpose, and warns about it.
     let service = task.service_id.and_then(|id| after.services().get(id));

@@ -56,7 +56,8 @@ pub enum Problem {
 }
 
 const GIVE_ONE_UP: &str = "stop the managers of the one to give up, move `raft` out of their state \
-                           directories, and `swarmd run --manager ADDR` with a manager of the other";
+                           directories, and `swarmd run --manager ADDR` with a manager of \
+                           the other";
 
 fn leads_on(leads: bool) -> &'static str {
     match leads {

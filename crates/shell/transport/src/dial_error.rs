@@ -161,8 +161,8 @@ pub fn explain<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a DialError> {
 // === impl DialError ===
 
 impl DialError {
-    /// Whether a manager answered, and it and this node do not trust the same root. Which of the two
-    /// notices that depends on how many rotations lie between them.
+    /// Whether a manager answered, and it and this node do not trust the same root. Which of the
+    /// two notices that depends on how many rotations lie between them.
     #[must_use]
     pub fn is_other_root(&self) -> bool {
         matches!(

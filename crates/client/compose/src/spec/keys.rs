@@ -1,4 +1,5 @@
-//! The keys of a service and what each dialect does with them. The manual's table is made from this.
+//! The keys of a service and what each dialect does with them. The manual's table is made from
+//! this.
 
 use docker_cli::flags::lists::List;
 use docker_cli::parse::scalar;

@@ -39,7 +39,9 @@ fn the_file_its_override_and_env_are_found_from_a_subdirectory() {
     let found = crate::Project::load(&host, &Options::default())
         .unwrap()
         .rendered();
-    let expected = json!({"hostname": "shop", "image": "a:new", "networks": {"default": null}, "user": "shell"});
+    let expected = json!({
+        "hostname": "shop", "image": "a:new", "networks": {"default": null}, "user": "shell"
+    });
     assert_eq!(found["services"]["a"], expected);
     let named = Options {
         files: vec!["docker-compose.yml".into()],
@@ -72,7 +74,8 @@ fn paths_of_included_and_extended_files_begin_where_those_are() {
     let dir = Dir::with(&[
         (
             "compose.yaml",
-            "include: [db/compose.yaml]\nservices: {web: {extends: {file: lib/base.yml, service: base}}}",
+            "include: [db/compose.yaml]\nservices: {web: {extends: {file: lib/base.yml, \
+             service: base}}}",
         ),
         (
             "lib/base.yml",
@@ -176,7 +179,8 @@ fn cycles_and_bombs_are_refused_with_file_line_and_cause() {
 
 #[test]
 fn files_as_editors_save_them_mean_the_same() {
-    let file = "services:\n  a:\n    image: a\n    env_file: a.env\n    user: \"$WHO:\tx\"\n    command: |\n      one:\ttwo\n";
+    let file = "services:\n  a:\n    image: a\n    env_file: a.env\n    user: \
+        \"$WHO:\tx\"\n    command: |\n      one:\ttwo\n";
     let texts = [
         ("compose.yaml", file),
         (".env", "WHO=me # who\n"),

@@ -30,7 +30,8 @@ fn parts(stack: &Stack, at: usize) -> (TaskSpec, ContainerSpec) {
 fn keys_that_a_stack_leaves_out_keep_their_meaning() {
     let (task, container) = converted(
         "mem_limit: 1g, memswap_limit: 3g, cpus: 0.50, shm_size: 128m, platform: linux/arm64/v8, \
-         security_opt: ['no-new-privileges:true', seccomp=unconfined, 'label:type:t'], entrypoint: '', \
+         security_opt: ['no-new-privileges:true', seccomp=unconfined, 'label:type:t'], \
+         entrypoint: '', \
          container_name: shop-web, hostname: www, privileged: false, expose: [80], \
          environment: {FORMAT: '{{.Name}}'}",
     );
@@ -137,7 +138,8 @@ fn files_and_read_only_directories_of_the_project_travel() {
         ("site/css/empty.css", ""),
     ]);
     std::fs::set_permissions(dir.path().join("key.pem"), PermissionsExt::from_mode(0o600)).unwrap();
-    let volumes = "['./app.conf:/app.conf:ro', './key.pem:/key:ro', './site:/www:ro', '../up:/up', '/abs:/abs']";
+    let volumes = "['./app.conf:/app.conf:ro', './key.pem:/key:ro', './site:/www:ro', \
+        '../up:/up', '/abs:/abs']";
     let stack = stack(&dir, &format!("  web: {{image: a, volumes: {volumes}}}")).unwrap();
     let (_, container) = parts(&stack, 0);
     let files = container.configs.iter().map(|config| {

@@ -222,7 +222,8 @@ impl Generator {
     }
 
     pub(crate) fn compose_env_files(&mut self) -> Case {
-        let file = "services: {a: {image: a, env_file: [one.env, two.env], environment: [C, 'D=${A-none} $B']}}";
+        let file = "services: {a: {image: a, env_file: [one.env, two.env], environment: [C, \
+            'D=${A-none} $B']}}";
         let mut case = vec![("compose.yaml", file.to_owned())];
         for name in [".env", "one.env", "two.env"] {
             let text = self.some(4, Self::env_line);
@@ -261,7 +262,9 @@ impl Generator {
     }
 
     fn yaml(&mut self, scalar: fn(&mut Self) -> String) -> String {
-        let mut text = "x-a: &shared text\nx-b: &base {A: inherited, Z: z}\nservices:\n  a:\n    image: a\n    environment:\n".to_owned();
+        let mut text = "x-a: &shared text\nx-b: &base {A: inherited, Z: z}\nservices:\n  \
+            a:\n    image: a\n    environment:\n"
+            .to_owned();
         text += self.pick(&[
             "",
             "      <<: *base\n",
@@ -347,7 +350,8 @@ impl Generator {
                 (
                     "compose.yaml",
                     format!(
-                        "services:\n  a:\n    extends: {{file: lib/a.yml, service: base}}\n{over}{rest}"
+                        "services:\n  a:\n    extends: {{file: lib/a.yml, service: \
+                         base}}\n{over}{rest}"
                     ),
                 ),
                 ("lib/a.yml", format!("services:\n  base:\n{under}")),

@@ -119,7 +119,8 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
                 )
             }
             _ if one.waits && is_written && starts_first(spec) => format!(
-                "with start-first, the old and the new task write to volume {name:?} at the same time"
+                "with start-first, the old and the new task write to volume {name:?} at the \
+                 same time"
             ),
             _ if !one.is_sole && !is_explicit && is_written => format!(
                 "replicas on different nodes see different data in volume {name:?}; set x-pin to \

@@ -1,6 +1,6 @@
 //! Tasks with named volumes. Before anything is placed, each is anchored to the node that has its
-//! data, blocked, or left to the ranking. An anchored task is then placed like one that was made for
-//! its node.
+//! data, blocked, or left to the ranking. An anchored task is then placed like one that was made
+//! for its node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

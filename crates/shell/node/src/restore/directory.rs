@@ -11,8 +11,8 @@ use types::{ClusterId, NodeId};
 use crate::error::NodeError;
 use crate::{files, repair};
 
-/// Exists from the first change of a restore to its last. It holds the ids of the cluster and of the
-/// node whose identity is kept, since their files are moved away; otherwise it is empty.
+/// Exists from the first change of a restore to its last. It holds the ids of the cluster and of
+/// the node whose identity is kept, since their files are moved away; otherwise it is empty.
 const MARKER_FILE: &str = "restore-in-progress";
 
 /// What a state directory held before a restore.

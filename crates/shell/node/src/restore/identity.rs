@@ -1,7 +1,7 @@
 //! Which node a machine is after a restore.
 //!
-//! A machine that was a node of the cluster stays that node. Under a new id its containers would run
-//! on unmanaged while the cluster starts their tasks again, on the same volumes.
+//! A machine that was a node of the cluster stays that node. Under a new id its containers would
+//! run on unmanaged while the cluster starts their tasks again, on the same volumes.
 
 use executor::TaskContainer;
 use store::State;

@@ -15,7 +15,8 @@ impl Supervisor {
             return;
         }
         let own = self.credentials.identity().node_id;
-        // A manager that was stopped right after it joined has learned the others only from its log.
+        // A manager that was stopped right after it joined has learned the others only from its
+        // log.
         let managing = self.managing.iter();
         let members: Vec<_> = managing
             .flat_map(|m| m.manager.quorum().members())
