@@ -189,6 +189,10 @@ fn downgrade_is_refused_after_the_rise(
     ensure!(cluster.join(0, Role::Manager, &[]).is_err());
     let refusal = format!("at feature level {NEWEST} and this swarmd knows level {known}");
     logged(cluster, 1, &refusal)?;
+    // 0.1.0 has exited by now, while later releases keep trying.
+    if cluster.pid(1).is_ok() {
+        cluster.stop(1)?;
+    }
     cluster.install(new);
     let said = cluster.node(1).logged();
     let look = advice("the managers run (`swarmctl cluster status`)");
@@ -237,4 +241,46 @@ fn a_downgrade_to_0_1_0_works_until_the_level_rises_and_is_refused_then() -> any
 #[test]
 fn a_downgrade_to_0_2_0_works_until_the_level_rises_and_is_refused_then() -> anyhow::Result<()> {
     downgrade(Release::V0_2_0)
+}
+
+#[test]
+fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -> anyhow::Result<()>
+{
+    let (Some(old), new) = (Release::V0_2_0.programs()?, Binaries::built()?) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.install(&old);
+    cluster.form_with(1, 1, &["--availability=pause"])?;
+    let create = "service create -d --no-resolve-image --name=db --mount=src=data,dst=/d a";
+    ctl(&cluster, create)?.ok()?;
+    let before = cluster.wait_running(0, "db", 1, SOON)?;
+    let shows = |cluster: &Cluster, line: &str, part: &str| {
+        cluster.wait(part, SOON, |cluster| {
+            let said = ctl(cluster, line)?.ok()?;
+            ensure!(said.contains(part), "{said}");
+            Ok(Some(()))
+        })
+    };
+    let volumes = "volume ls --format={{.Name}},{{.Node}},{{.Status}}";
+
+    replace(&mut cluster, 0, &new)?;
+    let early = ctl(&cluster, "cluster update --volumes=pin")?.refused(1)?;
+    has(early, "needs feature level 3");
+    raise_level(&cluster, 0)?;
+    shows(&cluster, volumes, "data,n2,unprotected")?;
+    has(
+        ctl(&cluster, "cluster status")?.err,
+        "volume pinning is off",
+    );
+    assert_eq!(cluster.wait_running(0, "db", 1, SOON)?[0].id, before[0].id);
+
+    ctl(&cluster, "cluster update --volumes=pin")?.ok()?;
+    ctl(&cluster, "node update --availability=active n1")?.ok()?;
+    replace(&mut cluster, 0, &new)?;
+    cluster.kill(1)?;
+    shows(&cluster, "service ps --no-trunc db", "waiting for node n2")?;
+    shows(&cluster, volumes, "data,n2,pinned")?;
+    assert_eq!(cluster.list_tasks(0, "db")?.len(), 1);
+    Ok(())
 }

@@ -28,7 +28,8 @@ services:
 
 const CHECK: &str = "echo $FORMAT; cat /data/rows; wc -c < /home/css/empty.css; \
     touch /home/new 2> /dev/null || echo read-only; grep -c 'shm .*size=102400k' /proc/mounts; \
-    grep -c 'NoNewPrivs:.1' /proc/self/status; wget -T 5 -qO- http://shop-web/";
+    grep -c 'NoNewPrivs:.1' /proc/self/status; \
+    printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 10 shop-web 80 | tail -n 1";
 
 #[test]
 fn a_project_runs_on_another_node_with_its_files_and_keeps_its_data() -> anyhow::Result<()> {

@@ -56,9 +56,17 @@ impl Discovery {
         let other_root = self.other_root.clone();
         self.asking.spawn(async move {
             let answer = dialer.connect_to(&addr, own).await;
-            other_root.send_modify(|noted| match &answer {
-                Err(error) if error.is_other_root() => *noted = Some(addr.clone()),
-                _ => drop(noted.take_if(|noted| *noted == addr)),
+            let is_other_root = match &answer {
+                // That handshake ended before the manager had judged this node's certificate.
+                Err(DialError::OtherNode { .. }) => {
+                    (dialer.connect(&addr).await).is_err_and(|error| error.is_other_root())
+                }
+                Err(error) => error.is_other_root(),
+                Ok(_) => false,
+            };
+            other_root.send_modify(|noted| match is_other_root {
+                true => *noted = Some(addr.clone()),
+                false => drop(noted.take_if(|noted| *noted == addr)),
             });
             match answer {
                 Err(DialError::OtherNode { found, .. }) => Some((found.to_string(), addr)),

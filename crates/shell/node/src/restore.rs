@@ -94,7 +94,11 @@ impl Backup {
             if !options.allow_second_cluster {
                 self.require_lost(&former).await?;
             }
-            let kept = identity::of_machine(&self.tables, before.node, config).await?;
+            let remembered = before
+                .remembered
+                .filter(|id| self.tables.nodes().contains(*id));
+            let stated = before.node.or(remembered);
+            let kept = identity::of_machine(&self.tables, stated, config).await?;
             let id = kept.unwrap_or_else(|| NodeId::random(&mut SystemEntropy));
             let own = found::recertify(&self.tables, id).await?;
             (own, None, config.availability, kept)

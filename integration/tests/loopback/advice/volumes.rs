@@ -134,7 +134,9 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
     wait_on(cluster, "db", "n2")?;
 
     let mount = "--mount=src=data,dst=/d,volume-label=swarm.volume.pin=true";
-    let twin = format!("{CREATE} --name=twin --constraint=node.hostname==n1 {mount} a");
+    // A command that detaches prints no warnings.
+    let create = "service create --no-resolve-image --update-monitor=100ms --timeout=60s";
+    let twin = format!("{create} --name=twin --constraint=node.hostname==n1 {mount} a");
     let warned = ctl(cluster, &twin)?.err;
     wait_on(cluster, "twin", "n1")?;
     let said = ctl(cluster, "cluster update --volumes=pin")?.refused(1)?;

@@ -60,6 +60,14 @@ mod tests {
     struct Named;
 
     impl Connect for Named {
+        fn local(&self) -> Option<Channel> {
+            None
+        }
+
+        fn machine(&self) -> Option<u64> {
+            None
+        }
+
         fn connect<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
             let addr = peer.addr.clone();
             Box::pin(async move {

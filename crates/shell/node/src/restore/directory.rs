@@ -20,6 +20,8 @@ const MARKER_FILE: &str = "restore-in-progress";
 pub(super) struct Previous {
     /// The node that it belonged to, if that was one of the backup's cluster.
     pub node: Option<NodeId>,
+    /// The node that it remembers, if nothing says of which cluster.
+    pub remembered: Option<NodeId>,
     /// Whether it held nothing of any cluster.
     pub is_empty: bool,
 }
@@ -45,8 +47,8 @@ impl Previous {
         }
         match repair::cluster(dir) {
             Ok(None) => Ok(Self {
-                node: None,
                 is_empty: true,
+                ..Self::default()
             }),
             Ok(found) if found == cluster => {
                 if !force && may_have_intact_log(dir, key) {
@@ -54,7 +56,7 @@ impl Previous {
                 }
                 Ok(Self {
                     node: repair::node(dir),
-                    is_empty: false,
+                    ..Self::default()
                 })
             }
             Ok(Some(cluster)) => Err(NodeError::AlreadyMember {
@@ -62,7 +64,10 @@ impl Previous {
                 dir: shown(dir),
                 cluster,
             }),
-            Err(NodeError::Remains { .. }) if cluster.is_some() => Ok(Self::default()),
+            Err(NodeError::Remains { .. }) if cluster.is_some() => Ok(Self {
+                remembered: repair::node(dir),
+                ..Self::default()
+            }),
             Err(error) => Err(error),
         }
     }
@@ -72,7 +77,7 @@ impl Previous {
             None => Ok(Self::default()),
             Some((marked, node)) if Some(marked) == cluster => Ok(Self {
                 node: node.parse().ok(),
-                is_empty: false,
+                ..Self::default()
             }),
             Some((marked, _)) => Err(NodeError::AlreadyMember {
                 action: "restore",
