@@ -16,6 +16,10 @@ pub(crate) struct Reports {
     under_way: Option<(u64, BTreeMap<TaskId, u64>)>,
     serial: u64,
     not_before: Timestamp,
+    /// A session ended during a report. Managers refuse a whole report, and end the session, for one
+    /// task that a restore has given to another node. So nothing is reported until they have said
+    /// which tasks are this node's.
+    awaits_assignments: bool,
 }
 
 impl Reports {
@@ -29,7 +33,13 @@ impl Reports {
         self.connected = false;
         if let Some((_, tasks)) = self.under_way.take() {
             self.pending.extend(tasks.into_keys());
+            self.awaits_assignments = true;
         }
+    }
+
+    /// A manager has sent the complete set of the node's tasks.
+    pub(crate) fn assignments_are_known(&mut self) {
+        self.awaits_assignments = false;
     }
 
     /// The managers do not have this task's status.
@@ -40,12 +50,15 @@ impl Reports {
     /// The managers have this task's status, or do not want it any more.
     pub(crate) fn drop(&mut self, task: TaskId) {
         self.pending.remove(&task);
+        if let Some((_, tasks)) = &mut self.under_way {
+            tasks.remove(&task);
+        }
     }
 
     /// When a report may leave; `None` if there is nothing to send or no way to.
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
         let is_free = self.connected && self.under_way.is_none() && !self.pending.is_empty();
-        is_free.then_some(self.not_before)
+        (is_free && !self.awaits_assignments).then_some(self.not_before)
     }
 
     /// Takes the next report. `revision` gives the revision of a task's status, if it has one.
@@ -95,5 +108,46 @@ impl Reports {
         if !accepted {
             self.not_before = now.plus(REPORT_RETRY_PAUSE);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOVED: TaskId = TaskId::MIN;
+    const OWN: TaskId = TaskId::MAX;
+
+    fn next(reports: &mut Reports) -> Option<Vec<TaskId>> {
+        let report = reports.take(Timestamp::ZERO, |_| Some(1));
+        report.map(|(_, tasks)| tasks)
+    }
+
+    fn under_way() -> Reports {
+        let mut reports = Reports::default();
+        reports.connected();
+        reports.add(MOVED);
+        reports.add(OWN);
+        assert_eq!(next(&mut reports), Some(vec![MOVED, OWN]));
+        reports
+    }
+
+    #[test]
+    fn a_task_that_is_unassigned_during_its_report_is_not_reported_again() {
+        let mut reports = under_way();
+        reports.drop(MOVED);
+        reports.connected();
+        reports.assignments_are_known();
+        assert_eq!(next(&mut reports), Some(vec![OWN]));
+    }
+
+    #[test]
+    fn a_report_that_a_session_did_not_survive_waits_for_the_next_assignments() {
+        let mut reports = under_way();
+        reports.connected();
+        assert_eq!(next(&mut reports), None);
+        reports.drop(MOVED);
+        reports.assignments_are_known();
+        assert_eq!(next(&mut reports), Some(vec![OWN]));
     }
 }

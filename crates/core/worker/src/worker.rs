@@ -174,6 +174,7 @@ impl Worker {
         }
         if message.complete {
             self.is_complete = true;
+            self.reports.assignments_are_known();
             let is_gone = |(id, m): &(&TaskId, &Machine)| m.assigned && !listed.contains(id);
             let gone: Vec<_> = self.machines.iter().filter(is_gone).collect();
             let gone: Vec<_> = gone.into_iter().map(|(id, _)| *id).collect();

@@ -115,7 +115,7 @@ bugs! {
     Overbook,
     /// A task whose volume is claimed is placed on another node.
     LeaveVolume,
-    /// A pinned task that is told to stop is not waited for if its node is down.
+    /// A successor starts without waiting for the pinned task before it.
     SecondWriter,
     /// A port of the routing mesh is given to a second service.
     PortTwice,

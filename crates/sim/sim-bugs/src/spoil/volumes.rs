@@ -33,18 +33,15 @@ pub(super) fn leave(plan: &mut Plan, head: &State) {
     }
 }
 
-/// Lets new tasks start at once where only tasks on nodes that are down are in the way.
+/// Lets new tasks start at once although a pinned task of their slot may still run.
 pub(super) fn second_writer(plan: &mut Plan, head: &State) {
     for action in plan.steps.iter_mut().flat_map(|step| &mut step.actions) {
         let Action::NewTask(new) = action else {
             continue;
         };
-        let slot = head.tasks().of_slot(new.service, new.slot);
-        let mut active = slot.filter(|task| task.is_active()).peekable();
-        if new.job_iteration.is_none()
-            && active.peek().is_some()
-            && active.all(|task| task.node_id.is_some_and(|node| head.is_node_lost(node)))
-        {
+        let mut slot = head.tasks().of_slot(new.service, new.slot);
+        let writes = |task: &Task| task.is_active() && volumes::pinned_volume(head, task).is_some();
+        if new.job_iteration.is_none() && slot.any(|task| writes(task)) {
             new.desired_state = TaskState::Running;
         }
     }
