@@ -61,7 +61,7 @@ pub(crate) struct CreateArgs {
     /// Network driver; only overlay is supported
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
-    /// Subnet, such as 10.1.0.0/24 [default: taken from the address pool]
+    /// Subnet, such as 10.1.0.0/24, or one from the address pool [default: chosen]
     #[arg(long, value_name = "CIDR")]
     subnet: Option<String>,
     /// Allocate task addresses from this part of the subnet
