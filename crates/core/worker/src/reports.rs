@@ -16,9 +16,9 @@ pub(crate) struct Reports {
     under_way: Option<(u64, BTreeMap<TaskId, u64>)>,
     serial: u64,
     not_before: Timestamp,
-    /// A session ended during a report. Managers refuse a whole report, and end the session, for one
-    /// task that a restore has given to another node. So nothing is reported until they have said
-    /// which tasks are this node's.
+    /// A session ended during a report. Managers refuse a whole report, and end the session, for
+    /// one task that a restore has given to another node. So nothing is reported until they have
+    /// said which tasks are this node's.
     awaits_assignments: bool,
 }
 
