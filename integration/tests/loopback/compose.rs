@@ -227,7 +227,9 @@ fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
 #[test]
 fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     let shop = Shop::new()?;
-    let file = format!("{QUICK}services: {{once: {{<<: *quick, labels: [sim.run-ms=50]}}}}");
+    // With the default failure action, a task that ends this early pauses the update.
+    let file = "services: {once: {image: a, labels: [sim.run-ms=50], \
+                deploy: {update_config: {monitor: 1s, failure_action: continue}}}}";
     let ended = |count| {
         shop.0.wait("the end of the task", SOON, |_| {
             let states = shop
@@ -236,7 +238,7 @@ fn up_starts_a_service_again_that_has_ended() -> Result<()> {
             Ok((states == "complete\n".repeat(count)).then_some(()))
         })
     };
-    shop.deploy(UP, &file)?.ok()?;
+    shop.deploy(UP, file)?.ok()?;
     ended(1)?;
     has(
         shop.run(&format!("{UP} --dry-run"))?.ok()?,
