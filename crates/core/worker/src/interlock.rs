@@ -113,7 +113,8 @@ impl Interlock {
     fn resources(&self, task: &Task) -> Vec<(Resource, bool)> {
         let volume = |mount: &Mount| {
             let name = self.volume_name(task, mount)?;
-            Some((Resource::Volume(name), is_exclusive(mount)))
+            let is_exclusive = mount.volume_flag(EXCLUSIVE_LABEL) == Some(true);
+            Some((Resource::Volume(name), is_exclusive))
         };
         let slot = task
             .service_id
@@ -133,11 +134,6 @@ impl Interlock {
 pub(crate) fn written(task: &Task) -> impl Iterator<Item = &Mount> {
     let mounts = task.spec().container().into_iter().flat_map(|c| &c.mounts);
     mounts.filter(|m| m.kind == MountKind::Volume && !m.readonly && !m.source.is_empty())
-}
-
-fn is_exclusive(mount: &Mount) -> bool {
-    let label = mount.volume.as_ref().map(|v| v.labels.get(EXCLUSIVE_LABEL));
-    label.flatten().is_some_and(|value| value == "true")
 }
 
 fn reason(resource: &Resource, is_exclusive: bool, other: &Task, presence: Presence) -> String {
