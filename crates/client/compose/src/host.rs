@@ -1,12 +1,11 @@
 //! The machine that deploys: its environment, working directory and files.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::OnceLock;
 
-/// The largest file that is read. It stops an endless input.
-const BYTES_MAX: usize = 16 << 20;
+use docker_cli::parse::text::{decode, read_bounded};
 
 /// The file name that stands for standard input.
 pub(crate) const STDIN: &str = "-";
@@ -43,34 +42,23 @@ impl Host {
 
     pub(crate) fn bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
         if path != Path::new(STDIN) {
-            return bounded(std::fs::File::open(self.dir.join(path))?);
+            return read_bounded(std::fs::File::open(self.dir.join(path))?);
         }
         if let Some(bytes) = self.stdin.get() {
             return Ok(bytes.clone());
         }
-        let bytes = bounded(io::stdin())?;
+        let bytes = read_bounded(io::stdin())?;
         Ok(self.stdin.get_or_init(|| bytes).clone())
     }
 
     pub(crate) fn text(&self, path: &Path) -> io::Result<String> {
-        docker_cli::parse::text::decode(&self.bytes(path)?).map_err(io::Error::other)
+        decode(&self.bytes(path)?).map_err(io::Error::other)
     }
 
     /// A path as messages show it: relative to the working directory if it is inside it.
     pub(crate) fn shown(&self, path: &Path) -> String {
         let relative = path.strip_prefix(&self.dir).unwrap_or(path);
         relative.display().to_string()
-    }
-}
-
-fn bounded(from: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    match from.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? {
-        ..=BYTES_MAX => Ok(bytes),
-        _ => Err(io::Error::other(format!(
-            "it has more than {} MiB",
-            BYTES_MAX >> 20
-        ))),
     }
 }
 

@@ -1,5 +1,25 @@
 //! Text files as editors and shells save them.
 
+use std::io::{self, Read};
+
+/// The largest file that is read. It stops an endless input.
+const BYTES_MAX: usize = 16 << 20;
+
+/// Reads a file that a user has named to its end.
+///
+/// # Errors
+/// If it cannot be read or is too long.
+pub fn read_bounded(from: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    match from.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? {
+        ..=BYTES_MAX => Ok(bytes),
+        _ => Err(io::Error::other(format!(
+            "it has more than {} MiB",
+            BYTES_MAX >> 20
+        ))),
+    }
+}
+
 /// UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it. The mark is dropped.
 ///
 /// # Errors
