@@ -32,9 +32,9 @@ const SILENCE: Duration = Duration::from_secs(2);
 /// Output that is held to be sorted by time; more is sorted in parts of this size.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
-/// Flags of `service logs`.
-#[derive(Debug, Args)]
-pub(crate) struct LogsArgs {
+/// Flags that `service logs` and `compose logs` share.
+#[derive(Debug, Clone, Copy, Args)]
+struct CommonArgs {
     /// Follow the logs until the task or job has ended
     #[arg(short, long)]
     follow: bool,
@@ -47,6 +47,13 @@ pub(crate) struct LogsArgs {
     /// Show timestamps
     #[arg(short, long)]
     timestamps: bool,
+}
+
+/// Flags of `service logs`.
+#[derive(Debug, Args)]
+pub(crate) struct LogsArgs {
+    #[command(flatten)]
+    common: CommonArgs,
     /// Show the raw output, without prefixes and with all control characters
     #[arg(long)]
     raw: bool,
@@ -145,18 +152,8 @@ pub(crate) async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
 /// Flags of `compose logs`.
 #[derive(Debug, Args)]
 pub(crate) struct ProjectLogsArgs {
-    /// Follow the output
-    #[arg(short, long)]
-    follow: bool,
-    /// Number of lines from the end of each task's output
-    #[arg(short = 'n', long, value_name = "N", value_parser = tail, default_value = "all")]
-    tail: Tail,
-    /// Only output since a time (2026-01-02T13:23:37Z) or a duration ago (42m)
-    #[arg(long, value_name = "TIME", value_parser = since)]
-    since: Option<Since>,
-    /// Show timestamps
-    #[arg(short, long)]
-    timestamps: bool,
+    #[command(flatten)]
+    common: CommonArgs,
     /// Do not prefix lines with their task
     #[arg(long)]
     no_log_prefix: bool,
@@ -166,10 +163,12 @@ impl ProjectLogsArgs {
     /// Follows all output from a moment on.
     pub(crate) fn following(since: Timestamp) -> Self {
         Self {
-            follow: true,
-            tail: Tail::All,
-            since: Some(Since::Moment(since)),
-            timestamps: false,
+            common: CommonArgs {
+                follow: true,
+                tail: Tail::All,
+                since: Some(Since::Moment(since)),
+                timestamps: false,
+            },
             no_log_prefix: false,
         }
     }
@@ -180,10 +179,7 @@ impl ProjectLogsArgs {
     /// If the manager cannot be asked.
     pub(crate) async fn run(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
         let args = LogsArgs {
-            follow: self.follow,
-            tail: self.tail,
-            since: self.since,
-            timestamps: self.timestamps,
+            common: self.common,
             raw: self.no_log_prefix,
             no_task_ids: true,
             no_resolve: false,
@@ -201,7 +197,7 @@ impl ProjectLogsArgs {
 
 async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> Result<()> {
     let mut reading = Reading {
-        follows: args.follow && !end::is_reached(client, &selector).await,
+        follows: args.common.follow && !end::is_reached(client, &selector).await,
         client: client.clone(),
         selector,
         args,
@@ -214,7 +210,7 @@ async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> R
             escapes_errors: !args.raw && std::io::stderr().is_terminal(),
         },
         assembler: Assembler::default(),
-        seen: Seen::new(human::now(), args.tail == Tail::All),
+        seen: Seen::new(human::now(), args.common.tail == Tail::All),
         is_first: true,
     };
     let ended = reading.until_over().await;
@@ -277,7 +273,7 @@ impl Reading<'_> {
                 troubled = None;
             }
             let why = match ended {
-                Err(End::Status(status)) if self.args.follow && may_go_on(&status) => status,
+                Err(End::Status(status)) if self.args.common.follow && may_go_on(&status) => status,
                 ended => return ended,
             };
             let since = *troubled.get_or_insert_with(Instant::now);
@@ -325,8 +321,8 @@ impl Reading<'_> {
 
     fn request(&self) -> api::SubscribeLogsRequest {
         let (tail, since) = if self.is_first {
-            let since = self.args.since.map(Since::moment);
-            (self.args.tail.number(), since)
+            let since = self.args.common.since.map(Since::moment);
+            (self.args.common.tail.number(), since)
         } else {
             (Tail::All.number(), Some(self.seen.resume_from()))
         };
@@ -383,7 +379,7 @@ impl Printer<'_> {
     async fn take(&mut self, line: Line) -> Result<()> {
         self.held_bytes += size_of::<Line>() + line.data.len() + line.attrs.len();
         self.held.push(line);
-        if self.args.follow || self.held_bytes > HELD_BYTES_MAX {
+        if self.args.common.follow || self.held_bytes > HELD_BYTES_MAX {
             self.flush().await?;
         }
         Ok(())
@@ -400,7 +396,7 @@ impl Printer<'_> {
 
     async fn print(&mut self, line: &Line) -> Result<()> {
         let mut text = Vec::new();
-        if self.args.timestamps {
+        if self.args.common.timestamps {
             text.extend_from_slice(format!("{} ", line.at).as_bytes());
         }
         if !self.args.raw {
