@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use integration::{Cluster, Output};
 
+use crate::advice::advice;
 use crate::commands::{ctl, has};
 
 const SOON: Duration = Duration::from_secs(60);
@@ -247,4 +248,22 @@ fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     // Without -d, the command ends with the last service.
     shop.run(&UP.replace(" -d", ""))?.ok()?;
     ended(2)
+}
+
+/// A pinned volume that is deleted with `docker volume rm` keeps the next task from starting.
+#[test]
+fn down_refuses_volumes_and_names_the_command_that_also_ends_their_claims() -> Result<()> {
+    let mut shop = Shop::new()?;
+    let file = "services: {db: {<<: *quick, volumes: ['data:/data']}}\nvolumes: {data: {}}";
+    shop.deploy(UP, &format!("{QUICK}{file}"))?.ok()?;
+    let refusal = shop.run("compose -p shop down -v")?.refused(2)?;
+    shop.run("compose -p shop down")?.ok()?;
+    has(shop.run("volume ls")?.ok()?, "pinned");
+    // A simulated node has no engine to delete the data, hence --force.
+    advice("remove the volumes with `swarmctl volume rm`")
+        .heard(&refusal)?
+        .with(&["--force", "shop_data"])
+        .run(&mut shop.0, 0)?;
+    assert_eq!(shop.run("volume ls -q")?.ok()?, "");
+    Ok(())
 }

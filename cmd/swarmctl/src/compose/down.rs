@@ -32,7 +32,7 @@ pub(super) async fn run(
     if args.volumes {
         return Err(CliError::Usage(
             "--volumes is not supported; nothing was removed\nhint: run the command without it, \
-             then remove the volumes on their nodes"
+             then remove the volumes with `swarmctl volume rm`"
                 .into(),
         ));
     }
