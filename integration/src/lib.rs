@@ -33,5 +33,5 @@ pub use docker::{Background, Docker, missing_keys};
 pub use loopback::{TaskProcess, loopback_dir};
 pub use process::{cpu_secs, resident_bytes, signal};
 pub use releases::Release;
-pub use rig::{Rig, rig_or_skip};
+pub use rig::{Engine, Rig, rig_or_skip, rig_with_or_skip};
 pub use waiting::wait_for;

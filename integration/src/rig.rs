@@ -36,6 +36,28 @@ const NAME_PREFIX: &str = "it";
 /// Held while a rig is up.
 const LOCK: &str = "/tmp/swarm-rig.lock";
 
+/// The Docker Engine of a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Engine {
+    /// The one that is installed on the machine.
+    System,
+    /// Docker 28 with the classic image store.
+    Docker28,
+    /// Docker 28 with the containerd image store.
+    Docker28Containerd,
+}
+
+impl Engine {
+    /// Its name in `RIG_ENGINES`.
+    fn name(self) -> &'static str {
+        match self {
+            Self::System => "system",
+            Self::Docker28 => "28",
+            Self::Docker28Containerd => "28-containerd",
+        }
+    }
+}
+
 /// A set of hosts, counted from 1. They are gone when this is dropped.
 #[derive(Debug)]
 pub struct Rig {
@@ -63,12 +85,21 @@ impl Rig {
         (!has_freezer).then(|| "needs cgroup version 1 with the freezer controller".into())
     }
 
-    /// Makes hosts with running Docker Engines.
+    /// Makes hosts with running Docker Engines: the machine's, or those that `RIG_ENGINES` names.
     ///
     /// # Errors
     /// If they do not come up.
     pub fn up(hosts: usize) -> anyhow::Result<Self> {
-        Self::make(hosts, true)
+        Self::make(hosts, true, &[])
+    }
+
+    /// Makes one host for each of these engines, whatever `RIG_ENGINES` says. The first use of
+    /// Docker 28 on a machine downloads it; see `rig/engine.sh`.
+    ///
+    /// # Errors
+    /// If they do not come up.
+    pub fn up_with(engines: &[Engine]) -> anyhow::Result<Self> {
+        Self::make(engines.len(), true, engines)
     }
 
     /// Makes hosts without Docker Engines, which boot faster.
@@ -76,10 +107,10 @@ impl Rig {
     /// # Errors
     /// If they do not come up.
     pub fn up_bare(hosts: usize) -> anyhow::Result<Self> {
-        Self::make(hosts, false)
+        Self::make(hosts, false, &[])
     }
 
-    fn make(hosts: usize, engines: bool) -> anyhow::Result<Self> {
+    fn make(hosts: usize, engines: bool, chosen: &[Engine]) -> anyhow::Result<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let turn = File::create(LOCK).with_context(|| format!("create {LOCK}"))?;
@@ -91,8 +122,12 @@ impl Rig {
             engines,
             _turn: turn,
         };
-        rig.hosts(&["up", &hosts.to_string()])
-            .context("bring the hosts up")?;
+        let mut script = rig.script();
+        if !chosen.is_empty() {
+            let names: Vec<_> = chosen.iter().map(|engine| engine.name()).collect();
+            script.env("RIG_ENGINES", names.join(","));
+        }
+        run(script, &["up", &hosts.to_string()]).context("bring the hosts up")?;
         Ok(rig)
     }
 
@@ -280,14 +315,7 @@ impl Rig {
     }
 
     fn hosts(&self, args: &[&str]) -> anyhow::Result<String> {
-        let done = self
-            .script()
-            .args(args)
-            .output()
-            .context("run rig/hosts.sh")?;
-        let said = String::from_utf8_lossy(&done.stderr);
-        ensure!(done.status.success(), "rig/hosts.sh {args:?}: {said}");
-        Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+        run(self.script(), args)
     }
 }
 
@@ -304,6 +332,13 @@ fn script(rig: &str) -> Command {
     let mut command = Command::new(path);
     command.env("RIG", rig).env("QUIET", "1");
     command
+}
+
+fn run(mut script: Command, args: &[&str]) -> anyhow::Result<String> {
+    let done = script.args(args).output().context("run rig/hosts.sh")?;
+    let said = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "rig/hosts.sh {args:?}: {said}");
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
 /// Removes the hosts of test processes that were killed. Call it only with the lock: then no other
@@ -336,8 +371,20 @@ fn find_program(name: &str) -> Option<PathBuf> {
 /// # Errors
 /// If the hosts do not come up, or cannot and `CI` is set.
 pub fn rig_or_skip(hosts: usize) -> anyhow::Result<Option<Rig>> {
+    or_skip(|| Rig::up(hosts))
+}
+
+/// The same with one host for each of these engines.
+///
+/// # Errors
+/// If the hosts do not come up, or cannot and `CI` is set.
+pub fn rig_with_or_skip(engines: &[Engine]) -> anyhow::Result<Option<Rig>> {
+    or_skip(|| Rig::up_with(engines))
+}
+
+fn or_skip(up: impl FnOnce() -> anyhow::Result<Rig>) -> anyhow::Result<Option<Rig>> {
     match Rig::missing() {
-        None => Rig::up(hosts).map(Some),
+        None => up().map(Some),
         Some(why) if std::env::var_os("CI").is_some() => bail!("no hosts on this machine: {why}"),
         Some(why) => {
             eprintln!("skipped: hosts on this machine: {why}");
