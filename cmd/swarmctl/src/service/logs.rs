@@ -57,6 +57,9 @@ pub(crate) struct LogsArgs {
     /// Show the raw output, without prefixes and with all control characters
     #[arg(long)]
     raw: bool,
+    /// Omits the prefixes, but unlike `raw` still escapes control characters.
+    #[arg(skip)]
+    no_prefix: bool,
     /// Omit task IDs
     #[arg(long)]
     no_task_ids: bool,
@@ -180,7 +183,8 @@ impl ProjectLogsArgs {
     pub(crate) async fn run(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
         let args = LogsArgs {
             common: self.common,
-            raw: self.no_log_prefix,
+            raw: false,
+            no_prefix: self.no_log_prefix,
             no_task_ids: true,
             no_resolve: false,
             no_trunc: false,
@@ -399,7 +403,7 @@ impl Printer<'_> {
         if self.args.common.timestamps {
             text.extend_from_slice(format!("{} ", line.at).as_bytes());
         }
-        if !self.args.raw {
+        if !self.args.raw && !self.args.no_prefix {
             let prefix = Prefix {
                 task_ids: !self.args.no_task_ids,
                 whole_ids: self.args.no_trunc,
