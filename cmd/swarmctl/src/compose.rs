@@ -5,6 +5,7 @@ mod down;
 mod ps;
 pub(crate) mod report;
 mod up;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

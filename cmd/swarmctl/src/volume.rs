@@ -1,6 +1,6 @@
 //! `volume …`: named volumes and the nodes that hold their data.
 
-mod rm;
+pub(crate) mod rm;
 mod show;
 pub(crate) mod warn;
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::Result;
 use integration::{Cluster, Output};
 
-use crate::advice::advice;
 use crate::commands::{ctl, has};
 
 const SOON: Duration = Duration::from_secs(60);
@@ -250,20 +249,35 @@ fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     ended(2)
 }
 
-/// A pinned volume that is deleted with `docker volume rm` keeps the next task from starting.
+/// A simulated node has no engine that could delete data; the rig test sees that part.
 #[test]
-fn down_refuses_volumes_and_names_the_command_that_also_ends_their_claims() -> Result<()> {
-    let mut shop = Shop::new()?;
-    let file = "services: {db: {<<: *quick, volumes: ['data:/data']}}\nvolumes: {data: {}}";
+fn down_selects_only_the_volumes_that_compose_would_delete() -> Result<()> {
+    let shop = Shop::new()?;
+    let file = "services:
+  db: {<<: *quick, volumes: ['data:/data', /cache, './files:/files', 'shared:/shared']}
+  web: {<<: *quick, volumes: ['uploads:/uploads']}
+volumes: {data: {}, shared: {}, uploads: {}}";
     shop.deploy(UP, &format!("{QUICK}{file}"))?.ok()?;
-    let refusal = shop.run("compose -p shop down -v")?.refused(2)?;
-    shop.run("compose -p shop down")?.ok()?;
-    has(shop.run("volume ls")?.ok()?, "pinned");
-    // A simulated node has no engine to delete the data, hence --force.
-    advice("remove the volumes with `swarmctl volume rm`")
-        .heard(&refusal)?
-        .with(&["--force", "shop_data"])
-        .run(&mut shop.0, 0)?;
-    assert_eq!(shop.run("volume ls -q")?.ok()?, "");
+    shop.run("service create --name other --no-resolve-image --mount src=shop_shared,dst=/s a")?
+        .ok()?;
+    let doomed = |line: &str| -> Result<Vec<String>> {
+        let said = shop.run(&format!("compose --dry-run {line}"))?.ok()?;
+        let names = said
+            .lines()
+            .filter_map(|line| line.strip_prefix("- volume "));
+        // The name of an anonymous volume continues with a hash and the slot.
+        Ok(names.map(|name| name.chars().take(13).collect()).collect())
+    };
+    let all = ["shop_data", "shop_db-cache", "shop_uploads"];
+    assert_eq!(doomed("-f FILE down -v")?, all);
+    assert_eq!(doomed("-p shop down -v")?, all);
+    assert_eq!(doomed("-f FILE down -v web")?, ["shop_uploads"]);
+    assert_eq!(doomed("-f FILE down")?, [""; 0]);
+
+    shop.run("compose -f FILE down")?.ok()?;
+    assert_eq!(doomed("-f FILE down -v")?, all);
+    let external = file.replace("data: {}", "data: {external: true, name: shop_data}");
+    shop.write("compose.yaml", &format!("{QUICK}{external}"))?;
+    assert_eq!(doomed("-f FILE down -v")?, all[1..]);
     Ok(())
 }

@@ -3,12 +3,12 @@
 use clap::Args;
 use manager_client::service;
 
-use super::{Deployed, ProjectArgs};
+use super::{Deployed, ProjectArgs, volumes};
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::out;
 use crate::resolve::Named;
 use crate::wait::WaitArgs;
+use crate::{out, volume};
 
 /// Flags of `compose down`.
 #[derive(Debug, Args)]
@@ -16,7 +16,8 @@ pub(super) struct DownArgs {
     /// Also remove services of the project that the files do not declare
     #[arg(long)]
     remove_orphans: bool,
-    #[arg(short, long, hide = true)]
+    /// Also delete the named and anonymous volumes of the services, on all nodes
+    #[arg(short, long)]
     volumes: bool,
     /// Only these services
     #[arg(value_name = "SERVICE")]
@@ -29,13 +30,6 @@ pub(super) async fn run(
     args: &DownArgs,
     dry_run: bool,
 ) -> Result<()> {
-    if args.volumes {
-        return Err(CliError::Usage(
-            "--volumes is not supported; nothing was removed\nhint: run the command without it, \
-             then remove the volumes with `swarmctl volume rm`"
-                .into(),
-        ));
-    }
     let deployed = project.deployed(client, &args.services).await?;
     let (removed, kept): (Vec<_>, Vec<_>) = deployed
         .services
@@ -45,34 +39,58 @@ pub(super) async fn run(
         .iter()
         .map(|(_, service)| service.name().to_owned())
         .collect();
+    let kept: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
+    let volumes = match args.volumes {
+        true => volumes::doomed(client, &deployed, &owners(&deployed, args), &removed).await?,
+        false => Vec::new(),
+    };
     if dry_run {
-        return removed
-            .iter()
-            .try_for_each(|name| out::print(&format!("- service {name}")));
+        let services = removed.iter().map(|name| format!("- service {name}"));
+        let volumes = volumes.iter().map(|name| format!("- volume {name}"));
+        return services
+            .chain(volumes)
+            .try_for_each(|line| out::print(&line));
     }
+    match remove(client, &deployed.name, (&removed, &kept), args).await {
+        Err(CliError::NoSuch { kind: "stack", .. }) if volumes.is_empty() => {
+            let project = &deployed.name;
+            out::note(&format!("warning: project {project} has nothing to remove"));
+        }
+        Err(CliError::NoSuch { kind: "stack", .. }) => {}
+        result => result?,
+    }
+    volume::rm::from_all_nodes(client, volumes).await
+}
+
+/// Removes services, and what they used unless other services of the project remain.
+async fn remove(
+    client: &Client,
+    project: &str,
+    (removed, kept): (&[String], &[&str]),
+    args: &DownArgs,
+) -> Result<()> {
     let wait = WaitArgs::default();
     if args.services.is_empty() && kept.is_empty() {
-        return match deploy::remove(client, &deployed.name, &wait).await {
-            Err(CliError::NoSuch { kind: "stack", .. }) => {
-                out::note(&format!(
-                    "warning: project {} has nothing to remove",
-                    deployed.name
-                ));
-                Ok(())
-            }
-            removed => removed,
-        };
+        return deploy::remove(client, project, &wait).await;
     }
-    service::remove_all(client, &removed, &wait).await?;
+    service::remove_all(client, removed, &wait).await?;
     if !kept.is_empty() {
-        let names: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
         out::note(&format!(
             "warning: networks, secrets and configs are kept for {}",
-            names.join(", ")
+            kept.join(", ")
         ));
         out::note("hint: remove these services with --profile or --remove-orphans");
     }
     Ok(())
+}
+
+/// The services whose volumes are deleted, whether or not they are still deployed.
+fn owners<'a>(deployed: &'a Deployed, args: &'a DownArgs) -> Vec<&'a str> {
+    match &deployed.project {
+        _ if !args.services.is_empty() => args.services.iter().map(String::as_str).collect(),
+        Some(project) => project.services().collect(),
+        None => deployed.services.keys().map(String::as_str).collect(),
+    }
 }
 
 fn is_removed(deployed: &Deployed, name: &str, args: &DownArgs) -> bool {

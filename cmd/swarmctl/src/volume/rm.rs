@@ -1,7 +1,10 @@
 //! `volume rm`: deletes the data on the nodes, then ends the claims. In this order, a failure never
 //! leaves data that no claim protects.
 
+use std::time::Duration;
+
 use clap::Args;
+use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
 use tonic::{Response, Status};
 use wire::swarm::v1::exec_input::Input;
@@ -15,6 +18,15 @@ use crate::out::inspect::all_of;
 
 /// The oldest version of the Engine API that is supported is 1.41.
 const API_MINOR: u32 = 41;
+
+/// How long a volume may stay in use. A node removes the containers of a removed service shortly
+/// after they have stopped.
+const IN_USE_TIME_MAX: Duration = Duration::from_secs(15);
+
+const IN_USE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The engine's status for a volume that a container mounts.
+const IN_USE: u32 = 409;
 
 /// Flags of `volume rm`.
 #[derive(Debug, Default, Args)]
@@ -44,6 +56,19 @@ pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
     all_of(errors)
 }
 
+/// Deletes all copies of some volumes.
+///
+/// # Errors
+/// If a copy cannot be deleted; the other volumes are deleted nevertheless.
+pub(crate) async fn from_all_nodes(client: &Client, volumes: Vec<String>) -> Result<()> {
+    let args = RmArgs {
+        all_nodes: true,
+        volumes,
+        ..RmArgs::default()
+    };
+    run(client, &args).await
+}
+
 async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
     let attempt = format!("remove volume {name}");
     let locations = selected(super::find(client, name).await?.locations, args)
@@ -61,9 +86,9 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
         release(at, true).await?;
     }
     for at in &locations {
-        match call(&attempt, delete(client, name, at)).await {
+        match delete_when_unused(client, &attempt, name, at).await {
             Ok(Ok(())) => {}
-            Ok(Err(why)) => {
+            Ok(Err(Refusal { why, .. })) => {
                 let node = &at.hostname;
                 return Err(CliError::Failed(format!(
                     "cannot {attempt} on node {node}: {why}"
@@ -99,12 +124,35 @@ fn selected(mut all: Vec<VolumeLocation>, args: &RmArgs) -> Result<Vec<VolumeLoc
     }
 }
 
-/// Asks the engine of a node to delete a volume. The inner error is the engine's refusal.
+/// Why an engine did not delete a volume.
+struct Refusal {
+    is_in_use: bool,
+    why: String,
+}
+
+async fn delete_when_unused(
+    client: &Client,
+    attempt: &str,
+    name: &str,
+    at: &VolumeLocation,
+) -> Result<Result<(), Refusal>> {
+    let until = Instant::now() + IN_USE_TIME_MAX;
+    loop {
+        match call(attempt, delete(client, name, at)).await? {
+            Err(refusal) if refusal.is_in_use && Instant::now() < until => {
+                sleep(IN_USE_PAUSE).await;
+            }
+            answer => return Ok(answer),
+        }
+    }
+}
+
+/// Asks the engine of a node to delete a volume.
 async fn delete(
     client: &Client,
     name: &str,
     at: &VolumeLocation,
-) -> Result<Response<Result<(), String>>, Status> {
+) -> Result<Response<Result<(), Refusal>>, Status> {
     if !at.node_is_up {
         return Err(Status::unavailable("its node is unavailable"));
     }
@@ -119,15 +167,19 @@ async fn delete(
     // The end of the stream would cancel the request.
     let inputs = tokio_stream::iter(inputs).chain(tokio_stream::pending());
     let mut outputs = client.exec().run(inputs).await?.into_inner();
-    let mut body = Vec::new();
+    let (mut body, mut is_in_use) = (Vec::new(), false);
     while let Some(output) = outputs.message().await?.and_then(|message| message.output) {
         match output {
             Output::Answer(answer) if matches!(answer.status, 204 | 404) => {
                 return Ok(Response::new(Ok(())));
             }
+            Output::Answer(answer) => is_in_use = answer.status == IN_USE,
             Output::Stdout(data) => body.extend_from_slice(&data),
             Output::Failure(why) => return Err(Status::unavailable(why)),
-            Output::ExitCode(_) => return Ok(Response::new(Err(message_of(&body)))),
+            Output::ExitCode(_) => {
+                let why = message_of(&body);
+                return Ok(Response::new(Err(Refusal { is_in_use, why })));
+            }
             _ => {}
         }
     }

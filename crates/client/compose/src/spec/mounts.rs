@@ -9,10 +9,13 @@ use super::{EXTERNAL_LABEL, STACK_LABEL, binds, names};
 use crate::error::Result;
 use crate::field::{Field, keyed};
 use crate::host::clean;
+use crate::load::Project;
 use crate::load::short::{checked_volume_parts, is_path, is_propagation, volume_parts};
 
 /// The longest chain of `volumes_from`.
 const INHERITED_MAX: usize = 8;
+
+pub(super) const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 
 /// A mount as the keys and values of `--mount`.
 pub(super) type Pairs = Vec<(&'static str, String)>;
@@ -67,8 +70,7 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
         if context.is_compose() {
             // Compose keeps an anonymous volume when it replaces the container.
             let target = has("target").unwrap_or_default();
-            let name = names::derived(&format!("{}_{owner}{target}", context.project.name));
-            pairs.push(("source", name + "-{{.Task.Slot}}"));
+            pairs.push(("source", anonymous_name(context.project, owner, &target)));
             pairs.push(stack_label(context));
         } else if owner != b.name {
             context.refuse_because(
@@ -80,6 +82,12 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
     }
     pairs.extend(read_only.then(|| ("readonly", "true".to_owned())));
     add(b, item, &pairs)
+}
+
+/// The name of the volume that stands for an anonymous one, with a template for the slot.
+pub(super) fn anonymous_name(project: &Project, service: &str, target: &str) -> String {
+    let name = names::derived(&format!("{}_{service}{target}", project.name));
+    format!("{name}-{SLOT_TEMPLATE}")
 }
 
 fn target_of(item: &Field<'_>) -> String {

@@ -1,0 +1,48 @@
+//! The volumes that `compose down --volumes` deletes.
+
+use compose::VolumeName;
+use wire::swarm::v1::ListLocalVolumesRequest;
+
+use super::{Deployed, report};
+use crate::client::Client;
+use crate::error::Result;
+use crate::{out, volume};
+
+/// The existing volumes of the services `owners`, which have their names in the files. A volume
+/// that another service than those `removed` mounts is kept, with a warning.
+pub(super) async fn doomed(
+    client: &Client,
+    deployed: &Deployed,
+    owners: &[&str],
+    removed: &[String],
+) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for owner in owners {
+        names.extend(names_of(deployed, owner)?);
+    }
+    let mut doomed = Vec::new();
+    for volume in volume::list(client, ListLocalVolumesRequest::default()).await? {
+        if volume.locations.is_empty() || !names.iter().any(|name| name.matches(&volume.name)) {
+            continue;
+        }
+        match volume.services.iter().find(|user| !removed.contains(user)) {
+            Some(user) => out::note(&format!(
+                "warning: volume {} is kept, because service {user} uses it",
+                volume.name
+            )),
+            None => doomed.push(volume.name),
+        }
+    }
+    Ok(doomed)
+}
+
+/// The files decide if there are any, so that a volume which they now declare as external is safe.
+fn names_of(deployed: &Deployed, service: &str) -> Result<Vec<VolumeName>> {
+    if let Some(project) = &deployed.project {
+        return project.volumes_of(service).map_err(report::error);
+    }
+    let spec = deployed.services.get(service).and_then(|s| s.spec.as_ref());
+    Ok(spec.map_or_else(Vec::new, |spec| {
+        VolumeName::of_service(&deployed.name, spec)
+    }))
+}

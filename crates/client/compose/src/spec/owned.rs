@@ -1,0 +1,71 @@
+//! The volumes that belong to a project, which `compose down --volumes` deletes.
+
+use wire::api::ServiceSpec;
+use wire::api::mount::Type;
+use wire::api::task_spec::Runtime;
+
+use super::context::is_external;
+use super::{DIRECTORY_LABEL, STACK_LABEL, mounts};
+use crate::error::Result;
+use crate::load::Project;
+
+/// The name of a volume, or of one volume for each replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeName(String);
+
+impl VolumeName {
+    /// Whether a volume on a node has this name.
+    pub fn matches(&self, volume: &str) -> bool {
+        let is_slot = |slot: &str| !slot.is_empty() && slot.bytes().all(|b| b.is_ascii_digit());
+        match self.0.strip_suffix(mounts::SLOT_TEMPLATE) {
+            Some(prefix) => volume.strip_prefix(prefix).is_some_and(is_slot),
+            None => self.0 == volume,
+        }
+    }
+
+    /// The volumes that a deployed service has created for its project. A directory of the project
+    /// is not among them: `docker compose` never deletes one.
+    pub fn of_service(project: &str, spec: &ServiceSpec) -> Vec<Self> {
+        let runtime = spec.task.as_ref().and_then(|task| task.runtime.as_ref());
+        let Some(Runtime::Container(container)) = runtime else {
+            return Vec::new();
+        };
+        let owned = container.mounts.iter().filter(|mount| {
+            let labels = mount.volume_options.as_ref().map(|options| &options.labels);
+            let is_ours = labels.is_some_and(|labels| {
+                labels.get(STACK_LABEL).is_some_and(|name| name == project)
+                    && !labels.contains_key(DIRECTORY_LABEL)
+            });
+            mount.r#type() == Type::Volume && is_ours
+        });
+        owned.map(|mount| Self(mount.source.clone())).collect()
+    }
+}
+
+impl Project {
+    /// The named and anonymous volumes that the files give a service, except external ones.
+    ///
+    /// # Errors
+    /// If a volume is declared incorrectly.
+    pub fn volumes_of(&self, service: &str) -> Result<Vec<VolumeName>> {
+        let mut names = Vec::new();
+        let Some(field) = self.part("services").get(service)? else {
+            return Ok(names);
+        };
+        for item in field.items_of("volumes")? {
+            if item.value["type"] != "volume" {
+                continue;
+            }
+            let source = item.text_of("source")?;
+            if source.is_empty() {
+                let name = mounts::anonymous_name(self, service, &item.text_of("target")?);
+                names.push(VolumeName(name));
+            } else if let Some(declared) = self.part("volumes").get(&source)?
+                && !is_external(&declared)?
+            {
+                names.push(VolumeName(self.full_name(&source, &declared)?));
+            }
+        }
+        Ok(names)
+    }
+}
