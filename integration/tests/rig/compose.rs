@@ -68,3 +68,61 @@ fn a_project_runs_on_another_node_with_its_files_and_keeps_its_data() -> anyhow:
     assert!(cluster.list_services(0)?.is_empty());
     Ok(())
 }
+
+const WIKI: &str = r#"
+services:
+  wiki:
+    image: busybox
+    command: sleep 1000
+    stop_signal: SIGKILL
+    user: "1000"
+    deploy: {placement: {constraints: [node.role == worker]}}
+    volumes: ["./pages:/pages", "index:/index", /cache]
+volumes: {index: {}}
+"#;
+
+#[test]
+#[ignore = "soak: deploys a project five times"]
+fn a_writable_directory_is_seeded_once_and_outlives_the_volumes_of_its_project()
+-> anyhow::Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let dir = cluster.dir().join("wiki");
+    std::fs::create_dir_all(dir.join("pages"))?;
+    std::fs::write(dir.join("compose.yaml"), WIKI)?;
+    std::fs::write(dir.join("pages/-a page"), "first\n")?;
+    std::fs::write(dir.join("pages/large"), vec![b'x'; 6 << 20])?;
+    std::os::unix::fs::chown(dir.join("pages/-a page"), Some(1000), None)?;
+    let compose = |line: &str| {
+        let line = format!("compose --project-directory {} {line}", dir.display());
+        cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())
+    };
+    let up = || compose("up -d --pull never --wait-timeout 180");
+    let inside = |script: &str| cluster.ctl_ok(0, &["exec", "wiki_wiki", "sh", "-c", script]);
+    let volumes = || cluster.rig()?.docker(1, &["volume", "ls", "-q"])?.ok();
+
+    up()?;
+    let first = "echo edited >> '/pages/-a page'; wc -c < /pages/large; ls -a / | grep -c seed; :";
+    assert_eq!(inside(first)?, "6291456\n0\n");
+    assert_eq!(up()?, "unchanged service wiki_wiki\n");
+    std::fs::write(dir.join("pages/-a page"), "second\n")?;
+    up()?;
+    assert_eq!(inside("cat '/pages/-a page'")?, "first\nedited\n");
+
+    assert_eq!(volumes()?.lines().count(), 3);
+    compose("down -v")?;
+    let left = volumes()?;
+    assert!(
+        left.starts_with("wiki_pages-") && left.lines().count() == 1,
+        "{left}"
+    );
+    up()?;
+    assert_eq!(inside("cat '/pages/-a page'")?, "first\nedited\n");
+
+    compose("down -v")?;
+    cluster.ctl_ok(0, &["volume", "rm", left.trim()])?;
+    up()?;
+    assert_eq!(inside("cat '/pages/-a page'")?, "second\n");
+    Ok(())
+}

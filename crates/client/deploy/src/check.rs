@@ -3,20 +3,23 @@
 
 use control::check::{Checker, Listed};
 use manager_client::check::check;
-use manager_client::client::Client;
+use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::payload::New;
 use manager_client::{list, out};
 use store::{Action, Draft, State};
+use types::level::SEEDED_VOLUMES;
+use types::seed::PARTS_LABEL;
 use wire::api::{self, Annotations, NetworkSpec};
 use wire::swarm::v1::proposed_change::Change;
-use wire::swarm::v1::{CheckChangesResponse, ProposedChange};
+use wire::swarm::v1::{CheckChangesResponse, ProposedChange, StatusRequest};
 
 use crate::files;
-use crate::plan::{PLACEHOLDER_ID, Plan};
+use crate::plan::{PLACEHOLDER_ID, Plan, container};
 
 /// Fails if the cluster would refuse a part.
 pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
+    require_seeding(client, plan).await?;
     match check(client, plan.changes()?).await {
         Err(error) if error.is_unimplemented() => {}
         answer => return verdict(&answer?),
@@ -28,6 +31,28 @@ pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()>
         services: list::services(client, <_>::default()).await?,
     };
     locally(Checker::with_listed(listed, out::human::now()), plan)
+}
+
+/// A leader of an earlier release would start such a service on an empty volume.
+async fn require_seeding(client: &Client, plan: &Plan) -> Result<()> {
+    let is_seeded = |service: &&compose::Service| {
+        let mounts = container(&service.spec).into_iter().flat_map(|c| &c.mounts);
+        let mut volumes = mounts.filter_map(|mount| mount.volume_options.as_ref());
+        volumes.any(|volume| volume.labels.contains_key(PARTS_LABEL))
+    };
+    let Some(service) = plan.stack.services.iter().find(is_seeded) else {
+        return Ok(());
+    };
+    let mut cluster = client.cluster();
+    let status = call("read the feature level", cluster.status(StatusRequest {})).await?;
+    if status.feature_level >= SEEDED_VOLUMES {
+        return Ok(());
+    }
+    Err(CliError::Failed(format!(
+        "service {} binds a writable directory with content, which needs feature level \
+         {SEEDED_VOLUMES}; nothing was changed\nhint: upgrade all managers, or add :ro to the bind",
+        service.name
+    )))
 }
 
 /// Fails if a new cluster of this release that has the external objects would refuse a part.

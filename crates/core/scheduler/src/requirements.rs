@@ -9,7 +9,7 @@ use types::options::{Concurrency, Strategy};
 use types::resources::count_by_kind;
 use types::service::{Protocol, PublishMode};
 use types::task::RestartCondition;
-use types::{GenericResource, Task, TaskState, standalone};
+use types::{GenericResource, Task, TaskState, seed, standalone};
 
 use crate::constraint::Key;
 use crate::spread::spread_keys;
@@ -166,6 +166,8 @@ fn plugins(task: &Task) -> Vec<Plugin> {
         let foreign = !driver.name.is_empty() && driver.name != "local";
         (mount.kind == MountKind::Volume && foreign).then(|| ("Volume", driver.name.clone()))
     });
+    let seeds = mounts.unwrap_or_default().iter().filter_map(seed::parts);
+    let seeds = seeds.map(|_| (seed::PLUGIN_KIND, seed::PLUGIN_NAME.to_owned()));
     let endpoint = task.service_spec.endpoint.as_ref();
     let mut ports = endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let in_mesh = ports.any(|port| port.publish_mode == PublishMode::Ingress);
@@ -183,6 +185,7 @@ fn plugins(task: &Task) -> Vec<Plugin> {
         .filter(|driver| !driver.name.is_empty() && driver.name != "none")
         .map(|driver| ("Log", driver.name.clone()));
     let mut all: Vec<Plugin> = volumes
+        .chain(seeds)
         .chain(networks)
         .chain(log)
         .chain(runtime)

@@ -49,6 +49,9 @@ pub const VOLUME_CLAIMS: u32 = 3;
 /// A task on a node that is down is kept if no other node can replace it.
 pub const KEPT_TASKS: u32 = 3;
 
+/// A task whose volume has initial content is placed only on a node that can seed it.
+pub const SEEDED_VOLUMES: u32 = 3;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = VOLUME_CLAIMS;
 

@@ -22,6 +22,7 @@ pub mod options;
 pub mod reason;
 pub mod resources;
 pub mod secret;
+pub mod seed;
 pub mod service;
 pub mod slot;
 pub mod standalone;

@@ -65,6 +65,10 @@ impl FileStore {
         *self.offset.lock().unwrap_or_else(PoisonError::into_inner) = offset;
     }
 
+    pub(crate) fn offset(&self) -> IdOffset {
+        *self.offset.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Where the files of a task are, whether or not they are there.
     pub(crate) fn placed(&self, run: &TaskRun) -> Vec<PlacedFile> {
         let dir = self.dir(run.id());
@@ -73,16 +77,16 @@ impl FileStore {
             source: dir.join(index.to_string()),
             target: file.path(),
         };
-        run.files.iter().enumerate().map(place).collect()
+        mounted(run).enumerate().map(place).collect()
     }
 
     /// Writes the files of a task, over what is there.
     pub(crate) fn write(&self, run: &TaskRun) -> Result<(), ExecError> {
-        if run.files.is_empty() {
+        if mounted(run).next().is_none() {
             return Ok(());
         }
         let dir = self.dir(run.id());
-        let offset = *self.offset.lock().unwrap_or_else(PoisonError::into_inner);
+        let offset = self.offset();
         let refuse = |what: &Path, error: io::Error| {
             ExecError::rejected(format!(
                 "cannot write secrets and configs to {}: {error}",
@@ -92,7 +96,7 @@ impl FileStore {
         make_dir(&self.root).map_err(|error| refuse(&self.root, error))?;
         self.require_memory()?;
         make_dir(&dir).map_err(|error| refuse(&dir, error))?;
-        for (file, placed) in run.files.iter().zip(self.placed(run)) {
+        for (file, placed) in mounted(run).zip(self.placed(run)) {
             write_file(file, &placed.source, offset)
                 .map_err(|error| refuse(&placed.source, error))?;
         }
@@ -160,6 +164,12 @@ impl FileStore {
         let kind = statfs(&self.root).map(|stat| stat.filesystem_type());
         matches!(kind, Ok(TMPFS_MAGIC | RAMFS_MAGIC))
     }
+}
+
+/// The files that the container sees. The others are the initial content of its volumes.
+fn mounted(run: &TaskRun) -> impl Iterator<Item = &TaskFile> {
+    let files = run.files.iter();
+    files.filter(|file| !types::seed::is_target(&file.target.name))
 }
 
 fn make_dir(dir: &Path) -> io::Result<()> {

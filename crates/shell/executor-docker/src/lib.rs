@@ -28,6 +28,7 @@ mod patient;
 mod places;
 mod plugins;
 mod request;
+mod seed;
 mod spec;
 mod standalone;
 mod tasks;
@@ -152,6 +153,9 @@ impl Executor for DockerExecutor {
             let mut description = describe::description(info, images, drivers);
             self.networks.describe(&mut description.engine, is_rootless);
             description.engine.plugins.push(types::standalone::plugin());
+            if self.is_local() && !is_rootless {
+                description.engine.plugins.push(types::seed::plugin());
+            }
             Ok(description)
         })
     }

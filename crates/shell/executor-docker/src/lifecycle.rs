@@ -41,7 +41,7 @@ use crate::inspect::{Phase, task_of};
 use crate::networks::Networks;
 use crate::places::Places;
 use crate::tasks::{Entry, Seen, TaskTable};
-use crate::{command, describe, logs, spec, volumes};
+use crate::{command, describe, logs, seed, spec, volumes};
 
 /// Containers inspected at a time when the agent starts.
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
@@ -224,6 +224,7 @@ impl Lifecycle {
     ) -> Result<Created, ExecError> {
         // Before each attempt: a volume can be removed during a pull.
         volumes::check(&self.engine, mounts).await?;
+        seed::fill(&self.engine, run, mounts, self.files.offset()).await?;
         let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
         let entry = self.tasks.entry(run.id());
         let turn = entry.turn().await;

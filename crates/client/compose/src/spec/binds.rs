@@ -6,11 +6,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use types::seed::PARTS_LABEL;
 use wire::api::FileTarget;
 
 use super::files::{self, CONFIG_BYTES_MAX, File, FileKind, Source};
 use super::service::Builder;
-use super::{DIRECTORY_LABEL, mounts, names};
+use super::{DIRECTORY_LABEL, mounts, names, seed};
 use crate::error::Result;
 use crate::field::Field;
 use crate::host::clean;
@@ -20,7 +21,7 @@ use crate::load::short::volume_parts;
 const ENTRIES_MAX: usize = 256;
 
 /// The most bytes that travel with one project. Managers and nodes keep them in memory.
-const TOTAL_BYTES_MAX: usize = 16 << 20;
+pub(super) const TOTAL_BYTES_MAX: usize = 16 << 20;
 
 const SECRET_BYTES_MAX: u64 = 500 << 10;
 
@@ -29,7 +30,8 @@ const PLACEHOLDERS: [&str; 2] = [".gitkeep", ".keep"];
 
 const NODE_HINT: &str =
     "put the files into the image, or copy them to the nodes and bind their absolute path";
-const WRITABLE_HINT: &str = "add :ro to deploy the files read-only, or use a named volume for data";
+const SEED_HINT: &str = "move the content away to start with an empty volume, or copy the \
+                         directory to a node and bind its absolute path";
 
 /// A bind mount whose source is inside the project.
 pub(super) struct Bind<'a> {
@@ -114,16 +116,11 @@ pub(super) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<bool> {
             );
         }
         Ok(_) if !is_written => directory(b, bind, &path)?,
-        Ok(_) if is_empty(&path).or_else(unreadable)? => volume(b, bind)?,
-        Ok(_) => {
-            let why = format!(
-                "{shown} is a writable directory with content, which cannot be copied to the nodes"
-            );
-            context.refuse_because(&bind.field, why, WRITABLE_HINT);
-        }
+        Ok(_) if is_empty(&path).or_else(unreadable)? => volume(b, bind, None)?,
+        Ok(_) => volume(b, bind, Some(&path))?,
         Err(why) if why.kind() != io::ErrorKind::NotFound => unreadable(why).map(drop)?,
         Err(why) if !may_create(&bind.field)? => unreadable(why).map(drop)?,
-        Err(_) if is_written => volume(b, bind)?,
+        Err(_) if is_written => volume(b, bind, None)?,
         Err(_) => {
             context.warn(
                 &bind.field,
@@ -151,8 +148,8 @@ fn is_empty(dir: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A directory for data that has none yet.
-fn volume(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
+/// A directory for data. If it has `content`, a new volume begins with a copy of that.
+fn volume(b: &mut Builder<'_>, bind: &Bind<'_>, content: Option<&Path>) -> Result<()> {
     let context = b.context;
     let shown = format!("./{}", bind.source.display());
     let mut parents = bind.source.ancestors().skip(1);
@@ -173,11 +170,23 @@ fn volume(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
         context.project.name,
         bind.source.display()
     ));
-    context.warn(
-        &bind.field,
-        format_args!("the data of {shown} is kept in volume {name}, on the node of the task"),
-    );
-    let pairs = vec![
+    let parts = match content.map(|dir| seed::attach(b, &name, dir)).transpose() {
+        Ok(parts) => parts,
+        Err(why) => {
+            let why = format!("{shown} cannot be copied to a volume: {why}");
+            context.refuse_because(&bind.field, why, SEED_HINT);
+            return Ok(());
+        }
+    };
+    let warning = match parts {
+        Some(_) => format!(
+            "{shown} is copied to volume {name} once, when the volume is created; add :ro to \
+             deploy every change of its files"
+        ),
+        None => format!("the data of {shown} is kept in volume {name}, on the node of the task"),
+    };
+    context.warn(&bind.field, warning);
+    let mut pairs = vec![
         ("type", "volume".to_owned()),
         ("source", name),
         ("target", context.literal(&bind.target)),
@@ -190,6 +199,7 @@ fn volume(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
         ),
         mounts::stack_label(context),
     ];
+    pairs.extend(parts.map(|parts| ("volume-label", format!("{PARTS_LABEL}={parts}"))));
     mounts::add(b, &bind.field, &pairs)
 }
 

@@ -14,6 +14,7 @@ mod networks;
 mod owned;
 mod ports;
 mod security;
+mod seed;
 mod service;
 
 use std::collections::BTreeSet;

@@ -184,7 +184,7 @@ fn files_and_read_only_directories_of_the_project_travel() {
 }
 
 #[test]
-fn a_data_directory_becomes_one_volume_for_writers_and_readers_unless_it_has_content() {
+fn a_data_directory_becomes_one_volume_for_writers_and_readers() {
     let dir = Dir::with(&[("data/.gitkeep", "")]);
     let services =
         "  a: {image: a, volumes: ['./data:/a']}\n  b: {image: a, volumes: ['./data/:/b:ro']}";
@@ -201,10 +201,51 @@ fn a_data_directory_becomes_one_volume_for_writers_and_readers_unless_it_has_con
         .unwrap_err()
         .to_string();
     assert!(nested.contains("./data/sub is inside ./data"), "{nested}");
-    dir.write("data/rows", "1");
+}
+
+#[test]
+fn a_data_directory_with_content_travels_as_one_archive_that_changes_only_with_the_content() {
+    let dir = Dir::with(&[("data/b/rows", "1"), ("../outside", "private")]);
+    dir.write("data/a", vec![7; 600 << 10]);
+    symlink("../../outside", dir.path().join("data/link")).unwrap();
+    let services = "  a: {image: a, volumes: ['./data:/a', './data:/again']}
+  b: {image: a, volumes: ['./data:/b:ro']}";
+    let converted = stack(&dir, services).unwrap();
+    assert_eq!(converted.files.len(), 2);
+    for at in 0..2 {
+        let container = parts(&converted, at).1;
+        let labels = &container.mounts[0].volume_options.as_ref().unwrap().labels;
+        assert_eq!(labels["swarm.volume.seed"], "2");
+        assert_eq!(container.secrets.len(), 2);
+    }
+    let mut archive = Vec::new();
+    for secret in parts(&converted, 0).1.secrets {
+        let mut files = converted.files.iter();
+        archive.extend(&files.find(|f| f.name == secret.secret_name).unwrap().data);
+    }
+    let mut archive = tar::Archive::new(archive.as_slice());
+    let entries = archive.entries().unwrap().map(|entry| {
+        let entry = entry.unwrap();
+        format!("{} {}", entry.path().unwrap().display(), entry.size())
+    });
+    let expected = [
+        "data 0",
+        "data/a 614400",
+        "data/b 0",
+        "data/b/rows 1",
+        "data/link 0",
+    ];
+    assert_eq!(entries.collect::<Vec<_>>(), expected);
+
+    let rows = std::fs::File::open(dir.path().join("data/b/rows")).unwrap();
+    rows.set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert!(stack(&dir, services).unwrap() == converted);
+
+    let large = std::fs::File::create(dir.path().join("data/large")).unwrap();
+    large.set_len(1 << 40).unwrap();
     let said = stack(&dir, services).unwrap_err().to_string();
     assert!(
-        said.contains("./data is a writable directory with content"),
+        said.contains("./data cannot be copied to a volume: all files together may have 16 MiB"),
         "{said}"
     );
 }

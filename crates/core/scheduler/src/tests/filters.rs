@@ -176,6 +176,21 @@ fn volume_of(driver: &str, kind: MountKind) -> Mount {
 }
 
 #[test]
+fn a_volume_with_initial_content_needs_a_node_that_can_seed_it() {
+    let seeded = |s: &mut ServiceSpec| {
+        let mut mount = volume_of("local", MountKind::Volume);
+        let labels = &mut mount.volume.as_mut().unwrap().labels;
+        labels.insert(types::seed::PARTS_LABEL.into(), "1".into());
+        s.task.container_mut().unwrap().mounts.push(mount);
+    };
+    let others = || vec![node(1), with_plugins(2, &[("Volume", "local")])];
+    assert_eq!(one(others(), seeded), no_node("missing plugin on 2 nodes"));
+    let mut nodes = others();
+    nodes.push(with_plugins(3, &[("Feature", "volume-seed")]));
+    assert_eq!(one(nodes, seeded).0, Some(3));
+}
+
+#[test]
 fn a_volume_or_log_driver_must_be_on_the_node() {
     let nodes = || {
         [

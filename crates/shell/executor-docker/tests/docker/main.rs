@@ -608,7 +608,8 @@ async fn drivers_of_enabled_plugins_are_offered() {
     let own = PluginDescription::of_networks();
     let offered = described.engine.plugins.into_iter();
     let offered: Vec<_> = offered.filter(|plugin| *plugin != own).collect();
-    assert_eq!(offered, [loki, types::standalone::plugin()]);
+    let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
+    assert_eq!(offered, [loki, standalone, seed]);
 }
 
 /// An answer with which a container was created.
