@@ -56,7 +56,7 @@ pub(crate) struct ExecArgs {
 /// If it cannot be run, or with its exit code if that is not 0.
 pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
     if args.tty && args.interactive && !std::io::stdin().is_terminal() {
-        let text = "--tty: standard input is no terminal, leave the flag out";
+        let text = "--tty: standard input is not a terminal; omit the flag";
         return Err(CliError::Usage(text.into()));
     }
     let [target, words @ ..] = &args.target_and_command[..] else {

@@ -205,7 +205,7 @@ async fn prune(client: &Client, args: &PruneArgs) -> Result<()> {
         ..Default::default()
     };
     if !args.force {
-        out::note("This removes all networks that no service uses. Go on? [y/N]");
+        out::note("This removes all networks that no service uses. Continue? [y/N]");
         let answer = std::io::stdin().lines().next().and_then(|line| line.ok());
         if !answer.is_some_and(|word| ["y", "yes"].contains(&&*word.trim().to_lowercase())) {
             return Err(CliError::Failed(

@@ -439,7 +439,7 @@ pub(crate) fn host_port(text: &str) -> Result<String, String> {
         Some(("", _)) => Err("expected HOST:PORT".to_owned()),
         Some((_, port)) => match port.parse::<u16>() {
             Ok(port) if port > 0 => Ok(text.to_owned()),
-            _ => Err(format!("{port:?} is no port")),
+            _ => Err(format!("{port:?} is not a port")),
         },
     }
 }

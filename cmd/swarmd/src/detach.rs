@@ -89,7 +89,7 @@ pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode
         }
         if line.starts_with(WAITS) && matches!(start, Start::Run { .. }) {
             let log = path.display();
-            println!("the node runs in the background and goes on waiting; its log is {log}");
+            println!("the node runs in the background and keeps waiting; its log is {log}");
             return Ok(exit::DONE);
         }
     }

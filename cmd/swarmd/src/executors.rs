@@ -68,13 +68,13 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
             Ok(docker) => Arc::new(docker),
             Err(error) if args.docker_host.is_some() => return Err(error.into()),
             Err(error) if is_installed(&docker()?.address) => anyhow::bail!(
-                "Docker Engine is installed and cannot be used: {error}; start it, or give \
-                 --executor process to run tasks as plain processes of this machine"
+                "Docker Engine is installed and cannot be used: {error}; start it, or use \
+                 --executor process to run tasks as host processes"
             ),
             Err(_) => {
                 report::say(
-                    "Docker Engine is not installed: tasks run as plain processes of this \
-                     machine, now and after a restart",
+                    "Docker Engine is not installed: tasks run as host processes, now and after a \
+                     restart",
                 );
                 Arc::new(process(&args.state_dir)?)
             }
@@ -83,8 +83,8 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
     if let Some(before) = before.filter(|before| before.executor != executor.name()) {
         let (before, now) = (before.executor, executor.name());
         tracing::warn!(
-            "this node ran its tasks by {before} and goes on with {now}: what runs by {before} is \
-             not stopped"
+            "this node ran its tasks by {before} and continues with {now}: what runs by {before} \
+             is not stopped"
         );
     }
     let runner = Runner {

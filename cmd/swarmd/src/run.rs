@@ -120,7 +120,7 @@ async fn reopen_logs(mut hangup: Signal, state_dir: PathBuf) {
         if let Err(error) = logging::reopen_audit_log() {
             tracing::warn!(%error, "cannot reopen the audit log");
         }
-        tracing::info!("SIGHUP: log files are reopened and the node goes on");
+        tracing::info!("SIGHUP: log files are reopened and the node continues");
     }
 }
 

@@ -233,7 +233,7 @@ impl Daemon {
             Ok(Err(ended)) => return Err(ended.into()),
             Ok(Ok(_)) => Ok(()),
             Err(_) => Err(anyhow::anyhow!(
-                "the node is not ready yet and goes on in the background: {}",
+                "the node is not ready yet and continues in the background: {}",
                 node.status().waiting_for.unwrap_or_default()
             )),
         };

@@ -47,7 +47,7 @@ fn hide(token: Option<&str>, is_in_arguments: bool) -> anyhow::Result<()> {
     if !is_in_arguments && std::env::var_os(TOKEN_ENV).is_none() {
         return Ok(());
     }
-    Err(this_command(token)?.exec()).context("cannot start anew without the join token")
+    Err(this_command(token)?.exec()).context("cannot restart without the join token")
 }
 
 /// The first line that is not blank, as editors save it.

@@ -14,7 +14,7 @@ use crate::support::{SOON, processes, sleepers};
 fn backup(cluster: &mut Cluster, via: usize) -> anyhow::Result<String> {
     let file = cluster.dir().join("a backup").display().to_string();
     write(cluster, via, "kept")?;
-    let take = advice("no file of `swarmctl cluster backup`");
+    let take = advice("not a file of `swarmctl cluster backup`");
     take.with(&[&file]).run(cluster, via)?;
     ensure!(fs::metadata(&file)?.permissions().mode() & 0o777 == 0o600);
     Ok(file)
@@ -84,7 +84,7 @@ fn a_drill_is_a_cluster_of_its_own_and_a_bad_file_makes_nothing() -> anyhow::Res
     refused(&mut cluster, drill, &bad, "No such file")?;
     for (bytes, why) in [
         (&whole[..whole.len() / 2], "cut short"),
-        (&[], "is no file of"),
+        (&[], "is not a file of"),
     ] {
         fs::write(&bad, bytes)?;
         refused(&mut cluster, drill, &bad, why)?;

@@ -39,7 +39,7 @@ fn a_manager_is_not_forced_while_the_others_lead_or_have_let_it_go() -> anyhow::
     cluster.ctl_ok(0, &["node", "demote", "--detach", "n2"])?;
     cluster.wait_voters(0, 2)?;
     let said = refusal(&mut cluster, 1)?;
-    ensure!(said.contains("no manager of its cluster"), "{said}");
+    ensure!(said.contains("not a manager of its cluster"), "{said}");
     cluster.start(1, &["run", "--force-new-cluster", "--allow-second-cluster"])?;
     wait_status(&cluster, 1, "Leader:    n2")?;
     write(&cluster, 0, "untouched")?;

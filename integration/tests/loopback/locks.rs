@@ -12,7 +12,7 @@ use crate::secrecy::holds;
 use crate::support::{SOON, processes, sleepers};
 
 const LOCKED: &str = "this manager is locked";
-const RESEALED: &str = "log and snapshots are sealed with a new key";
+const RESEALED: &str = "log and snapshots are encrypted with a new key";
 
 /// Saves the unlock key in a text, and returns the file.
 fn save_key(cluster: &Cluster, name: &str, text: &str) -> Result<String> {
@@ -88,7 +88,7 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     );
     ensure!(cluster.swarmd(first, &["status"])?.out.contains(LOCKED));
     ensure!(unlock(&cluster, first, &wrong)?.contains("not the unlock key"));
-    ensure!(unlock(&cluster, first, &backup)?.contains("no unlock key"));
+    ensure!(unlock(&cluster, first, &backup)?.contains("not an unlock key"));
     let give = advice("give it the unlock key with `swarmctl cluster unlock`");
     let (give, input) = (give.heard(&cluster.node(first).said())?, format!("<{key}"));
     give.with(&[&input]).run(&mut cluster, first)?;
@@ -116,7 +116,7 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     let from_backup = advice("a backup with `swarmd restore FILE`").heard(&said)?;
     let restore = ["restore", &backup, "--unlock-key-file"];
     let said = cluster.swarmd(first, &restore[..2])?.refused(1)?;
-    ensure!(said.contains("it is sealed"), "{said}");
+    ensure!(said.contains("it is encrypted"), "{said}");
     let said = cluster.swarmd(first, &[&restore[..], &[&wrong]].concat())?;
     ensure!(said.refused(1)?.contains("not the unlock key"));
     from_backup

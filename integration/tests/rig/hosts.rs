@@ -93,7 +93,7 @@ fn troubles_of_hosts_are_told_and_leaving_takes_everything_down() -> anyhow::Res
         Ok(cluster
             .node(0)
             .log_tail(1_000)
-            .contains("trouble of this node is over")
+            .contains("problem of this node is resolved")
             .then_some(()))
     })?;
 

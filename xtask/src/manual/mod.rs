@@ -23,7 +23,7 @@ pub(crate) fn check(root: &Path) -> Vec<String> {
     let sources = read(root, crate::tidy::rust_files(root), &mut findings);
     findings.extend(links::check(&pages, |name| root.join(name).exists()));
     findings.extend(facts::check(&pages, &sources));
-    findings.extend(wording::check(root, &pages, &sources));
+    findings.extend(wording::check(&pages, &sources));
     findings
 }
 

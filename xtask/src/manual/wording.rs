@@ -2,17 +2,10 @@
 //!
 //! Help texts are checked through the command reference, which is generated from them.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-
 use super::{File, literals, markdown};
 
-/// Messages and paragraphs that predate the style guide, one a line. They are listed by text, not
-/// by file, so that code can move but a message cannot be edited without being fixed.
-const BASELINE: &str = "xtask/wording-baseline.txt";
-
-/// The most entries that the baseline may have. Lower it when the baseline shrinks.
-const BASELINE_MAX: usize = 78;
+/// Released column headings, which scripts may look for.
+const RELEASED: [&str; 1] = ["NETWORK TROUBLE"];
 
 /// The pages that users read.
 const USER_PAGES: [&str; 3] = ["README.md", "docs/", "packaging/"];
@@ -47,56 +40,25 @@ const ALLOWED: &str = "there is no, there are no, is no longer, are no longer, i
                        is no larger, is no later, go on the, goes on the, \
                        swarmd sealed key";
 
-/// Returns the old expressions that the baseline does not excuse.
-///
-/// A baseline entry whose message is gone is only noted, and `UPDATE_EXPECT=1` removes it.
-pub(super) fn check(root: &Path, pages: &[File], sources: &[File]) -> Vec<String> {
-    let path = root.join(BASELINE);
-    let text = std::fs::read_to_string(&path).unwrap_or_default();
-    let baseline: BTreeSet<_> = text.lines().collect();
-    let (mut findings, used) = review(pages, sources, &baseline);
-    if baseline.len() > BASELINE_MAX {
-        findings.push(format!("{BASELINE}: may only shrink; reword the message"));
-    }
-    let stale = baseline.len() - used.len();
-    if stale > 0 && std::env::var_os("UPDATE_EXPECT").is_some() {
-        let pruned: String = used.iter().map(|entry| format!("{entry}\n")).collect();
-        if let Err(error) = std::fs::write(&path, pruned) {
-            findings.push(format!("{BASELINE}: cannot be written: {error}"));
-        }
-    } else if stale > 0 {
-        println!("note: {stale} stale entries in {BASELINE}; UPDATE_EXPECT=1 removes them");
-    }
-    findings
-}
-
-/// Returns the findings, and the entries of the baseline that are still needed.
-fn review<'a>(
-    pages: &[File],
-    sources: &[File],
-    baseline: &BTreeSet<&'a str>,
-) -> (Vec<String>, BTreeSet<&'a str>) {
+/// Returns a finding for each text with an old expression.
+pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {
     let is_for_users = |page: &&File| USER_PAGES.iter().any(|start| page.name.starts_with(start));
     let pages = pages.iter().filter(is_for_users);
     let pages = pages.map(|page| (page, markdown::blocks(&page.text)));
     let sources = sources.iter().map(|source| (source, literals::of(source)));
     let mut findings = Vec::new();
-    let mut used = BTreeSet::new();
     for (File { name, .. }, texts) in pages.chain(sources) {
         // A literal of one word is a name or a key, not a message.
         for (line, text) in texts.iter().filter(|(_, text)| text.contains(' ')) {
-            let Some((old, new)) = old_expression(text) else {
-                continue;
-            };
-            match baseline.get(text.as_str()) {
-                Some(entry) => drop(used.insert(*entry)),
-                None => findings.push(format!(
+            let old = old_expression(text).filter(|_| !RELEASED.contains(&text.as_str()));
+            findings.extend(old.map(|(old, new)| {
+                format!(
                     "{name}:{line}: write \"{new}\", not \"{old}\" (design/style.md), in: {text}"
-                )),
-            }
+                )
+            }));
         }
     }
-    (findings, used)
+    findings
 }
 
 /// The first old expression in a text, and its replacement.
@@ -177,20 +139,17 @@ mod tests {
     fn pages_for_users_are_checked_across_lines_but_not_in_code_blocks() {
         let text = "```\nsealed with a key\n```\n\nThe task goes\non running.\n";
         let pages = [file("docs/a.md", text), file("design/a.md", text)];
-        let (findings, _) = review(&pages, &[], &BTreeSet::new());
+        let findings = check(&pages, &[]);
         let expected = "docs/a.md:5: write \"continue\", not \"goes on\" (design/style.md), \
                         in: The task goes on running.";
         assert_eq!(findings, [expected]);
     }
 
     #[test]
-    fn the_baseline_excuses_exact_messages_and_may_have_stale_entries() {
-        let code = r#"f("the node goes on"); f("the node goes on alone"); f("stand-in");"#;
-        let sources = [file("cmd/swarmd/src/a.rs", code)];
-        let baseline = ["the node goes on", "a message that was mended"].into();
-        let (findings, used) = review(&[], &sources, &baseline);
+    fn messages_are_checked_but_not_names_or_released_headings() {
+        let code = r#"f("NETWORK TROUBLE"); f("the node goes on alone"); f("stand-in");"#;
+        let findings = check(&[], &[file("cmd/swarmd/src/a.rs", code)]);
         assert_eq!(findings.len(), 1);
         assert!(findings[0].ends_with("in: the node goes on alone"));
-        assert_eq!(used, ["the node goes on"].into());
     }
 }

@@ -79,7 +79,9 @@ fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // Through a link, not over it.
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     if path.exists() && !path.is_file() {
-        return Err(io::Error::other("it is no plain file; name one, or `-`"));
+        return Err(io::Error::other(
+            "it is not a regular file; name one, or `-`",
+        ));
     }
     let dir = path.parent().unwrap_or(&path);
     // Opened here, since the library's errors name the temporary file.

@@ -71,7 +71,7 @@ pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
     tokio::select! {
         ended = follow(client, request, all, &args.wait) => ended,
         _ = &mut interrupt => Err(CliError::NotConverged(
-            "interrupted: tasks go on being moved (`swarmctl cluster rebalance --stop` ends that)"
+            "interrupted: the rebalance continues (`swarmctl cluster rebalance --stop` ends that)"
                 .into(),
         )),
     }
@@ -120,7 +120,7 @@ async fn follow(
             .is_some_and(|timeout| began.elapsed() >= timeout)
         {
             return Err(CliError::NotConverged(format!(
-                "not level after {}: {shown} (tasks go on being moved)",
+                "not balanced after {}: {shown} (the rebalance continues)",
                 out::human::go_duration(wait.timeout.unwrap_or_default())
             )));
         }

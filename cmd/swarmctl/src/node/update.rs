@@ -96,7 +96,8 @@ async fn each(nodes: &[String], act: impl AsyncFn(&str) -> Result<()>) -> Result
     tokio::select! {
         done = work => done,
         _ = tokio::signal::ctrl_c() => Err(CliError::NotConverged(
-            "interrupted: what was asked for by now goes on in the background".into(),
+            "interrupted: the changes that were already requested continue in the \
+             background".into(),
         )),
     }
 }
@@ -126,7 +127,7 @@ async fn role_one(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) 
         Ok(false) => {
             let timeout = human::go_duration(args.timeout);
             Err(CliError::NotConverged(format!(
-                "node {name} is not a {word} after {timeout}; the change goes on in the \
+                "node {name} is not a {word} after {timeout}; the change continues in the \
                  background (`swarmctl node inspect {name}` shows it)"
             )))
         }

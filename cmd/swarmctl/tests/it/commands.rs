@@ -281,7 +281,7 @@ async fn create_that_runs_out_of_time_says_what_it_waits_for() {
     assert!(
         outcome.stderr.ends_with(
             "not converged within 3s: service web (0/2 running, no suitable \
-             node (insufficient memory on 2 nodes)); the operation goes on in \
+             node (insufficient memory on 2 nodes)); the operation continues in \
              the background (`swarmctl service ps web` shows it)\n"
         ),
         "{outcome:?}"
@@ -359,8 +359,8 @@ async fn an_update_that_is_paused_fails_with_its_reason() {
     assert_eq!(outcome.code, 1);
     assert_eq!(
         outcome.stderr,
-        "swarmctl: service web: the update is paused: task x failed: exit code 1; when that is \
-         mended, `swarmctl service update web` goes on; \
+        "swarmctl: service web: the update is paused: task x failed: exit code 1; after you fix \
+         that, `swarmctl service update web` resumes it; \
          `swarmctl service rollback web` goes back\n"
     );
 }

@@ -163,7 +163,7 @@ pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -
         if args.timeout.is_some_and(|limit| start.elapsed() >= limit) {
             let last = last.replace("\n ", ";");
             return Err(CliError::NotConverged(format!(
-                "the rotation goes on: {last}"
+                "the rotation continues: {last}"
             )));
         }
         // A large cluster is asked less often.

@@ -77,7 +77,7 @@ impl Source {
         let info = &info["Swarm"];
         if info["ControlAvailable"] != true {
             return Err(CliError::Failed(format!(
-                "the engine at {self} is no manager of a swarm; name one with --from"
+                "the engine at {self} is not a manager of a swarm; name one with --from"
             )));
         }
         // Services first: what they refer to cannot be removed, so the other lists have it.
@@ -125,7 +125,7 @@ impl Source {
         match self.get(path).await? {
             Value::Array(items) => Ok(items),
             Value::Null => Ok(Vec::new()),
-            _ => Err(self.failed(path, "the answer is no list")),
+            _ => Err(self.failed(path, "the response is not a list")),
         }
     }
 
@@ -135,7 +135,7 @@ impl Source {
 
     pub(crate) async fn json(&self, method: Method, path: &str, body: &Value) -> Result<Value> {
         let answer = self.bytes(method, path, body).await?;
-        serde_json::from_slice(&answer).map_err(|_| self.failed(path, "the answer is no JSON"))
+        serde_json::from_slice(&answer).map_err(|_| self.failed(path, "the response is not JSON"))
     }
 
     /// The body of the answer, if that is a success.

@@ -21,7 +21,7 @@ pub enum Alive {
         addr: String,
     },
     /// It has gone on without this manager.
-    #[error("the manager at {0} says that this node is no manager of its cluster (any more)")]
+    #[error("the manager at {0} says that this node is not a manager of its cluster (any more)")]
     Excluded(String),
     /// A manager runs and trusts a different root, so it cannot be asked.
     #[error(

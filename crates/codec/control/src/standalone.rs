@@ -68,7 +68,11 @@ pub fn rename(draft: &mut Draft, request: &pb::RenameContainerRequest) -> Result
 }
 
 fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
-    let of_service = || ControlError::Argument(format!("task {id} is no standalone container's"));
+    let of_service = || {
+        ControlError::Argument(format!(
+            "task {id} does not belong to a standalone container"
+        ))
+    };
     let task = task::find(state, id)?;
     task.is_standalone().then_some(task).ok_or_else(of_service)
 }

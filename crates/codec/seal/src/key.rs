@@ -29,7 +29,7 @@ pub struct Key {
 
 /// A text is no unlock key. It is not repeated: it may be one with a slip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this is no unlock key: expected {PREFIX} and 43 more characters")]
+#[error("this is not an unlock key: expected {PREFIX} and 43 more characters")]
 pub struct NoUnlockKey;
 
 /// Randomness of the operating system.

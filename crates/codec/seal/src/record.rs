@@ -31,10 +31,10 @@ const SALT_LIFE_BYTES: u64 = 1 << 34;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// It names another key than those at hand.
-    #[error("it is sealed with another key")]
+    #[error("it is encrypted with a different key")]
     NoKey,
     /// It was changed, or belongs elsewhere.
-    #[error("its seal is broken")]
+    #[error("it is damaged and cannot be decrypted")]
     Broken,
 }
 

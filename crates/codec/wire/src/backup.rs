@@ -39,7 +39,7 @@ pub struct Header {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// It is some other file.
-    #[error("it is no file of `swarmctl cluster backup`; unpack it first if it is compressed")]
+    #[error("it is not a file of `swarmctl cluster backup`; unpack it first if it is compressed")]
     NoBackup,
     /// Its format or its feature level is unknown.
     #[error("it was taken by a newer version of swarmd; restore it with that one")]
@@ -48,7 +48,7 @@ pub enum BackupError {
     #[error("it is cut short or damaged; take another copy of it")]
     Damaged,
     /// It is sealed, and no key was given.
-    #[error("it is sealed; give the unlock key of its cluster with --unlock-key-file")]
+    #[error("it is encrypted; give the unlock key of its cluster with --unlock-key-file")]
     Sealed,
     /// It is sealed with another key.
     #[error("this is not the unlock key that its cluster had when it was taken")]

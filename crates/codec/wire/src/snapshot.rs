@@ -58,7 +58,7 @@ pub struct Header {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The stream does not begin like a snapshot.
-    #[error("this is no snapshot: it begins with other bytes")]
+    #[error("this is not a snapshot: it begins with other bytes")]
     Magic,
     /// The stream was written by a newer version.
     #[error("the snapshot has format {found}, this version reads {FORMAT}: upgrade this manager")]

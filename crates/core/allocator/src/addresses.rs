@@ -51,7 +51,7 @@ pub enum AddressError {
         subnet: String,
     },
     /// The address that was asked for is none of the network's.
-    #[error("{address} is no address for a host in {subnet} of network {network}")]
+    #[error("{address} is not a host address in {subnet} of network {network}")]
     Outside {
         /// As it was asked for.
         address: IpAddr,

@@ -51,7 +51,7 @@ impl StageKind {
             Self::Rebalancer => "rebalancer",
             Self::Allocator => "allocator",
             Self::Scheduler => "scheduler",
-            Self::Reaper => "task reaper",
+            Self::Reaper => "task garbage collector",
         }
     }
 }

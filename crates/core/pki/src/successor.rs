@@ -139,7 +139,7 @@ pub fn check_bridge(
     let why = if bridge.verify_signature(Some(root.public_key())).is_err() {
         "the certificate was not issued by this cluster's root certificate"
     } else if Issuer::of(text.as_bytes()) != Issuer::of(successor) {
-        "the certificate has another key than the new root, or spells its subject differently"
+        "the certificate has a different key from the new root, or spells its subject differently"
     } else if !bridge.is_ca() {
         "the certificate is not an authority's; the profile \"CA\" must make it one"
     } else if time::from_asn1(&bridge.validity().not_after) < now.plus(BRIDGE_LIFE_MIN) {

@@ -134,8 +134,9 @@ pub enum Denied {
     /// Never removed, and yet not in the tables. It keeps what it runs: this manager may have been
     /// deposed without knowing it.
     #[error(
-        "node {node_id} is newer than the tables of this manager; try again, and if it stays so, \
-         the cluster was restored from a backup: let it in with `swarmctl node admit {node_id}`"
+        "node {node_id} is newer than the cluster state of this manager; try again, and if it \
+         stays so, the cluster was restored from a backup: let it in with `swarmctl node admit \
+         {node_id}`"
     )]
     Stranger {
         /// Who.
@@ -173,14 +174,14 @@ pub enum Denied {
         method: &'static str,
     },
     /// An identity was passed along for a method that is never passed on.
-    #[error("method {method} is answered by the called manager and cannot be passed on to another")]
+    #[error("method {method} is answered by the called manager and cannot be forwarded to another")]
     NotForwardable {
         /// Path of the method.
         method: &'static str,
     },
     /// Passed on once already.
     #[error(
-        "this manager is not the leader, and the call was passed on once already; leadership is \
+        "this manager is not the leader, and the call was forwarded once already; leadership is \
          changing, try again"
     )]
     Loop,

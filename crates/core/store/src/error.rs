@@ -63,7 +63,7 @@ impl fmt::Display for Kind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// The transaction was made for another version of the tables.
-    #[error("transaction {given} does not follow version {have} of the tables")]
+    #[error("transaction {given} does not follow version {have} of the cluster state")]
     OutOfOrder {
         /// Version of the tables.
         have: u64,

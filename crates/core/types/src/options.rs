@@ -298,7 +298,7 @@ impl FromStr for Rebalancing {
             asked_at: Timestamp::ZERO,
         };
         let refuse =
-            || format!("{text:?} is no request to rebalance, `cluster rebalance` makes one");
+            || format!("{text:?} is not a request to rebalance, `cluster rebalance` makes one");
         for part in text.split(',') {
             let (key, value) = part.split_once('=').ok_or_else(refuse)?;
             match key {

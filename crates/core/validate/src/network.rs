@@ -70,7 +70,7 @@ fn check_driver(check: &mut Check, driver: Option<&Driver>) {
             MTU_OPTION => check.require(
                 value.parse().is_ok_and(|mtu| MTU_RANGE.contains(&mtu)),
                 path,
-                format_args!("{value:?} is no size between 576 and 65485 bytes"),
+                format_args!("{value:?} is not a size between 576 and 65485 bytes"),
             ),
             "encrypted" => check.fail(path, "encryption of networks is not supported yet"),
             _ => check.fail(path, format_args!("unknown; {MTU_OPTION} can be set")),

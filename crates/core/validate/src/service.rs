@@ -82,8 +82,8 @@ pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
             check.fail(
                 format_args!("{name}.order"),
                 format_args!(
-                    "start-first needs a node where port {port} is free: with a task on every \
-                     node that fits, an update cannot go on; use stop-first"
+                    "start-first needs a node where port {port} is free: with a task on every node \
+                     that fits, an update cannot continue; use stop-first"
                 ),
             );
         }
@@ -238,7 +238,7 @@ fn check_endpoint(check: &mut Check, endpoint: &EndpointSpec) {
         check.require(
             port.publish_mode == PublishMode::Host || endpoint.mode == ResolutionMode::Vip,
             format_args!("{path}.publish_mode"),
-            "a port of the routing mesh needs a virtual address: use mode host or mode vip",
+            "a port of the routing mesh needs a virtual IP: use mode host or mode vip",
         );
         check.require(
             port.publish_mode != PublishMode::Host || !port.is_on_localhost(),

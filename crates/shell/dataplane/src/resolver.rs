@@ -121,7 +121,7 @@ impl Resolver {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     // Whoever asked has gone, or no file can be opened for a moment.
-                    tracing::debug!(%error, "a stream with questions about names was not taken");
+                    tracing::debug!(%error, "cannot accept a DNS connection");
                     sleep(ACCEPT_RETRY_PAUSE).await;
                     continue;
                 }

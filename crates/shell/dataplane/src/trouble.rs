@@ -35,7 +35,7 @@ impl Troubles {
         let text = text.map(|text| format!("{text:.TEXT_CHARS_MAX$}"));
         match (all.remove(&topic), &text) {
             (was, Some(text)) if was.as_ref() != Some(text) => tracing::warn!("{text}"),
-            (Some(_), None) => tracing::info!(?topic, "a network trouble of this node is over"),
+            (Some(_), None) => tracing::info!(?topic, "a network problem of this node is resolved"),
             _ => {}
         }
         all.extend(text.map(|text| (topic, text)));

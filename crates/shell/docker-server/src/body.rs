@@ -55,7 +55,7 @@ pub(crate) async fn read_json(request: &mut Request) -> Result<Value> {
     let bytes = read.await.map_err(late)??;
     let value = serde_json::from_slice(&bytes);
     *request.body_mut() = full(bytes);
-    value.map_err(|error| ApiError::invalid(format!("the body is no JSON: {error}")))
+    value.map_err(|error| ApiError::invalid(format!("the body is not valid JSON: {error}")))
 }
 
 /// The JSON object of another node's answer.

@@ -34,7 +34,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
         match engine.get_json(uri(path)?).await {
             Ok(Value::Array(rows)) => local = Some((here, rows)),
             Err(error) if error.status != StatusCode::SERVICE_UNAVAILABLE => return Err(error),
-            _ => tracing::warn!("the engine lists no containers; the tables stand in for it"),
+            _ => tracing::warn!("cannot list the engine's containers; using the cluster state"),
         }
     }
     let (path, nodes) = listing.of_others(local.as_ref().map(|(here, _)| *here));

@@ -37,7 +37,7 @@ pub enum SocketError {
     #[error("there is no group {0} on this machine")]
     Group(String),
     /// Standard input is something else.
-    #[error("standard input is no listening Unix socket")]
+    #[error("standard input is not a listening Unix socket")]
     Stdin(#[source] io::Error),
 }
 

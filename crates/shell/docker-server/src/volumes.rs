@@ -66,8 +66,8 @@ impl Volume {
         match self.placed.failed.values().next().filter(|_| !is_known) {
             None => Ok(()),
             Some(why) => Err(ApiError::unavailable(format!(
-                "volume {} may be on a node that cannot be asked ({why}); wait for that, or \
-                 create the volume anew",
+                "volume {} may be on a node that cannot be asked ({why}); wait for that, or create \
+                 the volume again",
                 self.name
             ))),
         }

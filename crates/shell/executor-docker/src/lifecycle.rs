@@ -154,7 +154,10 @@ impl Lifecycle {
     async fn found(&self, container: ContainerSummary, until: Instant) -> Option<Found> {
         let id = container.id.clone()?;
         let Some(task_id) = task_of(&container) else {
-            tracing::warn!(container = id, "its task label is no task id, left alone");
+            tracing::warn!(
+                container = id,
+                "ignoring a container with an invalid task label"
+            );
             return None;
         };
         let phase = match timeout_at(until, self.inspect(&id)).await {

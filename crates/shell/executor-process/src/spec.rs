@@ -220,7 +220,7 @@ fn refuse_what_needs_a_container(run: &TaskRun, spec: &ContainerSpec) -> Result<
         return Ok(());
     }
     Err(ExecError::rejected(format!(
-        "a plain process cannot have {}: this node has no container engine",
+        "a host process cannot have {}: this node has no container engine",
         needs.join(", ")
     )))
 }

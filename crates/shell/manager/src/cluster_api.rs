@@ -347,7 +347,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
         let state = self.control.read().await?;
         let rehearse = move || control::plan::of(&state, change, crate::clock::now());
         let reply = tokio::task::spawn_blocking(rehearse).await;
-        let reply = reply.map_err(|e| Status::internal(format!("the rehearsal ended: {e}")))?;
+        let reply = reply.map_err(|e| Status::internal(format!("the dry run ended: {e}")))?;
         Ok(Response::new(reply.or_refuse()?))
     }
 

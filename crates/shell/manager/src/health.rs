@@ -37,8 +37,8 @@ pub enum Problem {
     LogDiverged(u64),
     /// Its tables and the leader's differ since this version.
     #[error(
-        "the tables of this manager differ from the leader's since version {0}: `swarmctl cluster \
-         status` on it says what to do"
+        "the cluster state of this manager differs from the leader's since version {0}: `swarmctl \
+         cluster status` on it says what to do"
     )]
     TablesDiffer(u64),
     /// The manager at this address was forced and lacks something.

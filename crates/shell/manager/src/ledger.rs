@@ -453,9 +453,9 @@ impl Ledger {
             self.differ_since.store(tx.version, Ordering::Relaxed);
             tracing::error!(
                 version = tx.version,
-                "the tables of this manager differ from those of the leader, one of the two is \
-                 wrong; `swarmctl cluster status` on each manager shows which: demote the odd one \
-                 and promote it again, which gives it the tables of the others"
+                "the cluster state of this manager differs from that of the leader, so one of the \
+                 two is wrong; `swarmctl cluster status` on each manager shows which: demote the \
+                 odd one and promote it again, which gives it the state of the others"
             );
         }
     }

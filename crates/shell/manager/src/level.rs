@@ -87,7 +87,7 @@ pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
             let minutes = GRACE.as_secs() / 60;
             format!(
                 "rises when all managers have known level {next} for {minutes} minutes; `swarmctl \
-                 cluster update --feature-level hold` keeps the way back open"
+                 cluster update --feature-level hold` keeps a downgrade possible"
             )
         }
         Outlook::Now => format!("rises to {next} now"),

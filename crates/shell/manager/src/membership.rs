@@ -67,7 +67,7 @@ fn reachable_addr(addr: &str, from: Option<SocketAddr>) -> Result<String, Status
     let addr = with_host(addr, from);
     if !is_reachable(&addr) {
         let text = format!(
-            "addr: {addr:?} is no address at which other managers reach this one; expected \
+            "addr: {addr:?} is not an address at which other managers can reach this one; expected \
              HOST:PORT"
         );
         return Err(Status::invalid_argument(text));

@@ -65,7 +65,7 @@ impl Addresses {
             // A node that goes on may do so before names can be looked up.
             let is_new = !matches!(config.start, Start::Run { .. });
             if is_new && advertise.to_socket_addrs().is_err() {
-                let why = "it is no IP address, no network interface that has one, and no known \
+                let why = "it is not an IP address, a network interface that has one, or a known \
                            host name";
                 return Err(bad_address(addr, why));
             }

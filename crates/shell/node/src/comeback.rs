@@ -110,6 +110,6 @@ pub(crate) async fn from_log(
         return Ok(own);
     }
     let log = Replayed::read(dir)?;
-    tracing::warn!("the certificate has expired; this manager signs its own anew");
+    tracing::warn!("the certificate has expired; this manager renews its own");
     found::recertify(&log.tables, own.identity.node_id).await
 }

@@ -44,7 +44,7 @@ pub enum NodeError {
     /// A worker has lost the addresses of its managers.
     #[error(
         "cannot start: this node knows no manager, since its state.json is missing or damaged; \
-         name one with `swarmd run --manager HOST:PORT`, and its tasks go on"
+         name one with `swarmd run --manager HOST:PORT`, and its tasks keep running"
     )]
     NoManager,
     /// The replicated log has lost data.
@@ -241,7 +241,7 @@ pub enum NodeError {
     #[error(transparent)]
     Manager(#[from] manager::StartError),
     /// The manager ended by itself.
-    #[error("the manager of this node cannot go on: {0}")]
+    #[error("the manager of this node cannot continue: {0}")]
     ManagerFailed(String),
     /// A write or sync of the manager's log failed. What is read back may not be on the disk until
     /// the machine was started again.

@@ -158,7 +158,7 @@ fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
     nodes_and_tasks(&mut out, &state);
     objects(&mut out, &state);
     let version = usize::try_from(state.version()).unwrap_or(usize::MAX);
-    let help = "Transactions applied to the tables.";
+    let help = "Transactions applied to the cluster state.";
     gauge(
         &mut out,
         "swarm_store_version",
@@ -203,7 +203,7 @@ fn nodes_and_tasks(out: &mut String, state: &State) {
         .iter()
         .filter(|n| n.status.state != NodeState::Down);
     let troubled = up.filter_map(|n| types::network_status::trouble(n)).count();
-    let help = "Nodes that report a network trouble; `swarmctl node ls` tells which.";
+    let help = "Nodes that report a network problem; `swarmctl node ls` tells which.";
     gauge(
         out,
         "swarm_manager_nodes_network_trouble",

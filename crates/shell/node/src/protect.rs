@@ -59,7 +59,7 @@ impl Protector {
                 Ok(false) => Some(RETRY),
                 Err(error) => {
                     let pause = pause.map_or(RETRY, |last| RETRY_MAX.min(2 * last));
-                    tracing::warn!(%error, ?pause, "cannot seal or mark the state directory");
+                    tracing::warn!(%error, ?pause, "cannot encrypt or mark the state directory");
                     Some(pause)
                 }
             };
@@ -98,7 +98,7 @@ impl Protector {
             vault.resealed(&key)
         })
         .await?;
-        tracing::info!("log and snapshots are sealed with a new key");
+        tracing::info!("log and snapshots are encrypted with a new key");
         Ok(true)
     }
 }

@@ -165,7 +165,7 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
     remedy += &format!("{RESTORE}, or ");
     remedy += &match source.end_mark() {
         Some(mark) => format!(
-            "go on without what is missing: `rm {}` and `swarmd run{}`",
+            "continue without what is missing: `rm {}` and `swarmd run{}`",
             mark.display(),
             if has_peers {
                 " --force-new-cluster"

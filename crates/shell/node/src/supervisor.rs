@@ -349,7 +349,7 @@ impl Supervisor {
         if let Err(error) = stored
             && was_kept
         {
-            tracing::warn!(%error, "this node goes on with what it cannot store, and tries again");
+            tracing::warn!(%error, "this node cannot save its state; continuing and retrying");
         }
     }
 

@@ -102,7 +102,7 @@ impl Capacity {
             if open.warnings.passes() {
                 tracing::warn!(
                     limit = self.descriptors,
-                    "nodes are turned away for lack of descriptors; raise the hard limit of open \
+                    "nodes are rejected for lack of file descriptors; raise the hard limit of open \
                      files and restart this manager"
                 );
             }

@@ -320,7 +320,7 @@ async fn tls(
         let leaf = session.peer_certificates().and_then(<[_]>::first);
         let identity = leaf.and_then(|leaf| Identity::from_der(leaf).ok());
         let found = identity
-            .ok_or_else(|| not_manager("its certificate is no node's"))?
+            .ok_or_else(|| not_manager("its certificate is not a node certificate"))?
             .node_id;
         if found != expected {
             return Err(DialError::OtherNode {

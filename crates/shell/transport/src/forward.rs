@@ -442,7 +442,7 @@ async fn send(
 fn not_sent(error: &tonic::transport::Error) -> Status {
     let reason = explain(error).map_or_else(|| error.to_string(), ToString::to_string);
     Status::unavailable(format!(
-        "the call could not be passed on to the leader: {reason}"
+        "the call could not be forwarded to the leader: {reason}"
     ))
 }
 

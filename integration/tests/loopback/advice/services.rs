@@ -88,7 +88,7 @@ fn commands_that_do_not_get_their_way_say_how_to_go_on() -> Result<()> {
     let create = "service create --name=idle --timeout=1s --constraint=node.role==worker a true";
     let said = ctl(cluster, create)?.refused(3)?;
     explained(cluster, "idle", "--constraint-rm")?;
-    let look = advice("; the operation goes on in the background (`swarmctl service ps {}`");
+    let look = advice("; the operation continues in the background (`swarmctl service ps {}`");
     has(look.heard(&said)?.run(cluster, 0)?, "idle.1");
     let said = ctl(cluster, "exec idle true")?.refused(1)?;
     let look = advice("(`swarmctl service ps {name}` shows why)");
@@ -111,7 +111,7 @@ fn commands_that_do_not_get_their_way_say_how_to_go_on() -> Result<()> {
     let said = ctl(cluster, &update)?.refused(1)?;
     std::fs::write(&late, "#!/bin/sh\nexec sleep 900\n")?;
     std::fs::set_permissions(&late, PermissionsExt::from_mode(0o755))?;
-    let again = advice("`swarmctl service update {name}` goes on");
+    let again = advice("`swarmctl service update {name}` resumes it");
     again.heard(&said)?.run(cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON).map(drop)
 }
@@ -215,7 +215,7 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
     for (written, own, shows) in [
         (
             advice(
-                "interrupted: the operation goes on in the background (`swarmctl service ps {}`",
+                "interrupted: the operation continues in the background (`swarmctl service ps {}`",
             ),
             "web",
             "web.1",

@@ -111,7 +111,8 @@ async fn follow(
 fn interrupted(all: &[Watched]) -> CliError {
     let names: Vec<_> = all.iter().map(|w| w.target.name.as_str()).collect();
     CliError::NotConverged(format!(
-        "interrupted: the operation goes on in the background (`swarmctl service ps {}` shows it)",
+        "interrupted: the operation continues in the background (`swarmctl service ps {}` shows \
+         it)",
         names.join(" ")
     ))
 }

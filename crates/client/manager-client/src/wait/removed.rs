@@ -123,7 +123,7 @@ pub async fn gone(client: &Client, tasks: &Tasks, what: &str, args: &WaitArgs) -
     };
     let left = shown.borrow();
     Err(CliError::NotConverged(format!(
-        "{stopped}{left}; it goes on in the background"
+        "{stopped}{left}; it continues in the background"
     )))
 }
 

@@ -136,7 +136,7 @@ impl Watched {
     fn fail(&mut self) {
         let (phase, failure) = (self.progress.phase(), self.progress.failure.as_str());
         let name = &self.target.name;
-        let mut again = format!("`swarmctl service update {name}` goes on");
+        let mut again = format!("`swarmctl service update {name}` resumes it");
         let state = self.progress.update_status.as_ref().map(|u| u.state());
         // To roll a rollback back would bring the version that was left.
         if state != Some(UpdateState::RollbackPaused) {
@@ -145,7 +145,7 @@ impl Watched {
         let why = match (phase, failure) {
             (Phase::Paused, "") => format!("the update is paused; {again}"),
             (Phase::Paused, why) => {
-                format!("the update is paused: {why}; when that is mended, {again}")
+                format!("the update is paused: {why}; after you fix that, {again}")
             }
             (Phase::Removed, _) => "the service was removed".to_owned(),
             (_, "") => "its tasks failed".to_owned(),
@@ -171,7 +171,7 @@ pub(super) fn crash_loop(all: &mut [Watched]) -> Option<String> {
     let name = &looping.target.name;
     Some(format!(
         "service {name}: its tasks keep ending ({}); `swarmctl service logs --tail 20 {name}` \
-         shows their output; the cluster goes on restarting them",
+         shows their output; the cluster keeps restarting them",
         super::view::unfinished(&looping.progress, &super::view::counts(looping))
     ))
 }
@@ -252,8 +252,8 @@ mod tests {
             ..news(Phase::Paused, 6)
         };
         web.take(paused, SECOND);
-        let why = "the update is paused: task x failed; when that is mended, \
-                   `swarmctl service update web` goes on; \
+        let why = "the update is paused: task x failed; after you fix that, \
+                   `swarmctl service update web` resumes it; \
                    `swarmctl service rollback web` goes back";
         assert_eq!(web.verdict, Some(Verdict::Failed(why.to_owned())));
     }

@@ -140,8 +140,8 @@ pub(super) fn late(all: &[Watched], timeout: Duration) -> String {
         .collect();
     let names: Vec<_> = open.iter().map(|w| w.target.name.as_str()).collect();
     format!(
-        "not converged within {}: {}; the operation goes on in the background \
-         (`swarmctl service ps {}` shows it)",
+        "not converged within {}: {}; the operation continues in the background (`swarmctl service \
+         ps {}` shows it)",
         human::go_duration(timeout),
         shown.join(", "),
         names.join(" "),
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!(
             text,
             "not converged within 30s: service web (1/3 running, no node fits: \
-             2 nodes lack memory); the operation goes on in the background \
+             2 nodes lack memory); the operation continues in the background \
              (`swarmctl service ps web` shows it)"
         );
     }

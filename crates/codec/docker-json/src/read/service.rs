@@ -123,7 +123,7 @@ fn mode(json: &Json<'_>) -> Result<Mode> {
 }
 
 fn runtime(task: &Json<'_>) -> Result<Runtime> {
-    let others = "tasks that are no containers";
+    let others = "tasks that are not containers";
     let kind: String = task.get("Runtime")?;
     task.refuse(
         !matches!(kind.as_str(), "" | "container"),

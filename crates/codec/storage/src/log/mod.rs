@@ -159,7 +159,7 @@ pub enum OpenLogError {
         writes: u64,
     },
     /// It is whole, and its key is not at hand.
-    #[error("the raft log {} is sealed with a key that is missing", path.display())]
+    #[error("the raft log {} is encrypted with a key that is missing", path.display())]
     NoKey {
         /// Directory of the log.
         path: PathBuf,

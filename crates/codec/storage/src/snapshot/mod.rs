@@ -61,7 +61,7 @@ pub enum SnapshotError {
         detail: String,
     },
     /// Its key is not at hand.
-    #[error("snapshot {} is sealed with a key that is missing", path.display())]
+    #[error("snapshot {} is encrypted with a key that is missing", path.display())]
     NoKey {
         /// The file.
         path: PathBuf,

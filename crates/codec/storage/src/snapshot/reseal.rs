@@ -52,7 +52,7 @@ impl SnapshotStore {
         };
         match copied {
             Err(error @ (SnapshotError::Damaged { .. } | SnapshotError::NoKey { .. })) => {
-                tracing::error!(%error, "a snapshot that cannot be sealed anew is removed");
+                tracing::error!(%error, "cannot re-encrypt a snapshot; removing it");
                 remove()
             }
             other => other,

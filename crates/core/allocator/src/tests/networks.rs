@@ -294,10 +294,12 @@ fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside(
     assert_eq!(rivals, [won, (TaskState::Rejected, Vec::new())]);
     let free = types::network::plain_address(&bench.addresses(ids[2])[0]).unwrap();
     assert!(free.octets()[3] > 128, "{free} is not from the range");
-    for (id, why) in ids[3..]
-        .iter()
-        .zip(["in use", "in use", "no address", "no address"])
-    {
+    for (id, why) in ids[3..].iter().zip([
+        "in use",
+        "in use",
+        "not a host address",
+        "not a host address",
+    ]) {
         let err = &bench.get(*id).status.err;
         assert!(err.contains(why), "{err}");
     }

@@ -143,7 +143,7 @@ async fn an_address_that_nobody_can_dial_does_not_join_the_log() {
     let mut members = RaftMembershipClient::new(cluster.dial(own).await);
     let addr = String::from("nonsense");
     let joined = members.join(api::JoinRequest { addr }).await;
-    refused(joined, Code::InvalidArgument, "no address");
+    refused(joined, Code::InvalidArgument, "not an address");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -125,7 +125,7 @@ impl RaftService {
         let addr = guard::addr(metadata);
         match membership.members.get(&from) {
             Some(member) if (self.node_of)(call).as_ref() != Some(&member.node_id) => {
-                let text = format!("raft member {from} is another node than the caller");
+                let text = format!("raft member {from} is a different node from the caller");
                 return Err(Status::permission_denied(text));
             }
             _ if addr.is_empty() || is_removed => {}

@@ -528,7 +528,7 @@ async fn two_managers_that_take_each_other_for_the_leader_do_not_loop() {
     let status = given_up(&channel).await;
     assert_eq!(status.code(), Code::Unavailable);
     assert!(
-        status.message().contains("passed on once already"),
+        status.message().contains("forwarded once already"),
         "{status}"
     );
 }
