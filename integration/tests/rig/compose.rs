@@ -100,7 +100,7 @@ fn a_writable_directory_is_seeded_once_and_outlives_the_volumes_of_its_project()
     };
     let up = || compose("up -d --pull never --wait-timeout 180");
     let inside = |script: &str| cluster.ctl_ok(0, &["exec", "wiki_wiki", "sh", "-c", script]);
-    let volumes = || cluster.rig()?.docker(1, &["volume", "ls", "-q"])?.ok();
+    let volumes = || cluster.rig()?.docker(2, &["volume", "ls", "-q"])?.ok();
 
     up()?;
     let first = "echo edited >> '/pages/-a page'; wc -c < /pages/large; ls -a / | grep -c seed; :";
