@@ -85,6 +85,9 @@ pub(crate) enum Command {
     /// Deploy compose files, list and remove what they declare
     #[command(subcommand)]
     Stack(stack::Command),
+    /// Manage images that the cluster stores itself
+    #[command(subcommand)]
+    Image(crate::image::Command),
     /// Manage overlay networks
     #[command(subcommand)]
     Network(network::Command),
@@ -231,6 +234,7 @@ impl Cli {
                 Box::pin(payload::run(&client, Kind::Config, command)).await
             }
             Command::Stack(command) => Box::pin(stack::run(&client, command)).await,
+            Command::Image(command) => Box::pin(crate::image::run(&client, command)).await,
             Command::Network(command) => Box::pin(network::run(&client, command)).await,
             Command::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
             Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,

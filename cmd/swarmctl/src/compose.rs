@@ -1,5 +1,6 @@
 //! `compose …`: runs a compose file with the meaning and the habits of `docker compose`.
 
+mod build;
 mod config;
 mod down;
 mod ps;

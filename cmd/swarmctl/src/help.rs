@@ -22,10 +22,13 @@ task explain web
 node drain w1
 node update --availability active --label-add disk=ssd w1
 compose up -d
+compose up -d --build
 compose up --dry-run --remove-orphans
 compose logs --follow --tail 10 web
 stack deploy -c compose.yaml -c production.yaml shop
 stack deploy --dry-run --prune shop
+image push shop/web:1.4
+image push --file web.tar.gz
 secret create password ./password.txt
 config create site ./nginx.conf
 network create --subnet 10.1.0.0/24 backend

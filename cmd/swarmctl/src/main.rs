@@ -8,6 +8,7 @@ mod compose;
 mod exec;
 mod help;
 mod hints;
+mod image;
 mod join_token;
 #[cfg(test)]
 mod manual;

@@ -137,6 +137,10 @@ pub(crate) struct NodeArgs {
     /// [default: the saved value, or missing]
     #[arg(long, value_enum, value_name = "WHEN", env = "SWARMD_PULL")]
     pub pull: Option<Pull>,
+    /// File in the format of Docker's config.json with this node's registry credentials or
+    /// credential helpers; "" for none [default: the saved value]
+    #[arg(long, value_name = "FILE", env = "SWARMD_REGISTRY_CONFIG")]
+    pub registry_config: Option<String>,
     /// Host name to report instead of the machine's
     #[arg(long, env = "SWARMD_HOSTNAME", value_parser = hostname)]
     pub hostname: Option<String>,

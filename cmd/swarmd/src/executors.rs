@@ -53,8 +53,10 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
     let always_pulls = args
         .pull
         .map_or_else(remembered, |pull| pull == Pull::Always);
+    let registry_config = registry_config(args, before.as_ref())?;
     let docker = || {
-        let config = docker(host, always_pulls)?;
+        let mut config = docker(host, always_pulls)?;
+        config.registry_config.clone_from(&registry_config);
         crate::api::check_engine(args, &config.address).map(|()| config)
     };
     let executor: Arc<dyn Executor> = match kind(args, before.as_ref()) {
@@ -91,8 +93,23 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
         executor: executor.name().to_owned(),
         docker_host: host.map(str::to_owned),
         always_pulls,
+        registry_config,
     };
     Ok(Chosen { executor, runner })
+}
+
+/// The file with the node's registry credentials. One that is named now must be readable.
+fn registry_config(args: &NodeArgs, before: Option<&Runner>) -> anyhow::Result<Option<PathBuf>> {
+    match args.registry_config.as_deref() {
+        None => Ok(before.and_then(|before| before.registry_config.clone())),
+        Some("") => Ok(None),
+        Some(file) => {
+            let readable = std::fs::read(file).and_then(|_| std::path::absolute(file));
+            Ok(Some(readable.with_context(|| {
+                format!("cannot read --registry-config {file}")
+            })?))
+        }
+    }
 }
 
 /// Whether this machine is meant to run containers. Tasks must not lose their isolation because the

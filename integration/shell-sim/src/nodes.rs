@@ -236,6 +236,7 @@ async fn start(
             advertise_addr: host.address(),
             credentials: credentials.clone(),
             raft_dir: raft_dir.clone(),
+            image_dir: raft_dir.join("images"),
             // Those who join seal their logs and the founder does not: snapshots go both ways.
             vault: storage::Vault::open(&raft_dir)?,
             origin,

@@ -18,6 +18,7 @@ mod faults;
 mod follow;
 mod forcing;
 mod idle;
+mod images;
 mod leaving;
 mod locks;
 mod managers;

@@ -12,6 +12,7 @@ mod engine_api;
 mod engines;
 mod exec;
 mod hosts;
+mod images;
 mod import;
 mod machines;
 mod network;

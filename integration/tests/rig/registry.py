@@ -34,6 +34,9 @@ manifest = json.dumps({
 
 
 class Registry(http.server.BaseHTTPRequestHandler):
+    # The containerd image store tries TLS first, and falls back only if the answer is HTTP.
+    default_request_version = "HTTP/1.0"
+
     def do_GET(self):
         is_known = self.headers["Authorization"] == "Basic " + base64.b64encode(b"user:word").decode()
         body = blobs.get(self.path.rsplit("/", 1)[1], manifest) if is_known else b""

@@ -10,10 +10,11 @@ const LIMITS: &str = "docs/reference/limits.md";
 const EXIT_CODES: &str = "docs/reference/exit-codes.md";
 
 /// Keys that look like labels, but that users neither set nor need to read.
-const INTERNAL_KEYS: [&str; 4] = [
+const INTERNAL_KEYS: [&str; 5] = [
     "swarm.localhost",
     "swarmd.endpoint",
     "swarmd.hostname",
+    "swarmd.internal/",
     "swarmd.nameservers",
 ];
 
@@ -29,6 +30,10 @@ Entries in one list or map, such as labels, variables or mounts | validate/ | EN
 Entries in all lists and maps of an object | validate/ | TOTAL_MAX
 Published ports of a service | validate/ | PORTS_MAX
 Constraints of a service | validate/ | CONSTRAINTS_MAX
+Stored images | types/src/image | IMAGES_MAX
+Layers of a stored image | types/src/image | LAYERS_MAX
+Size of an image's configuration or manifest | types/src/image | DOCUMENT_BYTES_MAX
+Entries in an image archive | image-archive/ | ENTRIES_MAX
 Placement preferences of a service | validate/ | PREFERENCES_MAX
 Affinities of a service | validate/ | AFFINITIES_MAX
 Dependencies of a service | validate/ | DEPENDENCIES_MAX

@@ -35,6 +35,7 @@ pub(super) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
         ));
     }
     let bytes = fetch(client).await?;
+    crate::image::warn_of_backup(client).await;
     // Not `Output`: a reader that went away has no backup, and that is a failure.
     let failed = |error| CliError::Failed(format!("cannot write {}: {error}", path.display()));
     if to_stdout {

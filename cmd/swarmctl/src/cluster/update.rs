@@ -7,7 +7,7 @@ use manager_client::root;
 use types::level::{POLICY_LABEL, Policy};
 use types::options::ClusterOptions;
 use wire::api::{self, ClusterSpec};
-use wire::swarm::v1::{SetVolumePolicyRequest, VolumePolicy};
+use wire::swarm::v1::{SetImagePolicyRequest, SetVolumePolicyRequest, VolumePolicy};
 
 use super::key_change::{KeyChange, Wanted};
 use super::{lock, the_cluster};
@@ -65,6 +65,9 @@ pub(crate) struct UpdateArgs {
     /// "warn" starts elsewhere without the data
     #[arg(long, value_name = "POLICY", value_parser = ["pin", "warn"])]
     volumes: Option<String>,
+    /// Keep a copy of each service's registry image on the managers, for registry outages
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    keep_images: Option<bool>,
     /// When the feature level rises: "auto" (ten minutes after all managers support the next one),
     /// "hold" (never, so that you can downgrade), or a number (to that level, once all support it)
     #[arg(long, value_name = "WHEN")]
@@ -83,6 +86,7 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         check_level(client, level).await?;
     }
     let has_new_policy = set_volume_policy(client, args).await?;
+    let has_new_policy = set_image_policy(client, args).await? || has_new_policy;
     let update = async |key: &KeyChange| afresh(async || change(client, args, key).await).await;
     if args.autolock != Some(true) {
         let done = update(&KeyChange::default()).await?;
@@ -112,6 +116,17 @@ async fn set_volume_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
     )
     .await?;
     Ok(before != policy)
+}
+
+/// Sets whether managers keep registry images if the flags say so. Returns whether it changed.
+async fn set_image_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
+    let Some(keep_images) = args.keep_images else {
+        return Ok(false);
+    };
+    let (mut store, request) = (client.image_store(), SetImagePolicyRequest { keep_images });
+    Ok(call("set --keep-images", store.set_policy(request))
+        .await?
+        .changed)
 }
 
 /// Refuses a level that the cluster cannot come to with the programs that it has.

@@ -6,9 +6,10 @@ use clap::Args;
 use compose::{Dialect, Host, Pull, Stack};
 use deploy::{Options, Plan};
 
+use super::build::{self, Builds};
 use super::{ProjectArgs, report};
 use crate::client::Client;
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::out;
 use crate::resolve::Named;
 use crate::service::logs::ProjectLogsArgs;
@@ -50,9 +51,11 @@ pub(super) struct UpArgs {
     /// Do not show progress
     #[arg(long)]
     quiet_pull: bool,
-    #[arg(long, hide = true)]
+    /// Build and push the images of all services with a build section, not only missing ones
+    #[arg(long)]
     build: bool,
-    #[arg(long, hide = true, conflicts_with = "build")]
+    /// Do not build an image, even if it is missing
+    #[arg(long, conflicts_with = "build")]
     no_build: bool,
     /// Only these services and those that they depend on
     #[arg(value_name = "SERVICE")]
@@ -71,7 +74,8 @@ pub(super) async fn run(
     args: &UpArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let stack = read(project, args)?;
+    let mut stack = read(project, args)?;
+    let builds = Builds::new(args.build, args.no_build, args.with_registry_auth);
     let options = Options {
         dialect: Dialect::Compose,
         prune: args.remove_orphans,
@@ -85,6 +89,7 @@ pub(super) async fn run(
         force: args.force_recreate,
     };
     if dry_run {
+        Box::pin(build::preview(client.as_ref().ok(), &mut stack, builds)).await?;
         let plan = Plan::preview(client.as_ref(), stack, options).await?;
         warn_of_orphans(&plan, args);
         let lines = plan.diff(client.as_ref().ok()).await?;
@@ -93,6 +98,7 @@ pub(super) async fn run(
             .try_for_each(|line| out::print(&out::escape::line(line)));
     }
     let client = client?;
+    Box::pin(build::run(&client, &stack, builds)).await?;
     let attached = stack.services.iter().filter(|service| service.is_attached);
     let attached: Vec<_> = attached.map(|service| service.name.clone()).collect();
     let (name, began) = (stack.name.clone(), out::human::now());
@@ -122,12 +128,6 @@ pub(super) async fn run(
 }
 
 fn read(project: &ProjectArgs, args: &UpArgs) -> Result<Stack> {
-    if args.build {
-        return Err(CliError::Usage(
-            "--build is not supported\nhint: build the images and push them to a registry first"
-                .into(),
-        ));
-    }
     let host = Host::current();
     let mut project = project.load(&host, &args.services, args.no_deps)?;
     for (service, replicas) in &args.scale {

@@ -272,7 +272,7 @@ impl Plan {
         self.bind_files(container_mut(task)?, ids);
         if let Some(before) = before.and_then(|service| service.spec.as_ref()) {
             let kept = Kept {
-                image: !self.resolves(service, Some(before)),
+                image: !self.resolves(service, Some(before)) && !self.images[at].is_stored(),
                 credentials: !self.options.with_registry_auth,
             };
             keep(kept, before, &mut spec)?;

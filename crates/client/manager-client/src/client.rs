@@ -16,6 +16,7 @@ use wire::api::logs_client::LogsClient;
 use wire::swarm::v1::authority_client::AuthorityClient;
 use wire::swarm::v1::cluster_client::ClusterClient;
 use wire::swarm::v1::exec_client::ExecClient;
+use wire::swarm::v1::image_store_client::ImageStoreClient;
 use wire::swarm::v1::images_client::ImagesClient;
 use wire::swarm::v1::lock_client::LockClient;
 use wire::swarm::v1::volumes_client::VolumesClient;
@@ -117,6 +118,11 @@ impl Client {
     /// What registries say, as the manager's machine hears it.
     pub fn images(&self) -> ImagesClient<Channel> {
         ImagesClient::new(self.channel.clone())
+    }
+
+    /// The images that the managers store.
+    pub fn image_store(&self) -> ImageStoreClient<Channel> {
+        ImageStoreClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The root certificate and the unlock key.

@@ -5,7 +5,7 @@ use docker_cli::spec::args::SpecArgs;
 use docker_cli::spec::build::container_mut;
 use wire::Refusal;
 use wire::api::{Platform, ServiceSpec};
-use wire::swarm::v1::{ResolveImageRequest, ResolveImageResponse};
+use wire::swarm::v1::{FindImageRequest, ResolveImageRequest, ResolveImageResponse};
 
 use crate::client::{Client, call};
 use crate::error::Result;
@@ -26,6 +26,11 @@ impl Pinned {
             image: image.to_owned(),
             platforms: Some(Vec::new()),
         }
+    }
+
+    /// Whether it was pushed to the cluster.
+    pub fn is_stored(&self) -> bool {
+        types::image::is_stored(&self.image)
     }
 
     /// Puts it into a spec.
@@ -54,6 +59,13 @@ impl Pinned {
 /// # Errors
 /// If there is nobody to ask: the machine has no manager.
 pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) -> Result<Pinned> {
+    // Also with --no-resolve-image: by its tag alone, nodes would pull another image or none.
+    if let Some(stored) = stored(client, image).await? {
+        if stored.image != before {
+            out::note(&format!("using image {image} from the cluster's store"));
+        }
+        return Ok(stored);
+    }
     let as_named = Pinned::as_named(image);
     if args.no_resolve_image {
         return Ok(as_named);
@@ -81,6 +93,42 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
     }
 }
 
+/// The image that was pushed to the cluster under a name, if there is one.
+///
+/// # Errors
+/// If the leader does not tell.
+pub async fn stored(client: &Client, image: &str) -> Result<Option<Pinned>> {
+    let (name, attempt) = (image.to_owned(), format!("look up image {image}"));
+    let found = match call(
+        &attempt,
+        client.image_store().find(FindImageRequest { name }),
+    )
+    .await
+    {
+        Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => return Ok(None),
+        found => found?,
+    };
+    // Nodes report which ARM they are, and an image reports that in another field.
+    let architecture = Some(found.architecture).filter(|name| name != "arm");
+    let platform = Platform {
+        architecture: architecture.unwrap_or_default(),
+        os: found.os,
+    };
+    Ok((!found.reference.is_empty()).then(|| Pinned {
+        image: found.reference,
+        platforms: Some(vec![platform]),
+    }))
+}
+
+/// Whether the registry of an image confirms that it has it.
+pub async fn is_in_registry(client: &Client, image: &str, with_login: bool) -> bool {
+    let args = SpecArgs {
+        with_registry_auth: with_login,
+        ..SpecArgs::default()
+    };
+    look_up(client, image, &args).await.is_ok()
+}
+
 async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<ResolveImageResponse> {
     // Nodes get no credentials without the flag: what only these can see, they could not pull.
     let login = match args.with_registry_auth {
@@ -99,7 +147,7 @@ async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<Resolv
 }
 
 /// Whether an image has a digest and is otherwise called like this.
-fn is_pinned(before: &str, image: &str) -> bool {
+pub fn is_pinned(before: &str, image: &str) -> bool {
     let name = before.split_once('@').map(|(name, _)| name);
     name.is_some_and(|name| name == image || name.strip_suffix(":latest") == Some(image))
 }

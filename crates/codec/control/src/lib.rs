@@ -5,6 +5,7 @@
 //! - [`standalone`]: the tasks that stand for containers of `docker run`.
 //! - [`attachment`]: what nodes may ask for their containers that are no tasks.
 //! - [`volume`]: the claims and inventories of local volumes.
+//! - [`image`]: the names and the use of stored images.
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
@@ -22,6 +23,7 @@ pub mod crud;
 pub mod error;
 pub mod explain;
 pub mod filter;
+pub mod image;
 pub mod lock;
 mod network_advice;
 pub mod node;

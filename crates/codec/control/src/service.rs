@@ -52,6 +52,7 @@ pub fn create(
     validate::service_refs(draft.state(), None, &spec)?;
     validate::service_policies(draft.state(), None, &spec)?;
     volume::check(draft.state(), None, &spec)?;
+    crate::image::check(draft.state(), &spec)?;
     warn(draft.state(), None, &spec);
     let job = JobStatus {
         iteration: 0,
@@ -126,6 +127,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
         .map_err(|e| ControlError::Unsupported(e.to_string()))?;
     validate::service_refs(state, Some(old.id), spec)?;
     volume::check(state, Some(old), spec)?;
+    crate::image::check(state, spec)?;
     Ok(validate::service_policies(state, Some(old), spec)?)
 }
 

@@ -151,7 +151,7 @@ fn shown(change: &Change) -> (Option<Shown>, Option<Shown>) {
         Change::Config(d) => both(d, |c| Shown::Config(c.into())),
         Change::Volume(d) => both(d, |v| Shown::Volume(v.into())),
         // SwarmKit's messages have no form for these.
-        Change::Claim(_) | Change::Inventory(_) => (None, None),
+        Change::Claim(_) | Change::Inventory(_) | Change::StoredImage(_) => (None, None),
     }
 }
 
@@ -185,6 +185,7 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::Resource(d) => of(d),
         Change::Claim(d) => of(d),
         Change::Inventory(d) => of(d),
+        Change::StoredImage(d) => of(d),
     }
 }
 

@@ -6,7 +6,7 @@ use types::{Claim, ClaimId, Inventory, Meta, NodeId, Timestamp};
 use crate::record::{RecordError, Result, column, id, id_bytes, ids};
 use crate::swarm::v1;
 
-fn meta(meta: &Meta) -> Option<v1::MetaRecord> {
+pub(crate) fn meta(meta: &Meta) -> Option<v1::MetaRecord> {
     Some(v1::MetaRecord {
         version: meta.version,
         created_at_ns: meta.created_at.0,
@@ -14,7 +14,7 @@ fn meta(meta: &Meta) -> Option<v1::MetaRecord> {
     })
 }
 
-fn read_meta(record: Option<v1::MetaRecord>) -> Result<Meta> {
+pub(crate) fn read_meta(record: Option<v1::MetaRecord>) -> Result<Meta> {
     let record = record.ok_or(RecordError::Unknown("meta"))?;
     Ok(Meta {
         version: record.version,

@@ -8,6 +8,7 @@
 pub mod backup;
 mod claim;
 pub mod convert;
+mod image;
 pub mod labels;
 pub mod log;
 pub mod reason;

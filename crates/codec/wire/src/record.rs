@@ -113,6 +113,7 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::Resource(row) => Record::Resource((&**row).into()),
         Object::Claim(row) => Record::Claim(claim::claim(row)),
         Object::Inventory(row) => Record::Inventory(claim::inventory(row)),
+        Object::StoredImage(row) => Record::Image(crate::image::record(row)),
     };
     let origin = match object {
         Object::Service(row) => row.update_status.as_ref().and_then(|s| s.stated_origin),
@@ -168,6 +169,7 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Resource(row) => types::Resource::try_from(row)?.into(),
         Record::Claim(row) => claim::read_claim(row)?.into(),
         Record::Inventory(row) => claim::read_inventory(row)?.into(),
+        Record::Image(row) => crate::image::read(row)?.into(),
     })
 }
 
@@ -192,6 +194,7 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
         cluster: Some(cluster.into()),
         feature_level: cluster.feature_level,
         volume_policy: v1::VolumePolicy::from(cluster.volume_policy).into(),
+        keep_images: cluster.keep_images,
     }
 }
 
@@ -202,6 +205,7 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     Ok(Cluster {
         feature_level: record.feature_level,
         volume_policy: policy.into(),
+        keep_images: record.keep_images,
         ..Cluster::try_from(cluster)?
     })
 }
@@ -237,6 +241,7 @@ pub(crate) fn key(key: Key) -> v1::ObjectKey {
         Key::Resource(id) => (ObjectKind::Resource, id.to_bytes()),
         Key::Claim(id) => (ObjectKind::Claim, id.to_bytes()),
         Key::Inventory(id) => (ObjectKind::Inventory, id.to_bytes()),
+        Key::StoredImage(id) => (ObjectKind::Image, id.to_bytes()),
     };
     v1::ObjectKey {
         kind: kind.into(),
@@ -262,6 +267,7 @@ pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
         ObjectKind::Resource => Key::Resource(id("id", bytes, types::ResourceId::from_bytes)?),
         ObjectKind::Claim => Key::Claim(id("id", bytes, types::ClaimId::from_bytes)?),
         ObjectKind::Inventory => Key::Inventory(id("id", bytes, NodeId::from_bytes)?),
+        ObjectKind::Image => Key::StoredImage(id("id", bytes, types::ImageId::from_bytes)?),
     })
 }
 

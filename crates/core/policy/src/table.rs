@@ -163,6 +163,14 @@ pub const TABLE: &[Row] = rows! {
         // A node reports only its own volumes: the service takes the node from the certificate.
         MEMBERS Leader: Report;
     }
+    "swarm.v1.ImageStore" {
+        OPERATORS Leader: Prepare Upload Commit Remove Prune SetPolicy;
+        OPERATORS Read: List Find;
+        // The service itself keeps a worker to the images of its own tasks.
+        MEMBERS Local: Describe Read;
+        MANAGERS Local: Replicate Holdings;
+        MANAGERS Read: Unused;
+    }
     "swarm.v1.Images" {
         // It makes the engine of this machine speak to a registry.
         MACHINE Local: Resolve;

@@ -498,7 +498,12 @@ impl<'a> Look<'a> {
             .plugins
             .iter()
             .filter(|p| node.description.as_ref().is_some_and(|d| !has_plugin(d, p)))
-            .map(|p| format!("{} plugin {}", p.kind.to_lowercase(), p.name))
+            .map(|p| match p.kind {
+                types::image::PLUGIN_KIND => {
+                    "access to pushed images, which needs swarmd 0.3.0 with Docker".to_owned()
+                }
+                kind => format!("{} plugin {}", kind.to_lowercase(), p.name),
+            })
             .collect();
         let lacks_networks = missing.contains(&format!("network plugin {NETWORK_PLUGIN}"));
         let lacks = format!("has no {}", missing.join(", "));

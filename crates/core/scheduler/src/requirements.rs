@@ -9,7 +9,7 @@ use types::options::{Concurrency, Strategy};
 use types::resources::count_by_kind;
 use types::service::{Protocol, PublishMode};
 use types::task::RestartCondition;
-use types::{GenericResource, Task, TaskState, seed, standalone};
+use types::{GenericResource, Task, TaskState, image, seed, standalone};
 
 use crate::constraint::Key;
 use crate::spread::spread_keys;
@@ -50,7 +50,7 @@ pub(crate) struct Requirements {
 /// A plugin that an engine must have.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Plugin {
-    /// Kind as engines report it: `Volume`, `Network` or `Log`; or our own, `Runtime`.
+    /// Kind as engines report it: `Volume`, `Network` or `Log`; or our own, `Runtime` or `Image`.
     pub(crate) kind: &'static str,
     /// Name.
     pub(crate) name: String,
@@ -184,10 +184,14 @@ fn plugins(task: &Task) -> Vec<Plugin> {
     let log = log
         .filter(|driver| !driver.name.is_empty() && driver.name != "none")
         .map(|driver| ("Log", driver.name.clone()));
+    let container = task.spec().container();
+    let is_stored = container.is_some_and(|c| image::is_stored(&c.image));
+    let store = is_stored.then(|| (image::PLUGIN_KIND, image::PLUGIN_NAME.to_owned()));
     let mut all: Vec<Plugin> = volumes
         .chain(seeds)
         .chain(networks)
         .chain(log)
+        .chain(store)
         .chain(runtime)
         .map(|(kind, name)| Plugin { kind, name })
         .collect();

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use types::task::VolumeAttachment;
 use types::{
     Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId, GenericResource,
-    Inventory, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret, SecretId, Service,
-    ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume, VolumeId,
+    ImageId, Inventory, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret, SecretId,
+    Service, ServiceId, StoredImage, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume,
+    VolumeId,
 };
 
 use crate::digest::Digest;
@@ -204,4 +205,5 @@ objects! {
     Resource(ResourceId),
     Claim(ClaimId),
     Inventory(NodeId),
+    StoredImage(ImageId),
 }

@@ -188,6 +188,7 @@ impl<'a> Applying<'a> {
                 created(&mut state.claims, row, stamp)?
             }
             Object::Inventory(row) => created(&mut state.inventories, row, stamp)?,
+            Object::StoredImage(row) => created(&mut state.stored_images, row, stamp)?,
         };
         self.changed(change);
         Ok(())
@@ -220,6 +221,7 @@ impl<'a> Applying<'a> {
                 updated(&mut state.claims, row, stamp)?
             }
             Object::Inventory(row) => updated(&mut state.inventories, row, stamp)?,
+            Object::StoredImage(row) => updated(&mut state.stored_images, row, stamp)?,
         };
         self.changed(change);
         Ok(())
@@ -251,6 +253,7 @@ impl<'a> Applying<'a> {
             Key::Resource(id) => removed(&mut state.resources, id)?,
             Key::Claim(id) => removed(&mut state.claims, id)?,
             Key::Inventory(id) => removed(&mut state.inventories, id)?,
+            Key::StoredImage(id) => removed(&mut state.stored_images, id)?,
         };
         self.changed(change);
         Ok(())

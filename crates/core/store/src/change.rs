@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use types::{
-    Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service, Task,
-    Timestamp, Volume,
+    Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service,
+    StoredImage, Task, Timestamp, Volume,
 };
 
 use crate::digest::Digest;
@@ -103,6 +103,7 @@ changes! {
     Resource,
     Claim,
     Inventory,
+    StoredImage,
 }
 
 impl Change {
@@ -113,6 +114,7 @@ impl Change {
             Self::Secret(diff) => diff.latest().spec.data.len(),
             Self::Config(diff) => diff.latest().spec.data.len(),
             Self::Resource(diff) => diff.latest().payload.len(),
+            Self::StoredImage(diff) => size_of_val(&diff.latest().manifest.layers[..]),
             Self::Inventory(diff) => {
                 let inventory = diff.latest();
                 inventory

@@ -31,6 +31,8 @@ pub enum Kind {
     Claim,
     /// The volumes of a node.
     Inventory,
+    /// An image that the managers store.
+    StoredImage,
 }
 
 impl Kind {
@@ -49,6 +51,7 @@ impl Kind {
             Self::Resource => "resource",
             Self::Claim => "volume claim",
             Self::Inventory => "volume inventory",
+            Self::StoredImage => "image",
         }
     }
 }

@@ -60,6 +60,7 @@ impl State {
             .chain(self.resources.iter().cloned().map(Object::Resource))
             .chain(self.claims.iter().cloned().map(Object::Claim))
             .chain(self.inventories.iter().cloned().map(Object::Inventory))
+            .chain(self.stored_images.iter().cloned().map(Object::StoredImage))
             .chain(self.tasks.iter().cloned().map(Object::Task));
         revisions.chain(objects.map(ImageItem::Object))
     }
@@ -128,6 +129,7 @@ impl Image {
                 load!(claims, row);
             }
             Object::Inventory(row) => load!(inventories, row),
+            Object::StoredImage(row) => load!(stored_images, row),
         }
         Ok(())
     }

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 
 use types::claim::VolumePolicy;
-use types::level::{NEWEST, OLDEST, PREVIOUS_KEYS, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS};
+use types::level::{
+    NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
+};
 use types::task::{DISPLACED, Eviction};
 use types::{Task, TaskStatus};
 
@@ -69,6 +71,8 @@ impl State {
             Action::Update(Object::Cluster(new)) if new.volume_policy != VolumePolicy::Warn => {
                 VOLUME_CLAIMS..=NEWEST
             }
+            Action::Create(Object::StoredImage(_)) => STORED_IMAGES..=NEWEST,
+            Action::Update(Object::Cluster(new)) if new.keep_images => STORED_IMAGES..=NEWEST,
             // No wildcard: a new action does not compile before it has a level.
             Action::Create(_)
             | Action::Update(_)

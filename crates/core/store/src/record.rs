@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use types::{
     Annotations, Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId,
-    Inventory, Meta, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret, SecretId,
-    Service, ServiceId, Task, TaskId, Volume, VolumeId,
+    ImageId, Inventory, Meta, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret,
+    SecretId, Service, ServiceId, StoredImage, Task, TaskId, Volume, VolumeId,
 };
 
 use crate::error::Kind;
@@ -96,6 +96,7 @@ record!(Extension, ExtensionId, Extension, true, annotations);
 record!(Resource, ResourceId, Resource, true, annotations);
 record!(Claim, ClaimId, Claim, false);
 record!(Inventory, NodeId, Inventory, false);
+record!(StoredImage, ImageId, StoredImage, false);
 
 impl Record for Node {
     type Id = NodeId;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use types::{
     Claim, Cluster, Config, ConfigId, Extension, Inventory, Network, NetworkId, Node, NodeId,
-    Resource, Secret, SecretId, Service, ServiceId, ServiceSpec, Timestamp, Volume,
+    Resource, Secret, SecretId, Service, ServiceId, ServiceSpec, StoredImage, Timestamp, Volume,
 };
 
 use crate::claims::ClaimIndex;
@@ -42,6 +42,7 @@ pub struct State {
     pub(crate) resources: Table<Resource>,
     pub(crate) claims: Table<Claim>,
     pub(crate) inventories: Table<Inventory>,
+    pub(crate) stored_images: Table<StoredImage>,
     pub(crate) revisions: OrdMap<(ServiceId, u64), Revision>,
     pub(crate) ports: PortIndex,
     pub(crate) claim_index: ClaimIndex,
@@ -144,6 +145,11 @@ impl State {
     /// Resources.
     pub fn resources(&self) -> &Table<Resource> {
         &self.resources
+    }
+
+    /// The images that the managers store.
+    pub fn stored_images(&self) -> &Table<StoredImage> {
+        &self.stored_images
     }
 
     /// The spec of a service at a spec version, as long as a task or a rollback may need it.

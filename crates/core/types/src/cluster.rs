@@ -106,6 +106,8 @@ pub struct Cluster {
     pub feature_level: u32,
     /// Whether tasks wait for the nodes of their volumes.
     pub volume_policy: VolumePolicy,
+    /// Whether managers keep a copy of the registry images of services.
+    pub keep_images: bool,
 }
 
 impl Cluster {
@@ -126,6 +128,7 @@ impl Cluster {
             vxlan_udp_port: 0,
             feature_level: 0,
             volume_policy: VolumePolicy::default(),
+            keep_images: false,
         }
     }
 }

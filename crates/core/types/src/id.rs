@@ -173,6 +173,8 @@ ids! {
     ResourceId,
     /// Names a volume claim.
     ClaimId,
+    /// Names the record of a stored image.
+    ImageId,
 }
 
 #[cfg(test)]

@@ -52,6 +52,9 @@ pub const KEPT_TASKS: u32 = 3;
 /// A task whose volume has initial content is placed only on a node that can seed it.
 pub const SEEDED_VOLUMES: u32 = 3;
 
+/// The managers store images.
+pub const STORED_IMAGES: u32 = 3;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = VOLUME_CLAIMS;
 

@@ -12,6 +12,7 @@ pub mod container;
 pub mod defaults;
 pub mod entropy;
 pub mod id;
+pub mod image;
 pub mod level;
 pub mod meta;
 pub mod naming;
@@ -41,9 +42,10 @@ pub use config::{Config, ConfigSpec};
 pub use container::ContainerSpec;
 pub use entropy::Entropy;
 pub use id::{
-    ClaimId, ClusterId, ConfigId, ExtensionId, NetworkId, NodeId, ParseIdError, ResourceId,
-    SecretId, ServiceId, TaskId, VolumeId,
+    ClaimId, ClusterId, ConfigId, ExtensionId, ImageId, NetworkId, NodeId, ParseIdError,
+    ResourceId, SecretId, ServiceId, TaskId, VolumeId,
 };
+pub use image::StoredImage;
 pub use meta::{Annotations, Driver, IndexEntry, Labels, Meta};
 pub use network::{Network, NetworkSpec};
 pub use node::{Availability, Node, NodeRole, NodeSpec, NodeState};

@@ -1,5 +1,7 @@
 //! Getting images onto the node.
 
+mod origin;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -57,6 +59,9 @@ pub(crate) struct Images {
     pulls: Mutex<HashMap<String, Arc<Turn>>>,
     /// The engine's architecture, as images name it.
     architecture: OnceLock<String>,
+    pub(crate) loader: crate::stored::Loader,
+    /// The file with the node's own registry credentials.
+    pub(crate) registry_config: OnceLock<std::path::PathBuf>,
 }
 
 /// Held while an image is pulled; tells those who waited for it how the last pull went.
@@ -158,7 +163,7 @@ impl Images {
         if policy == PullPolicy::Missing && is_present(engine, &spec.image).await {
             return Ok(());
         }
-        let result = pull(engine, spec).await;
+        let result = Box::pin(self.obtain(engine, spec)).await;
         *last = Some(Pulled {
             at: Instant::now(),
             login: spec.pull_options.clone(),
@@ -292,7 +297,7 @@ fn without_tag(image: &str) -> &str {
 }
 
 /// Asks the registry of an image for the digest behind its tag, and what it was built for.
-pub(crate) async fn resolve(
+async fn resolve(
     engine: &Engine,
     image: &str,
     login: &PullOptions,

@@ -22,6 +22,7 @@ mod image;
 mod info;
 mod inspect;
 mod lifecycle;
+mod logins;
 mod logs;
 mod networks;
 mod patient;
@@ -31,6 +32,7 @@ mod request;
 mod seed;
 mod spec;
 mod standalone;
+mod stored;
 mod tasks;
 mod time;
 mod volumes;
@@ -80,6 +82,8 @@ pub struct DockerConfig {
     pub files_dir: PathBuf,
     /// Where the engine looks for plugins: it asks for the networks of the cluster there.
     pub plugin_dir: PathBuf,
+    /// A file like Docker's `config.json` with the node's own registry credentials.
+    pub registry_config: Option<PathBuf>,
 }
 
 impl Default for DockerConfig {
@@ -89,6 +93,7 @@ impl Default for DockerConfig {
             pull: PullPolicy::default(),
             files_dir: PathBuf::from(FILES_DIR_DEFAULT),
             plugin_dir: PathBuf::from(PLUGIN_DIR),
+            registry_config: None,
         }
     }
 }
@@ -120,6 +125,9 @@ impl DockerExecutor {
             config.pull,
             networks.clone(),
         ));
+        if let Some(file) = config.registry_config {
+            lifecycle.images.registry_config.get_or_init(|| file);
+        }
         let watch = tokio::spawn(watch::follow(engine.clone(), lifecycle.tasks()));
         let revived = tokio::spawn(lifecycle.clone().kill_revived());
         let tidy = tokio::spawn(networks::tidy(networks.clone(), engine.clone()));
@@ -156,6 +164,7 @@ impl Executor for DockerExecutor {
             if self.is_local() && !is_rootless {
                 description.engine.plugins.push(types::seed::plugin());
             }
+            description.engine.plugins.push(types::image::plugin());
             Ok(description)
         })
     }
@@ -248,7 +257,7 @@ impl Executor for DockerExecutor {
         image: &'a str,
         login: &'a PullOptions,
     ) -> BoxFuture<'a, Result<Option<ResolvedImage>, ExecError>> {
-        Box::pin(image::resolve(&self.engine, image, login))
+        Box::pin(self.lifecycle.images.resolve(&self.engine, image, login))
     }
 
     fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
@@ -261,6 +270,21 @@ impl Executor for DockerExecutor {
 
     fn attach_through(&self, managers: Arc<dyn Attacher>) {
         self.networks.attachments.ask_through(managers);
+    }
+
+    fn fetch_images_from(&self, managers: Arc<dyn executor::ImageSource>) {
+        self.lifecycle.images.loader.set_source(managers);
+    }
+
+    fn export_image<'a>(
+        &'a self,
+        spec: &'a types::ContainerSpec,
+        sink: executor::ByteSink,
+    ) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async move {
+            self.lifecycle.images.fetch(&self.engine, spec).await?;
+            stored::export(&self.engine, &spec.image, sink).await
+        })
     }
 
     fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {

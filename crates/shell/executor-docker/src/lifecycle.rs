@@ -78,7 +78,7 @@ const BEING_REMOVED: &str = "marked for removal";
 pub(crate) struct Lifecycle {
     engine: Engine,
     tasks: Arc<TaskTable>,
-    images: Images,
+    pub(crate) images: Images,
     info: Info,
     pull: PullPolicy,
     files: FileStore,
@@ -176,7 +176,8 @@ impl Lifecycle {
     // === create ===
 
     pub(crate) async fn prepare(self: &Arc<Self>, run: &TaskRun) -> Result<(), ExecError> {
-        let expanded = executor::expand(run)?;
+        let mut expanded = executor::expand(run)?;
+        expanded.image = types::image::engine_name(&expanded.image);
         let files = self.files.placed(run);
         let has_selinux = self.has_selinux.load(Ordering::Relaxed);
         let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
@@ -188,14 +189,16 @@ impl Lifecycle {
             .await;
         match Box::pin(self.create(run, &expanded.mounts, body.clone())).await? {
             Created::Yes => return Ok(()),
-            Created::ImageMissing(engine_words) => {
-                if let Some(error) = pull_error {
-                    return Err(image::not_here(&expanded.image, &error));
-                }
-                tracing::debug!(engine_words, "pulling");
-            }
+            Created::ImageMissing(engine_words) => tracing::debug!(engine_words, "pulling"),
         }
-        self.images.fetch(&self.engine, &expanded).await?;
+        let fetched = match pull_error {
+            Some(error) => Err(image::not_here(&expanded.image, &error)),
+            None => self.images.fetch(&self.engine, &expanded).await,
+        };
+        if let Err(error) = fetched {
+            let copy = self.images.fetch_copy(&self.engine, &expanded, error);
+            body.image = Some(Box::pin(copy).await?);
+        }
         match Box::pin(self.create(run, &expanded.mounts, body)).await? {
             Created::Yes => Ok(()),
             Created::ImageMissing(error) => Err(image::not_here(&expanded.image, &error)),

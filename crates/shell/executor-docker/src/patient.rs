@@ -13,6 +13,7 @@ use types::container::PullOptions;
 use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
+use crate::stored::Loader;
 use crate::{DockerConfig, DockerExecutor, networks};
 
 /// Pause between connection attempts of a call that cannot fail.
@@ -24,6 +25,8 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 pub struct PatientDocker {
     config: DockerConfig,
     connected: OnceCell<DockerExecutor>,
+    /// Remembers the source of stored images until the engine is reached.
+    loader: Loader,
 }
 
 impl PatientDocker {
@@ -33,6 +36,7 @@ impl PatientDocker {
         Self {
             config,
             connected: OnceCell::new(),
+            loader: Loader::default(),
         }
     }
 
@@ -41,7 +45,11 @@ impl PatientDocker {
             let docker = DockerExecutor::connect(self.config.clone()).await;
             docker.map_err(|error| ExecError::retry(format!("waiting for Docker: {error}")))
         };
-        self.connected.get_or_try_init(connect).await
+        let docker = self.connected.get_or_try_init(connect).await?;
+        if let Ok(source) = self.loader.source() {
+            docker.fetch_images_from(source);
+        }
+        Ok(docker)
     }
 }
 
@@ -171,6 +179,18 @@ impl Executor for PatientDocker {
         if let Some(docker) = self.connected.get() {
             docker.attach_through(managers);
         }
+    }
+
+    fn fetch_images_from(&self, managers: Arc<dyn executor::ImageSource>) {
+        self.loader.set_source(managers);
+    }
+
+    fn export_image<'a>(
+        &'a self,
+        spec: &'a types::ContainerSpec,
+        sink: executor::ByteSink,
+    ) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async { self.get().await?.export_image(spec, sink).await })
     }
 
     fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {

@@ -2,8 +2,8 @@
 
 pub use overlay::Attached;
 pub use tokio::sync::watch;
-pub use types::TaskId;
 pub use types::container::PullOptions;
+pub use types::{ContainerSpec, TaskId};
 
 /// Implements the methods of [`Executor`](crate::Executor) that need a Docker Engine, for an
 /// executor that has none. They are not defaults of the trait, so that a wrapper of an executor
@@ -43,6 +43,17 @@ macro_rules! without_engine {
         }
 
         fn attach_through(&self, _: std::sync::Arc<dyn $crate::Attacher>) {}
+
+        fn fetch_images_from(&self, _: std::sync::Arc<dyn $crate::ImageSource>) {}
+
+        fn export_image<'a>(
+            &'a self,
+            _: &'a $crate::engineless::ContainerSpec,
+            _: $crate::ByteSink,
+        ) -> $crate::BoxFuture<'a, Result<(), $crate::ExecError>> {
+            let why = format!("the {} executor has no Docker Engine", self.name());
+            Box::pin(std::future::ready(Err($crate::ExecError::Rejected(why))))
+        }
 
         fn engine_proxy(&self) -> Option<std::sync::Arc<dyn $crate::EngineProxy>> {
             None

@@ -23,6 +23,7 @@ pub mod conformance;
 pub mod engineless;
 mod error;
 mod expand;
+mod images;
 mod labels;
 mod log;
 mod outcome;
@@ -39,7 +40,7 @@ use overlay::Attached;
 use tokio::sync::watch;
 use types::container::PullOptions;
 use types::node::NodeDescription;
-use types::{NodeId, TaskId};
+use types::{ContainerSpec, NodeId, TaskId};
 
 pub use attach::{Attacher, EngineProxy, HttpBody};
 pub use command::{
@@ -48,6 +49,7 @@ pub use command::{
 };
 pub use error::ExecError;
 pub use expand::expand;
+pub use images::{ByteSink, ImageSource};
 pub use labels::{
     LABEL_NODE_ID, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK, LABEL_TASK_ID,
     LABEL_TASK_NAME, task_labels,
@@ -234,6 +236,20 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Tells whom to ask for containers that are no tasks, in place of whom it asked before.
     fn attach_through(&self, managers: Arc<dyn Attacher>);
+
+    /// Tells where to fetch the images that the managers store.
+    fn fetch_images_from(&self, managers: Arc<dyn ImageSource>);
+
+    /// Pulls the image of a spec if necessary, and sends it as `docker save` writes it.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::prepare`].
+    fn export_image<'a>(
+        &'a self,
+        spec: &'a ContainerSpec,
+        sink: ByteSink,
+    ) -> BoxFuture<'a, Result<(), ExecError>>;
 
     /// The way for clients' requests to its Docker Engine, if it has reached one.
     fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>>;

@@ -24,6 +24,7 @@ pub mod exec;
 pub mod force;
 pub mod former;
 pub mod health;
+pub mod images;
 mod keys;
 pub mod leader;
 pub mod ledger;

@@ -27,6 +27,7 @@ use crate::dispatch::DispatchApi;
 use crate::entropy::SystemEntropy;
 use crate::exec::ExecBroker;
 use crate::force::{self, Alive, Force};
+use crate::images::ImageStore;
 use crate::leader::Leader;
 use crate::ledger::Ledger;
 use crate::logs::LogBroker;
@@ -86,6 +87,8 @@ pub struct ManagerConfig {
     pub credentials: Arc<Credentials>,
     /// Directory of the replicated log.
     pub raft_dir: PathBuf,
+    /// Directory of the blobs of stored images.
+    pub image_dir: PathBuf,
     /// What the log is sealed with.
     pub vault: storage::Vault,
     /// What becomes of the log.
@@ -183,6 +186,7 @@ struct Services {
     logs: LogBroker,
     membership: MembershipApi,
     exec: ExecBroker,
+    images: ImageStore,
     networks: NetworksApi,
     raft: RaftService,
     watch: WatchApi,
@@ -317,6 +321,13 @@ async fn start_replica(
     })
 }
 
+fn seed_of(origin: Origin) -> Option<Seed> {
+    match origin {
+        Origin::Found(seed) | Origin::Resume(Some(seed)) => Some(seed),
+        _ => None,
+    }
+}
+
 fn dispatch_api(origin: &Origin) -> DispatchApi {
     match origin {
         Origin::ForceNewCluster(_) | Origin::Restored => DispatchApi::after_recovery(),
@@ -364,6 +375,7 @@ impl Manager {
         let mut manager = Self::assemble(config, log, ledger, raft, raft_service);
         manager.spawn(survey);
         manager.spawn(rivals);
+        manager.spawn(manager.images().keep_up());
         manager.spawn(health::log_changes(manager.status()));
         Ok(manager)
     }
@@ -389,6 +401,9 @@ impl Manager {
         let raft = raft.with_forks(forks.clone());
         let mut control = ControlApi::new(ledger.clone(), quorum.clone());
         control.credentials = Some(config.credentials.clone());
+        let (dir, dialer) = (config.image_dir, Dialer::member(config.credentials.clone()));
+        let images = ImageStore::new(dir, ledger.clone(), quorum.clone(), dialer, own);
+        control.images = Some(images.peers.clone());
         let authority = Authority::new(ledger.clone(), config.credentials);
         let root_pem = config.root_pem.into();
         let services = Services {
@@ -400,12 +415,9 @@ impl Manager {
             logs: LogBroker::new(ledger.clone()),
             membership: MembershipApi::new(ledger.clone(), quorum.clone(), forks),
             exec: ExecBroker::new(ledger.clone()),
+            images,
             raft,
             watch: WatchApi::new(ledger.clone()),
-        };
-        let seed = match config.origin {
-            Origin::Found(seed) | Origin::Resume(Some(seed)) => Some(seed),
-            _ => None,
         };
         let (ready, is_ready) = watch::channel(false);
         let leader = Leader {
@@ -420,7 +432,7 @@ impl Manager {
             own,
             advertise_addr: config.advertise_addr.clone(),
             moved,
-            seed,
+            seed: seed_of(config.origin),
             ready,
         };
         let (found, leader_at) = watch::channel(LeaderAt::Unknown);
@@ -475,6 +487,7 @@ impl Manager {
         use api::watch_server as watch;
         use pb::cluster_server as cluster;
         use pb::exec_server as exec;
+        use pb::image_store_server as images;
         use pb::networks_server as networks;
         use pb::raft_transport_server as raft_transport;
         use pb::volumes_server as volumes;
@@ -500,6 +513,7 @@ impl Manager {
             .with(server!(health::HealthServer, s.membership, usual))
             .with(server!(watch::WatchServer, s.watch, usual))
             .with(server!(exec::ExecServer, s.exec, usual))
+            .with(server!(images::ImageStoreServer, s.images, usual))
             .with(server!(networks::NetworksServer, s.networks, usual))
             .with(server!(volumes::VolumesServer, volumes_api, usual))
             .with(server!(
@@ -517,6 +531,11 @@ impl Manager {
     /// The tables.
     pub fn ledger(&self) -> &Arc<Ledger> {
         &self.ledger
+    }
+
+    /// The stored images.
+    pub fn images(&self) -> ImageStore {
+        self.services.images.clone()
     }
 
     /// The managers.

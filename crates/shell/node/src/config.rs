@@ -119,6 +119,9 @@ pub struct Runner {
     pub docker_host: Option<String>,
     /// Whether it asks the registry for an image that it has.
     pub always_pulls: bool,
+    /// The file with its own registry credentials, if one was named.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registry_config: Option<std::path::PathBuf>,
 }
 
 /// What a node remembers over a restart.

@@ -123,8 +123,18 @@ pub(crate) fn remove_logs(dir: &StateDir) -> Result<(), NodeError> {
         dir.retire_raft()?;
     }
     remove_retired_logs(dir)?;
+    let images = image_dir(dir);
+    if images.exists() {
+        let file = images.display().to_string();
+        fs::remove_dir_all(images).map_err(|source| NodeError::File { file, source })?;
+    }
     key_files::release(dir.vault())?;
     Ok(dir.reset_format()?)
+}
+
+/// Where a manager keeps the blobs of stored images. A restore on the same machine leaves it there.
+pub(crate) fn image_dir(dir: &StateDir) -> std::path::PathBuf {
+    dir.root().join("images")
 }
 
 /// Removes logs that were set aside. A worker must not keep what managers know: they hold the

@@ -17,6 +17,8 @@ mod error;
 mod files;
 mod found;
 mod handle;
+mod image_copies;
+mod image_source;
 mod images;
 mod key_files;
 mod leave;

@@ -368,6 +368,7 @@ impl Node {
         let config = Arc::new(config);
         let machine = connect::machine(dir.root());
         let connect = MemberConnect::new(credentials.clone(), addresses.listen, machine);
+        let connect = Arc::new(connect);
         let (database, vault) = (database(&dir)?, dir.vault().clone());
         let (shared, creds, addrs) = (config.clone(), credentials.clone(), addresses.clone());
         let mut supervisor = Supervisor::new(dir, shared, creds, addrs, memory);
@@ -377,7 +378,7 @@ impl Node {
             node: identity.node_id,
             executor: config.executor.clone(),
             database,
-            connect: Arc::new(connect),
+            connect: connect.clone(),
             managers: beginning.managers,
             amend: amend(&config, supervisor.stored_tls()),
         });
@@ -390,6 +391,8 @@ impl Node {
             }
         };
         let (cluster, node) = (identity.cluster_id, identity.node_id);
+        let images = crate::image_source::Managers::new(node, connect, agent.facts());
+        config.executor.fetch_images_from(images);
         let subject = metrics::Subject { cluster, node };
         let metrics = metrics::serve(metrics, subject, supervisor.tables(), supervisor.bearing());
         let stop = CancellationToken::new();

@@ -27,6 +27,7 @@ use crate::config::{Memory, NodeConfig};
 use crate::discovery::Discovery;
 use crate::error::NodeError;
 use crate::handle::LocalManager;
+use crate::image_copies::Copier;
 use crate::images::Images;
 use crate::protect::Protector;
 use crate::renewal::Renewal;
@@ -482,6 +483,7 @@ impl Supervisor {
             advertise_addr: self.addresses.advertise.clone(),
             credentials: self.credentials.clone(),
             raft_dir,
+            image_dir: files::image_dir(&self.dir),
             vault: self.dir.vault().clone(),
             origin,
             root_pem: self.credentials.current().node().roots.pem().to_vec(),
@@ -489,6 +491,7 @@ impl Supervisor {
         })
         .await?;
         manager.spawn(Protector::new(self.dir.vault().clone(), &manager).run());
+        manager.spawn(Copier::new(&manager, self.config.executor.clone()).run());
         let port = match serve::manager(&manager, self.credentials.clone(), port) {
             Ok(port) => port,
             Err(error) => {

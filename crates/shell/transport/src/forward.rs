@@ -47,12 +47,13 @@ const LAST_WORDS_MS: u64 = 250;
 const SILENCE_MS: u64 = 2_000;
 /// What the caller of a change is told that was sent and not answered.
 const DOUBT: &str = "what it changes may or may not have been done: look, and try again";
-/// Calls that carry what tasks print, much of it and for readers of any speed.
-const LOGS: [&str; 4] = [
+/// Calls that carry what tasks print, much of it and for readers of any speed; and uploads.
+const LOGS: [&str; 5] = [
     "/docker.swarmkit.v1.LogBroker/PublishLogs",
     "/docker.swarmkit.v1.Logs/SubscribeLogs",
     "/swarm.v1.Exec/Run",
     "/swarm.v1.Exec/Serve",
+    "/swarm.v1.ImageStore/Upload",
 ];
 
 /// What a manager knows of its cluster; implemented by whoever owns consensus and store.

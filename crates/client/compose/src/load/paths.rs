@@ -32,6 +32,15 @@ pub(super) fn map_model(model: &mut Value, change: &dyn Fn(&str) -> String) {
     }
 }
 
+/// Writes out the default context of builds, so that it is rebased like any other path.
+pub(super) fn name_build_contexts(model: &mut Value) {
+    for (_, service) in entries(model, "services") {
+        if let Some(build) = service.get_mut("build").and_then(Value::as_object_mut) {
+            build.entry("context").or_insert_with(|| ".".into());
+        }
+    }
+}
+
 /// Changes each path of a service.
 pub(super) fn map_service(service: &mut Value, change: &dyn Fn(&str) -> String) {
     for (key, long) in [

@@ -216,6 +216,7 @@ impl<'a> Reader<'a> {
             parents: &parents,
         };
         let mut model = self.model(&files, &inner)?;
+        paths::name_build_contexts(&mut model);
         paths::map_model(&mut model, &|path| paths::rebased(path, &dir, scope.dir));
         if let Some(fields) = model.as_object_mut() {
             fields.retain(|key, _| key != "name" && key != "version");

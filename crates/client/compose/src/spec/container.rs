@@ -4,7 +4,6 @@ use docker_cli::flags::lists::List;
 use docker_cli::parse::{env, resource, scalar};
 
 use super::Pull;
-use super::keys::BUILD_HINT;
 use super::service::Builder;
 use crate::error::Result;
 use crate::field::{Field, quoted};
@@ -51,15 +50,6 @@ pub(super) fn only(
     Ok(())
 }
 
-pub(super) fn build(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    let image = b.field.text_of("image")?;
-    b.context.warn(
-        value,
-        format_args!("nothing is built; the nodes must have or pull {image}"),
-    );
-    Ok(())
-}
-
 pub(super) fn pull_policy(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     match value.text()?.as_str() {
         "missing" | "if_not_present" => b.pull = Some(Pull::Changed),
@@ -72,7 +62,8 @@ pub(super) fn pull_policy(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> 
                 "the tag is not resolved, but nodes may still pull the image",
             );
         }
-        "build" => b.context.refuse(value, BUILD_HINT),
+        "build" if b.field.get("build")?.is_none() => return value.fail("`build` is missing"),
+        "build" => {}
         _ => return value.fail("expected always, missing or never"),
     }
     Ok(())

@@ -65,7 +65,7 @@ const fn loaded(name: &'static str, note: &'static str) -> Key {
 const LEFT_OUT: Rule = Rule::LeftOut("");
 
 pub(super) const BUILD_HINT: &str =
-    "build the image, push it to a registry and name it with `image`";
+    "name the image with `image` and push it, or deploy with the compose command";
 pub(super) const REMOVE_HINT: &str = "remove the key";
 pub(super) const DEVICE_HINT: &str =
     "run this service as a standalone container on the node that has the device";
@@ -78,7 +78,7 @@ const KEYS: &[Key] = &[
     missing("annotations", "use `labels`"),
     key("attach", Rule::Elsewhere, LEFT_OUT, "`false` hides the output in `compose up`"),
     missing("blkio_config", REMOVE_HINT),
-    compose("build", container::build, "needs `image`, which is pulled; nothing is built"),
+    key("build", Rule::Elsewhere, LEFT_OUT, "built locally and pushed to the cluster"),
     both("cap_add", |b, v| b.texts(List::CapAdd, v), ""),
     both("cap_drop", |b, v| b.texts(List::CapDrop, v), ""),
     missing("cgroup", NAMESPACE_HINT),

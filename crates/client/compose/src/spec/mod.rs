@@ -1,6 +1,7 @@
 //! From the model to specs.
 
 mod binds;
+mod build;
 mod commands;
 mod container;
 mod context;
@@ -22,6 +23,7 @@ use std::collections::BTreeSet;
 pub use types::naming::STACK_LABEL;
 use wire::api::{NetworkSpec, ServiceSpec};
 
+pub use self::build::Build;
 use self::context::Context;
 pub use self::files::{File, FileKind};
 pub use self::keys::key_table;
@@ -79,6 +81,8 @@ pub struct Service {
     pub name: String,
     /// The image as the file names it.
     pub image: String,
+    /// How the image is built, if the file says so.
+    pub build: Option<Build>,
     /// The spec.
     pub spec: ServiceSpec,
     /// When the tag is resolved, if the file says so.

@@ -147,6 +147,9 @@ impl Builder<'_> {
                     .fail(format!("image \"{image}\" has an empty tag"));
             }
             _ if !image.is_empty() => {}
+            Some(build) if self.context.is_compose() && !build.is_null() => {
+                return Ok(super::build::default_image(self.context, self.name));
+            }
             Some(build) => self.context.refuse_because(
                 &build,
                 "an image is required: nodes cannot build one",
@@ -175,6 +178,7 @@ impl Builder<'_> {
         Ok(Service {
             name,
             image,
+            build: super::build::of(self.context, &self.field)?,
             spec,
             pull: self.pull,
             is_attached: self.field.truth_of("attach", true).unwrap_or(true),

@@ -1,5 +1,6 @@
 //! Files that people write, and what they mean.
 
+mod build;
 mod loader;
 mod project;
 mod properties;

@@ -112,7 +112,7 @@ fn all_keys_without_the_same_meaning_are_refused_together_with_line_and_hint() {
             "deploy: {resources: {reservations: {devices: [{count: 1}]}}}",
             "deploy.resources.reservations.devices",
         ),
-        ("build: .", "build"),
+        ("build: {bogus: 1}", "build.bogus"),
     ];
     let lines: Vec<_> = keys.iter().map(|(line, _)| *line).collect();
     let Err(ComposeError::Unsupported(problems)) = stack(

@@ -252,6 +252,7 @@ impl TryFrom<api::Cluster> for Cluster {
             vxlan_udp_port: cluster.vxlanudp_port,
             feature_level: 0,
             volume_policy: types::claim::VolumePolicy::default(),
+            keep_images: false,
         })
     }
 }

@@ -197,6 +197,7 @@ impl Gen {
             vxlan_udp_port: self.half(),
             feature_level: self.pick(&[types::level::OLDEST, types::level::NEWEST]),
             volume_policy: types::claim::VolumePolicy::Warn,
+            keep_images: false,
         }
     }
 
@@ -323,6 +324,29 @@ impl Gen {
             meta: self.meta(),
             local: self.texts().into_iter().collect(),
             shared: self.texts().into_iter().collect(),
+        }
+    }
+
+    /// A stored image.
+    pub fn stored_image(&mut self) -> types::StoredImage {
+        use types::image::{Blob, ImageKind, Manifest, Sha256};
+        let blob = |g: &mut Self| Blob {
+            digest: Sha256(std::array::from_fn(|_| g.pick(&[0, 1, 0xab, 0xff]))),
+            size_bytes: g.number(),
+        };
+        types::StoredImage {
+            id: types::ImageId::random(&mut self.0),
+            meta: self.meta(),
+            kind: self.pick(&[ImageKind::Tagged, ImageKind::Untagged, ImageKind::Copy]),
+            manifest: Manifest {
+                name: self.text(),
+                platform: types::node::Platform {
+                    architecture: self.text(),
+                    os: self.text(),
+                },
+                config: blob(self),
+                layers: self.list(blob),
+            },
         }
     }
 

@@ -13,11 +13,12 @@ use crate::swarm::v1;
 use crate::testgen::Gen;
 
 fn object(g: &mut Gen) -> Object {
-    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45]);
     match kind {
         0 => {
             let mut cluster = g.cluster();
             cluster.volume_policy = g.pick(&[VolumePolicy::Warn, VolumePolicy::Pin]);
+            cluster.keep_images = g.pick(&[false, true]);
             cluster.into()
         }
         1 => {
@@ -34,6 +35,7 @@ fn object(g: &mut Gen) -> Object {
         8 => g.extension().into(),
         9 => g.claim().into(),
         10 => g.inventory().into(),
+        45 => g.stored_image().into(),
         _ => g.resource().into(),
     }
 }

@@ -41,7 +41,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
             .into(),
         ));
     }
-    let others: [Object; 12] = [
+    let others: [Object; 13] = [
         g.cluster().into(),
         g.node().into(),
         service.into(),
@@ -54,6 +54,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.resource().into(),
         g.claim().into(),
         g.inventory().into(),
+        g.stored_image().into(),
     ];
     others
         .into_iter()

@@ -609,7 +609,7 @@ async fn drivers_of_enabled_plugins_are_offered() {
     let offered = described.engine.plugins.into_iter();
     let offered: Vec<_> = offered.filter(|plugin| *plugin != own).collect();
     let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
-    assert_eq!(offered, [loki, standalone, seed]);
+    assert_eq!(offered, [loki, standalone, seed, types::image::plugin()]);
 }
 
 /// An answer with which a container was created.

@@ -51,6 +51,8 @@ pub struct ControlApi {
     quorum: Arc<dyn Quorum>,
     /// What external authorities are shown when they are tried.
     pub(crate) credentials: Option<Arc<transport::Credentials>>,
+    /// Knows which managers have which images.
+    pub(crate) images: Option<Arc<crate::images::Peers>>,
 }
 
 impl ControlApi {
@@ -60,6 +62,7 @@ impl ControlApi {
             ledger,
             quorum,
             credentials: None,
+            images: None,
         }
     }
 

@@ -77,7 +77,12 @@ impl Control for ControlApi {
         let request = request.into_inner();
         let members = self.quorum.members();
         let version = crud::version(request.node_version).or_refuse()?;
-        let spec = crud::spec(request.spec).or_refuse()?;
+        let spec: types::NodeSpec = crud::spec(request.spec).or_refuse()?;
+        if let (Some(images), Ok(id)) = (&self.images, request.node_id.parse())
+            && spec.desired_role == types::NodeRole::Worker
+        {
+            images.check_demotion(&self.ledger.state(), id).await?;
+        }
         self.edit(|draft| {
             let updated = node::update(draft, &request.node_id, version, spec, &members)?;
             Ok(api::UpdateNodeResponse {

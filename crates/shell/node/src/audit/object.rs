@@ -22,7 +22,10 @@ pub(super) fn is_change(row: &Row) -> bool {
     }
     row.serve == Serve::Leader
         && !row.callers.contains(&CallerKind::Worker)
-        && short_name(row.method) != "Logs/SubscribeLogs"
+        && !matches!(
+            short_name(row.method),
+            "Logs/SubscribeLogs" | "ImageStore/Upload"
+        )
 }
 
 /// A method without its package.
@@ -89,6 +92,9 @@ impl FirstMessage {
             | "Cluster/RotateCertificate"
             | "Cluster/PlaceContainer"
             | "Cluster/RenameContainer"
+            | "ImageStore/Prepare"
+            | "ImageStore/Commit"
+            | "ImageStore/Remove"
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,
             "Authority/Admit" => pb::AdmitRequest::decode(bytes).ok()?.node_ids.join(","),

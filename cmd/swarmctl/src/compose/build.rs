@@ -1,0 +1,158 @@
+//! Builds the images of a project with the local Docker, and pushes them to the cluster.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use compose::{Build, Pull, Service, Stack};
+use manager_client::pin;
+
+use crate::client::Client;
+use crate::error::{CliError, Result};
+use crate::image::push;
+use crate::out;
+use crate::resolve::Named;
+use crate::spec::build::container_mut;
+
+/// Which images are built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum When {
+    Always,
+    /// Those that neither the cluster nor a registry has.
+    Missing,
+    Never,
+}
+
+/// What the flags of `compose up` say about builds.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Builds {
+    when: When,
+    with_registry_auth: bool,
+}
+
+impl Builds {
+    pub(super) fn new(build: bool, no_build: bool, with_registry_auth: bool) -> Self {
+        let when = match (build, no_build) {
+            (true, _) => When::Always,
+            (_, true) => When::Never,
+            _ => When::Missing,
+        };
+        Self {
+            when,
+            with_registry_auth,
+        }
+    }
+}
+
+/// Builds what is due, and pushes it when all builds have succeeded.
+pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Result<()> {
+    let due = due(Some(client), stack, builds).await?;
+    for (service, build) in &due {
+        out::note(&format!("building image {}", service.image));
+        docker_build(&service.image, build)?;
+    }
+    for (service, _) in &due {
+        push::from_engine(client, &service.image).await?;
+    }
+    Ok(())
+}
+
+/// Says what would be built. No registry is asked about those images afterwards.
+pub(super) async fn preview(
+    client: Option<&Client>,
+    stack: &mut Stack,
+    builds: Builds,
+) -> Result<()> {
+    let due = match due(client, stack, builds).await {
+        // The plan reports a cluster that does not answer.
+        Err(CliError::Call { .. }) => due(None, stack, builds).await?,
+        due => due?,
+    };
+    let images: BTreeSet<_> = due.iter().map(|(s, _)| s.image.clone()).collect();
+    for image in &images {
+        out::note(&format!("would build and push image {image}"));
+    }
+    for service in &mut stack.services {
+        if images.contains(&service.image) {
+            service.pull = Some(Pull::Never);
+        }
+    }
+    Ok(())
+}
+
+/// The first service of each image that has to be built.
+async fn due<'a>(
+    client: Option<&Client>,
+    stack: &'a Stack,
+    builds: Builds,
+) -> Result<Vec<(&'a Service, &'a Build)>> {
+    let (mut due, mut seen, when) = (Vec::new(), BTreeSet::new(), builds.when);
+    for service in &stack.services {
+        let Some(build) = service
+            .build
+            .as_ref()
+            .filter(|_| seen.insert(&service.image))
+        else {
+            continue;
+        };
+        let is_due = when == When::Always || (when == When::Missing && build.is_always);
+        let is_missing = match client {
+            Some(client) if !is_due => !is_available(client, stack, service, builds).await?,
+            _ => true,
+        };
+        match when {
+            When::Never if is_missing && !build.has_image && client.is_some() => {
+                return Err(CliError::Failed(format!(
+                    "the cluster does not store image {}\nhint: leave out --no-build",
+                    service.image
+                )));
+            }
+            When::Always | When::Missing if is_missing => due.push((service, build)),
+            _ => {}
+        }
+    }
+    Ok(due)
+}
+
+/// Whether nodes can get the image without a build. A name that the file does not give is never
+/// looked up in a registry, where it would be a stranger's image.
+async fn is_available(
+    client: &Client,
+    stack: &Stack,
+    service: &Service,
+    builds: Builds,
+) -> Result<bool> {
+    if pin::stored(client, &service.image).await?.is_some() {
+        return Ok(true);
+    } else if !service.build.as_ref().is_some_and(|build| build.has_image) {
+        return Ok(false);
+    }
+    // A registry that is down must not replace the image that it gave with a local build.
+    let deployed = deploy::services(client, Some(&stack.name)).await?;
+    let deployed = deployed.into_iter().find(|s| s.name() == service.name);
+    if let Some(mut task) = deployed.and_then(|deployed| deployed.spec?.task)
+        && pin::is_pinned(&container_mut(&mut task)?.image, &service.image)
+    {
+        return Ok(true);
+    }
+    Ok(pin::is_in_registry(client, &service.image, builds.with_registry_auth).await)
+}
+
+fn docker_build(image: &str, build: &Build) -> Result<()> {
+    let mut command = Command::new("docker");
+    command.arg("build").arg(format!("--tag={image}"));
+    command.args(&build.flags).args(["--", &build.context]);
+    command.envs(build.env.iter().cloned());
+    command.stdin(Stdio::piped()).stdout(std::io::stderr());
+    let mut child = command.spawn().map_err(push::no_docker)?;
+    if let Some((mut stdin, input)) = child.stdin.take().zip(build.input.as_ref()) {
+        // If it stops reading, its exit status says so.
+        let _unread = stdin.write_all(input.as_bytes());
+    }
+    match child.wait().map_err(push::no_docker)? {
+        status if status.success() => Ok(()),
+        status => Err(CliError::Failed(format!(
+            "cannot build image {image}: docker build ended with {status}; nothing was deployed"
+        ))),
+    }
+}

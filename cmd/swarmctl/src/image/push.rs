@@ -1,0 +1,230 @@
+//! `image push`: sends the blobs that the cluster lacks, one chunk at a time.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use clap::Args;
+use image_archive::{Archive, Image};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
+use types::image::{Blob, Manifest, short_name};
+use wire::swarm::v1::{BlobChunk, ImageManifest};
+
+use crate::client::{Client, call, lost};
+use crate::error::{CliError, Result};
+use crate::out::{self, human};
+
+/// Most bytes in one message.
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// Chunks that are read ahead.
+const CHUNKS_MAX: usize = 4;
+
+/// How often a push begins when the leader changes. Each attempt skips what has arrived.
+const ATTEMPTS_MAX: usize = 4;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Flags of `image push`.
+#[derive(Debug, Args)]
+pub(crate) struct PushArgs {
+    /// Read an archive of docker save or an OCI archive instead of the local engine; "-" is
+    /// standard input
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Images to push; with --file, the images to take from it, or the name for its only image
+    #[arg(value_name = "IMAGE", required_unless_present = "file", value_parser = name)]
+    images: Vec<String>,
+}
+
+fn name(text: &str) -> Result<String, &'static str> {
+    match text.contains('@') {
+        true => Err("name the image by a tag, without a digest"),
+        false => Ok(short_name(text)),
+    }
+}
+
+pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
+    let Some(path) = &args.file else {
+        for name in &args.images {
+            out::print(&from_engine(client, name).await?)?;
+        }
+        return Ok(());
+    };
+    let source = path.display().to_string();
+    let file = open(path).map_err(|why| unusable(&source, why))?;
+    let (mut archive, manifests) = read(file, &source, &args.images)?;
+    for manifest in &manifests {
+        out::print(&push(client, &mut archive, manifest).await?)?;
+    }
+    Ok(())
+}
+
+/// Pushes an image of the engine that `docker` talks to, and returns its reference.
+///
+/// # Errors
+/// If the engine lacks it, or the cluster refuses it.
+pub(crate) async fn from_engine(client: &Client, image: &str) -> Result<String> {
+    let (name, source) = (short_name(image), format!("image {image}"));
+    let file = spool().map_err(|why| unusable(&source, why))?;
+    let output = file.try_clone().map_err(|why| unusable(&source, why))?;
+    let mut save = Command::new("docker");
+    save.args(["image", "save", "--", &name]).stdout(output);
+    let saved = save.output().map_err(no_docker)?;
+    if !saved.status.success() {
+        return Err(unusable(
+            &source,
+            String::from_utf8_lossy(&saved.stderr).trim(),
+        ));
+    }
+    let (mut archive, manifests) = read(file, &source, &[name])?;
+    push(client, &mut archive, &manifests[0]).await
+}
+
+/// The error of a `docker` command that could not be started.
+pub(crate) fn no_docker(why: io::Error) -> CliError {
+    CliError::Failed(format!(
+        "cannot run docker: {why}\nhint: install Docker's command line on this machine, or push \
+         an archive with --file"
+    ))
+}
+
+fn unusable(source: &str, why: impl Display) -> CliError {
+    CliError::Failed(format!("cannot read {source}: {why}"))
+}
+
+/// A file without a name for a whole archive. `/tmp` is often in memory.
+fn spool() -> io::Result<File> {
+    match std::env::var_os("TMPDIR") {
+        Some(_) => tempfile::tempfile(),
+        None => tempfile::tempfile_in("/var/tmp").or_else(|_| tempfile::tempfile()),
+    }
+}
+
+/// An archive as an uncompressed file in which one can seek.
+fn open(path: &Path) -> io::Result<File> {
+    let data: Box<dyn BufRead> = if path == Path::new("-") {
+        Box::new(io::stdin().lock())
+    } else {
+        let mut file = BufReader::new(File::open(path)?);
+        if file.get_ref().metadata()?.is_file() && !image_archive::is_gzip(&mut file)? {
+            return Ok(file.into_inner());
+        }
+        Box::new(file)
+    };
+    let mut copy = spool()?;
+    io::copy(&mut image_archive::decompressed(data)?, &mut copy)?;
+    Ok(copy)
+}
+
+/// Verifies all images that are to be pushed, so that a damaged archive changes nothing.
+fn read(file: File, source: &str, names: &[String]) -> Result<(Archive<File>, Vec<Manifest>)> {
+    let mut archive = Archive::open(file).map_err(|why| unusable(source, why))?;
+    let images = archive.images().map_err(|why| unusable(source, why))?;
+    let mut manifests = Vec::new();
+    for (name, image) in select(&images, names).map_err(|why| unusable(source, why))? {
+        let manifest = archive.verify(image, name);
+        manifests.push(manifest.map_err(|why| unusable(source, why))?);
+    }
+    Ok((archive, manifests))
+}
+
+/// The image for each wanted name, or for each name in the archive.
+fn select<'a>(
+    images: &'a [Image],
+    wanted: &'a [String],
+) -> Result<Vec<(&'a String, &'a Image)>, String> {
+    let names: Vec<_> = match wanted {
+        [] => images.iter().flat_map(|image| &image.names).collect(),
+        _ => wanted.iter().collect(),
+    };
+    if names.is_empty() {
+        return Err("its image has no name\nhint: add a name to the command".to_owned());
+    }
+    let image_of = |name: &'a String| {
+        let named: Vec<_> = images.iter().filter(|i| i.names.contains(name)).collect();
+        match (&named[..], images) {
+            (&[image], _) | ([], [image]) => Ok((name, image)),
+            ([], _) => Err(format!("it has several images, and none is named {name}")),
+            _ => Err(format!(
+                "it has {name} for several platforms\nhint: save the image for one platform"
+            )),
+        }
+    };
+    names.into_iter().map(image_of).collect()
+}
+
+async fn push(client: &Client, archive: &mut Archive<File>, manifest: &Manifest) -> Result<String> {
+    for _ in 1..ATTEMPTS_MAX {
+        match Box::pin(attempt(client, archive, manifest)).await {
+            Err(CliError::Call {
+                code: Code::Aborted | Code::Unavailable,
+                why,
+                ..
+            }) => out::note(&format!("{}: {why}; retrying", manifest.name)),
+            done => return done,
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Box::pin(attempt(client, archive, manifest)).await
+}
+
+/// Uploads and the commit have no deadline: they take as long as the image is large.
+async fn attempt(
+    client: &Client,
+    archive: &mut Archive<File>,
+    manifest: &Manifest,
+) -> Result<String> {
+    let (name, mut store) = (&manifest.name, client.image_store());
+    let what = format!("push image {name}");
+    let missing = match call(&what, store.prepare(ImageManifest::from(manifest))).await {
+        Err(error) if error.is_unimplemented() => {
+            let why = "the managers cannot store images\nhint: upgrade them to 0.3.0 or later";
+            return Err(CliError::Failed(format!("cannot {what}: {why}")));
+        }
+        answer => answer?.read::<Vec<_>>(),
+    };
+    let missing = missing.map_err(|why| CliError::Failed(why.to_string()))?;
+    for blob in &missing {
+        if *blob != manifest.config {
+            let (id, size) = (
+                super::short_id(&blob.digest.hex()),
+                human::bytes(blob.size_bytes),
+            );
+            out::note(&format!("{name}: sending layer {id} ({size})"));
+        }
+        let content = archive.content(*blob).map_err(|why| unusable(name, why))?;
+        let (sink, chunks) = mpsc::channel(CHUNKS_MAX);
+        tokio::select! {
+            stored = Box::pin(store.upload(ReceiverStream::new(chunks))) => {
+                stored.map_err(|status| CliError::call(&what, &lost(status)))?;
+            }
+            Err(why) = send(content, *blob, sink) => return Err(unusable(name, why)),
+        }
+    }
+    let committed = Box::pin(store.commit(ImageManifest::from(manifest))).await;
+    let committed = committed.map_err(|status| CliError::call(&what, &lost(status)))?;
+    let layers = manifest.blobs().len() - 1;
+    let sent = missing.iter().filter(|b| **b != manifest.config).count();
+    out::note(&format!("{name}: stored; sent {sent} of {layers} layers"));
+    Ok(committed.into_inner().reference)
+}
+
+async fn send(mut content: impl Read, blob: Blob, sink: mpsc::Sender<BlobChunk>) -> io::Result<()> {
+    let mut first = Some(blob.into());
+    loop {
+        let mut data = Vec::with_capacity(CHUNK_BYTES as usize);
+        let length = content.by_ref().take(CHUNK_BYTES).read_to_end(&mut data)?;
+        let chunk = BlobChunk {
+            blob: first.take(),
+            data: data.into(),
+        };
+        if sink.send(chunk).await.is_err() || length == 0 {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The `build` section of a service, as a call of `docker build`.
+
+use super::context::Context;
+use super::keys::REMOVE_HINT;
+use crate::error::Result;
+use crate::field::Field;
+
+/// How the image of a service is built.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Build {
+    /// The flags of `docker build`, without the tag of the service's image.
+    pub flags: Vec<String>,
+    /// An absolute path or a URL.
+    pub context: String,
+    /// For standard input: the Dockerfile, if the compose file contains it.
+    pub input: Option<String>,
+    /// Variables that hold secrets of the build.
+    pub env: Vec<(String, String)>,
+    /// Whether the file names an image, which a registry may have.
+    pub has_image: bool,
+    /// Whether each deploy builds it: `pull_policy: build`.
+    pub is_always: bool,
+}
+
+/// The name that `docker compose` gives the image of a service that names none.
+pub(super) fn default_image(context: &Context<'_>, service: &str) -> String {
+    format!("{}-{service}", context.project.name).to_lowercase()
+}
+
+/// Reads the `build` section of a service. `docker stack` leaves it out.
+pub(super) fn of(context: &Context<'_>, service: &Field<'_>) -> Result<Option<Build>> {
+    let section = service.get("build")?.filter(|section| !section.is_null());
+    let Some(section) = section.filter(|_| context.is_compose()) else {
+        return Ok(None);
+    };
+    let mut build = Build {
+        context: location(context, &section, &section.text_of("context")?)?,
+        has_image: !service.text_of("image")?.is_empty(),
+        is_always: service.text_of("pull_policy")? == "build",
+        ..Build::default()
+    };
+    for (key, value) in section.map()? {
+        if !value.is_empty() {
+            build.setting(context, key, &value)?;
+        }
+    }
+    let listed = section.items_of("platforms")?;
+    match (service.text_of("platform")?.as_str(), &listed[..]) {
+        ("", []) => {}
+        ("", [only]) => build.add("platform", [only.text()?]),
+        ("", _) => context.warn(
+            &section,
+            "only the platform of this machine is built; choose another with `platform`",
+        ),
+        (platform, _) => build.add("platform", [platform.to_owned()]),
+    }
+    Ok(Some(build))
+}
+
+fn is_remote(text: &str) -> bool {
+    text.contains("://") || text.starts_with("git@") || text.starts_with("github.com/")
+}
+
+fn location(context: &Context<'_>, field: &Field<'_>, text: &str) -> Result<String> {
+    Ok(match is_remote(text) {
+        true => text.to_owned(),
+        false => crate::host::clean(&context.project.path(field, text)?)
+            .display()
+            .to_string(),
+    })
+}
+
+impl Build {
+    fn add(&mut self, flag: &str, values: impl IntoIterator<Item = String>) {
+        let flags = values.into_iter().map(|value| format!("--{flag}={value}"));
+        self.flags.extend(flags);
+    }
+
+    fn setting(&mut self, context: &Context<'_>, key: &str, value: &Field<'_>) -> Result<()> {
+        let flag = key.replace('_', "-");
+        match key {
+            "context" | "platforms" => {}
+            "dockerfile" => {
+                let file = value.text()?;
+                match is_remote(&self.context) || file.starts_with('/') {
+                    true => self.add("file", [file]),
+                    false => self.add("file", [format!("{}/{file}", self.context)]),
+                }
+            }
+            "dockerfile_inline" => {
+                self.input = Some(value.text()?);
+                self.add("file", ["-".to_owned()]);
+            }
+            "args" => {
+                let variables = &context.project.variables;
+                let valued = |pair: String| match pair.contains('=') {
+                    true => Some(pair),
+                    false => Some(format!("{pair}={}", variables.get(&pair)?)),
+                };
+                self.add("build-arg", value.pairs()?.into_iter().filter_map(valued));
+            }
+            "target" | "network" | "shm_size" | "isolation" | "provenance" | "sbom"
+            | "cache_from" | "cache_to" => self.add(&flag, value.texts()?),
+            "no_cache" | "pull" => self.add(&flag, [value.truth()?.to_string()]),
+            "labels" => self.add("label", value.pairs()?),
+            "tags" => self.add("tag", value.texts()?),
+            "ssh" => self.add("ssh", value.pairs()?),
+            "entitlements" => self.add("allow", value.texts()?),
+            "privileged" => self.add("allow", value.truth()?.then(|| "security.insecure".into())),
+            // Docker 20.10 takes only a colon between name and address.
+            "extra_hosts" => {
+                let hosts = value.pairs()?.into_iter();
+                self.add("add-host", hosts.map(|host| host.replacen('=', ":", 1)));
+            }
+            "ulimits" => self.ulimits(value)?,
+            "secrets" => self.secrets(context, value)?,
+            "additional_contexts" => self.contexts(context, value)?,
+            _ if key.starts_with("x-") => {}
+            _ => context.refuse(value, REMOVE_HINT),
+        }
+        Ok(())
+    }
+
+    fn ulimits(&mut self, value: &Field<'_>) -> Result<()> {
+        for (name, limit) in value.map()? {
+            let limit = match limit.value.is_object() {
+                true => format!("{}:{}", limit.text_of("soft")?, limit.text_of("hard")?),
+                false => limit.text()?,
+            };
+            self.add("ulimit", [format!("{name}={limit}")]);
+        }
+        Ok(())
+    }
+
+    fn contexts(&mut self, context: &Context<'_>, value: &Field<'_>) -> Result<()> {
+        for pair in value.pairs()? {
+            let Some((name, source)) = pair.split_once('=') else {
+                return value.fail("expected NAME=PATH");
+            };
+            if source.starts_with("service:") {
+                context.refuse(value, "use a stage of the same Dockerfile");
+            }
+            let source = location(context, value, source)?;
+            self.add("build-context", [format!("{name}={source}")]);
+        }
+        Ok(())
+    }
+
+    fn secrets(&mut self, context: &Context<'_>, value: &Field<'_>) -> Result<()> {
+        for item in value.items() {
+            let (name, target) = match item.value.is_object() {
+                true => (item.text_of("source")?, item.text_of("target")?),
+                false => (item.text()?, String::new()),
+            };
+            let Some(secret) = context.declared("secrets", &name)? else {
+                return item.fail(format!("secret {name} is not declared"));
+            };
+            let (file, variable) = (secret.text_of("file")?, secret.text_of("environment")?);
+            let source = if !file.is_empty() {
+                ("src", location(context, &secret, &file)?)
+            } else if !variable.is_empty() {
+                let known = context.project.variables.get_key_value(&variable);
+                self.env.extend(known.map(|(k, v)| (k.clone(), v.clone())));
+                ("env", variable)
+            } else {
+                return item.fail("a secret of a build needs `file` or `environment`");
+            };
+            let id = if target.is_empty() { name } else { target };
+            self.add("secret", [crate::field::keyed(&[("id", id), source])]);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! Lays out an archive for `docker load`.
+//!
+//! It is an OCI layout with Docker's `manifest.json` beside it: the containerd image store reads
+//! the former and the classic store the latter. Both come last, so that an engine loads nothing
+//! from an archive that breaks off.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use types::image::{Blob, Manifest};
+
+use crate::Hasher;
+use crate::documents::{Config, NAME_ANNOTATION};
+
+const BLOCK_BYTES: u64 = 512;
+const MANIFEST_TYPE: &str = "application/vnd.docker.distribution.manifest.v2+json";
+const CONFIG_TYPE: &str = "application/vnd.docker.container.image.v1+json";
+const LAYER_TYPE: &str = "application/vnd.docker.image.rootfs.diff.tar";
+
+/// A stretch of the archive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Part {
+    /// These bytes.
+    Bytes(Vec<u8>),
+    /// The content of a blob.
+    Blob(Blob),
+}
+
+/// The parts of an archive that gives an engine the image under the tag `name`. The lowest
+/// `present` layers are left out: engines do not open a layer that they have.
+pub fn parts(name: &str, manifest: &Manifest, config: &Config, present: usize) -> Vec<Part> {
+    let mut parts = Vec::new();
+    let layers = manifest.layers.iter().skip(present).copied();
+    for blob in layers.chain([manifest.config]).collect::<BTreeSet<_>>() {
+        add(&mut parts, &path(blob), blob.size_bytes, Part::Blob(blob));
+    }
+    let layer = |(blob, diff_id): (&Blob, _)| match blob.digest == diff_id {
+        true => descriptor(LAYER_TYPE, *blob),
+        // The engine detects the actual compression.
+        false => descriptor(&format!("{LAYER_TYPE}.gzip"), *blob),
+    };
+    let layers = manifest.layers.iter().zip(config.diff_ids.iter().copied());
+    let described = json!({
+        "schemaVersion": 2,
+        "mediaType": MANIFEST_TYPE,
+        "config": descriptor(CONFIG_TYPE, manifest.config),
+        "layers": layers.map(layer).collect::<Vec<_>>(),
+    });
+    let text = described.to_string();
+    let blob = Blob {
+        digest: Hasher::digest(text.as_bytes()),
+        size_bytes: text.len() as u64,
+    };
+    let mut listed = descriptor(MANIFEST_TYPE, blob);
+    listed["annotations"] = json!({ NAME_ANNOTATION: name });
+    let index = json!({"schemaVersion": 2, "manifests": [listed]});
+    let saved = json!([{
+        "Config": path(manifest.config),
+        "RepoTags": [name],
+        "Layers": manifest.layers.iter().copied().map(path).collect::<Vec<_>>(),
+    }]);
+    for (path, document) in [
+        (path(blob).as_str(), described),
+        ("oci-layout", json!({"imageLayoutVersion": "1.0.0"})),
+        ("index.json", index),
+        ("manifest.json", saved),
+    ] {
+        let bytes = document.to_string().into_bytes();
+        add(&mut parts, path, bytes.len() as u64, Part::Bytes(bytes));
+    }
+    parts.push(Part::Bytes(vec![0; 2 * BLOCK_BYTES as usize]));
+    parts
+}
+
+fn path(blob: Blob) -> String {
+    format!("blobs/sha256/{}", blob.digest.hex())
+}
+
+fn descriptor(media_type: &str, blob: Blob) -> Value {
+    json!({"mediaType": media_type, "digest": blob.digest.to_string(), "size": blob.size_bytes})
+}
+
+/// Adds a file whose path fits into a plain header.
+fn add(parts: &mut Vec<Part>, path: &str, size_bytes: u64, content: Part) {
+    let mut header = tar::Header::new_gnu();
+    header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
+    header.set_entry_type(tar::EntryType::Regular);
+    header.set_mode(0o644);
+    header.set_size(size_bytes);
+    header.set_cksum();
+    let padding = size_bytes.next_multiple_of(BLOCK_BYTES) - size_bytes;
+    parts.push(Part::Bytes(header.as_bytes().to_vec()));
+    parts.push(content);
+    parts.push(Part::Bytes(vec![0; padding as usize]));
+}

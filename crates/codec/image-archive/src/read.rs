@@ -1,0 +1,205 @@
+//! Finds the images of an archive and verifies their blobs.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Take};
+
+use serde::de::DeserializeOwned;
+use types::image::{self, Blob, DOCUMENT_BYTES_MAX, LAYERS_MAX, Manifest, Sha256};
+
+use crate::documents::{Config, NAME_ANNOTATION, Oci, Saved};
+use crate::entries::{Entries, Span};
+use crate::{ArchiveError, Hasher, decompressed, invalid};
+
+type Result<T> = std::result::Result<T, ArchiveError>;
+
+/// Most indexes and manifests that are read from an OCI layout.
+const DOCUMENTS_MAX: usize = 256;
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// An image of an archive, before its blobs are read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Image {
+    /// Its names, as [`image::short_name`] writes them.
+    pub names: Vec<String>,
+    config: String,
+    layers: Vec<String>,
+}
+
+/// An uncompressed image archive.
+pub struct Archive<F> {
+    file: F,
+    entries: Entries,
+    hashed: BTreeMap<Span, Sha256>,
+}
+
+impl<F: Read + Seek> Archive<F> {
+    /// Reads the list of entries.
+    ///
+    /// # Errors
+    /// If it is not a tar archive, is cut short, or has a path that leads out of it.
+    pub fn open(mut file: F) -> Result<Self> {
+        Ok(Self {
+            entries: Entries::read(&mut file)?,
+            file,
+            hashed: BTreeMap::new(),
+        })
+    }
+
+    /// The images that it lists; at least one.
+    ///
+    /// # Errors
+    /// If it lists none, or its manifests are invalid.
+    pub fn images(&mut self) -> Result<Vec<Image>> {
+        let images = if self.entries.contains("manifest.json") {
+            let saved: Option<Vec<Saved>> = self.json("manifest.json")?;
+            let image = |saved: Saved| Image {
+                names: Vec::from_iter(
+                    saved
+                        .repo_tags
+                        .iter()
+                        .flatten()
+                        .map(|n| image::short_name(n)),
+                ),
+                config: saved.config,
+                layers: saved.layers.unwrap_or_default(),
+            };
+            saved.into_iter().flatten().map(image).collect()
+        } else if self.entries.contains("index.json") {
+            self.oci_images()?
+        } else {
+            Vec::new()
+        };
+        match images.is_empty() {
+            true => invalid("the archive lists no image: it is cut short, or not from docker save"),
+            false => Ok(images),
+        }
+    }
+
+    fn oci_images(&mut self) -> Result<Vec<Image>> {
+        let mut images = Vec::new();
+        let mut pending = vec![("index.json".to_owned(), None::<String>)];
+        for _ in 0..DOCUMENTS_MAX {
+            let Some((path, name)) = pending.pop() else {
+                return Ok(images);
+            };
+            let document: Oci = self.json(&path)?;
+            images.extend(document.config.map(|config| Image {
+                names: name.iter().map(|name| image::short_name(name)).collect(),
+                config: config.path(),
+                layers: document.layers.iter().map(|layer| layer.path()).collect(),
+            }));
+            // An index also lists the platforms that were not exported.
+            let listed = document.manifests.iter().take(DOCUMENTS_MAX);
+            for next in listed.filter(|d| !d.is_attestation() && self.entries.contains(&d.path())) {
+                let own = next.annotations.get(NAME_ANNOTATION).cloned();
+                pending.push((next.path(), own.or_else(|| name.clone())));
+            }
+        }
+        invalid(format!(
+            "the archive has more than {DOCUMENTS_MAX} manifests"
+        ))
+    }
+
+    /// Reads all blobs of an image once, and checks them against the digests in the archive.
+    ///
+    /// # Errors
+    /// If a blob is missing or has another digest.
+    pub fn verify(&mut self, image: &Image, name: &str) -> Result<Manifest> {
+        let Config { platform, diff_ids } = Config::parse(&self.document(&image.config)?)?;
+        let count = image.layers.len();
+        if count > LAYERS_MAX {
+            return invalid(format!(
+                "the image has {count} layers; the limit is {LAYERS_MAX}"
+            ));
+        } else if count != diff_ids.len() {
+            let expected = diff_ids.len();
+            return invalid(format!("the archive lists {count} of {expected} layers"));
+        }
+        let mut layers = Vec::new();
+        for (path, diff_id) in image.layers.iter().zip(diff_ids) {
+            let blob = self.blob(path)?;
+            // Decompressing is slow, and the digest in a name already shows any damage.
+            if blob.digest != diff_id && digest_in(path).is_none() {
+                let (span, mut hasher) = (self.entries.find(path)?, Hasher::default());
+                io::copy(&mut decompressed(self.buffered(span)?)?, &mut hasher)?;
+                expect(path, hasher.finish(), diff_id)?;
+            }
+            layers.push(blob);
+        }
+        Ok(Manifest {
+            name: name.to_owned(),
+            platform,
+            config: self.blob(&image.config)?,
+            layers,
+        })
+    }
+
+    /// The bytes of a blob of an image that was verified.
+    ///
+    /// # Errors
+    /// If there is no such blob, or the file cannot be read.
+    pub fn content(&mut self, blob: Blob) -> io::Result<Take<&mut F>> {
+        let found = self.hashed.iter().find(|(_, known)| **known == blob.digest);
+        let span = *found.ok_or(io::ErrorKind::NotFound)?.0;
+        self.span(span)
+    }
+
+    fn span(&mut self, span: Span) -> io::Result<Take<&mut F>> {
+        self.file.seek(SeekFrom::Start(span.offset))?;
+        Ok((&mut self.file).take(span.size_bytes))
+    }
+
+    fn buffered(&mut self, span: Span) -> io::Result<BufReader<Take<&mut F>>> {
+        Ok(BufReader::with_capacity(BUFFER_BYTES, self.span(span)?))
+    }
+
+    fn blob(&mut self, path: &str) -> Result<Blob> {
+        let span = self.entries.find(path)?;
+        let digest = match self.hashed.get(&span) {
+            Some(digest) => *digest,
+            None => {
+                let mut hasher = Hasher::default();
+                if io::copy(&mut self.buffered(span)?, &mut hasher)? < span.size_bytes {
+                    return invalid(format!("the archive is cut short in {path:?}"));
+                }
+                *self.hashed.entry(span).or_insert(hasher.finish())
+            }
+        };
+        expect(path, digest, digest_in(path).unwrap_or(digest))?;
+        let size_bytes = span.size_bytes;
+        Ok(Blob { digest, size_bytes })
+    }
+
+    fn document(&mut self, path: &str) -> Result<Vec<u8>> {
+        let span = self.entries.find(path)?;
+        if span.size_bytes > DOCUMENT_BYTES_MAX {
+            let mib = DOCUMENT_BYTES_MAX >> 20;
+            return invalid(format!("{path:?} is larger than {mib} MiB"));
+        }
+        self.blob(path)?;
+        let mut bytes = Vec::new();
+        self.span(span)?.read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn json<T: DeserializeOwned>(&mut self, path: &str) -> Result<T> {
+        let parsed = serde_json::from_slice(&self.document(path)?);
+        parsed.or_else(|why| invalid(format!("{path:?} is invalid: {why}")))
+    }
+}
+
+/// The digest that the name of a file promises. The `ID/layer.tar` of Docker 20.10 promises none.
+fn digest_in(path: &str) -> Option<Sha256> {
+    let in_layout = path.strip_prefix("blobs/sha256/");
+    Sha256::from_hex(in_layout.or(path.strip_suffix(".json"))?)
+}
+
+fn expect(path: &str, found: Sha256, expected: Sha256) -> Result<()> {
+    match found == expected {
+        true => Ok(()),
+        false => invalid(format!(
+            "{path:?} is damaged: its digest is {found} instead of {expected}"
+        )),
+    }
+}

@@ -1,0 +1,109 @@
+//! Stored images in the form that calls, the log and snapshots hold.
+
+use types::image::{Blob, DigestError, ImageKind, Manifest};
+use types::node::Platform;
+use types::{ImageId, StoredImage};
+
+use crate::claim::{meta, read_meta};
+use crate::record::{RecordError, id, id_bytes};
+use crate::swarm::v1;
+
+impl From<Blob> for v1::ImageBlob {
+    fn from(blob: Blob) -> Self {
+        Self {
+            digest: blob.digest.to_string(),
+            size_bytes: blob.size_bytes,
+        }
+    }
+}
+
+impl TryFrom<v1::ImageBlob> for Blob {
+    type Error = DigestError;
+
+    fn try_from(blob: v1::ImageBlob) -> Result<Self, DigestError> {
+        Ok(Self {
+            digest: blob.digest.parse()?,
+            size_bytes: blob.size_bytes,
+        })
+    }
+}
+
+impl FromIterator<Blob> for v1::BlobList {
+    fn from_iter<T: IntoIterator<Item = Blob>>(blobs: T) -> Self {
+        let blobs = blobs.into_iter().map(Into::into).collect();
+        Self { blobs }
+    }
+}
+
+impl v1::BlobList {
+    /// The blobs of the list.
+    ///
+    /// # Errors
+    /// If a digest is malformed.
+    pub fn read<T: FromIterator<Blob>>(self) -> Result<T, DigestError> {
+        self.blobs.into_iter().map(Blob::try_from).collect()
+    }
+}
+
+impl From<&Manifest> for v1::ImageManifest {
+    fn from(manifest: &Manifest) -> Self {
+        Self {
+            name: manifest.name.clone(),
+            os: manifest.platform.os.clone(),
+            architecture: manifest.platform.architecture.clone(),
+            config: Some(manifest.config.into()),
+            layers: manifest.layers.iter().map(|blob| (*blob).into()).collect(),
+        }
+    }
+}
+
+impl TryFrom<v1::ImageManifest> for Manifest {
+    type Error = DigestError;
+
+    fn try_from(manifest: v1::ImageManifest) -> Result<Self, DigestError> {
+        let layers = manifest.layers.into_iter().map(Blob::try_from);
+        Ok(Self {
+            name: manifest.name,
+            platform: Platform {
+                architecture: manifest.architecture,
+                os: manifest.os,
+            },
+            config: manifest.config.unwrap_or_default().try_into()?,
+            layers: layers.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl From<ImageKind> for v1::ImageKind {
+    fn from(kind: ImageKind) -> Self {
+        match kind {
+            ImageKind::Tagged => Self::Tagged,
+            ImageKind::Untagged => Self::Untagged,
+            ImageKind::Copy => Self::Copy,
+        }
+    }
+}
+
+pub(crate) fn record(image: &StoredImage) -> v1::ImageRecord {
+    v1::ImageRecord {
+        id: id_bytes(image.id.to_bytes()),
+        meta: meta(&image.meta),
+        kind: v1::ImageKind::from(image.kind).into(),
+        manifest: Some((&image.manifest).into()),
+    }
+}
+
+pub(crate) fn read(record: v1::ImageRecord) -> Result<StoredImage, RecordError> {
+    let manifest = record.manifest.and_then(|given| given.try_into().ok());
+    Ok(StoredImage {
+        id: id("id", &record.id, ImageId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        kind: match v1::ImageKind::try_from(record.kind) {
+            Ok(v1::ImageKind::Tagged) => ImageKind::Tagged,
+            Ok(v1::ImageKind::Untagged) => ImageKind::Untagged,
+            Ok(v1::ImageKind::Copy) => ImageKind::Copy,
+            Err(_) => return Err(RecordError::Unknown("kind")),
+        },
+        manifest: manifest.ok_or(RecordError::Unknown("manifest"))?,
+    })
+}

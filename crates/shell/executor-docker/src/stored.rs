@@ -1,0 +1,222 @@
+//! Moves images between the engine and the managers' store.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bollard::query_parameters::ListImagesOptions;
+use bytes::Bytes;
+use executor::{ByteSink, ExecError, ImageSource};
+use futures_util::future::try_join;
+use futures_util::{StreamExt, stream};
+use http::Request;
+use http::header::CONTENT_TYPE;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use image_archive::Config;
+use image_archive::load::{self, Part};
+use serde_json::Value;
+use tokio::sync::mpsc;
+use types::image::{self, Blob, Manifest, Sha256};
+
+use crate::engine::Engine;
+
+/// Chunks on their way to the engine.
+const CHUNKS_MAX: usize = 4;
+
+/// How many of the engine's newest stored images are compared for common layers.
+const COMPARED_MAX: usize = 32;
+
+/// How an engine with the containerd image store reports, as plain output, that a load failed.
+const NOT_UNPACKED: &str = "Error unpacking image";
+
+/// Loads stored images into the engine.
+#[derive(Debug, Default)]
+pub(crate) struct Loader(Mutex<Option<Arc<dyn ImageSource>>>);
+
+impl Loader {
+    pub(crate) fn set_source(&self, source: Arc<dyn ImageSource>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(source);
+    }
+
+    pub(crate) fn source(&self) -> Result<Arc<dyn ImageSource>, ExecError> {
+        let source = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        source.ok_or_else(|| ExecError::retry("waiting for a connection to the managers"))
+    }
+
+    /// Gives the engine the image of a [tag](image::engine_name), unless it has it.
+    pub(crate) async fn load(&self, engine: &Engine, name: &str) -> Result<(), ExecError> {
+        if engine.docker().inspect_image(name).await.is_ok() {
+            return Ok(());
+        }
+        let source = self.source()?;
+        let manifest = source.describe(name).await?;
+        let config = config(&*source, manifest.config).await?;
+        let parts = |present| load::parts(name, &manifest, &config, present);
+        let present = present_layers(engine, &config.diff_ids).await;
+        let loaded = match send(engine, &*source, parts(present)).await {
+            // The image that had those layers may have been removed since.
+            Err(ExecError::Rejected(why)) if present > 0 => {
+                tracing::debug!(why, "cannot load only the new layers; loading all");
+                send(engine, &*source, parts(0)).await
+            }
+            Ok(()) if present > 0 && lacks_content(engine, name).await => {
+                send(engine, &*source, parts(0)).await
+            }
+            loaded => loaded,
+        };
+        if loaded.is_ok() {
+            let layers = manifest.layers.len();
+            tracing::info!(image = name, layers, present, "loaded a stored image");
+        }
+        loaded
+    }
+
+    /// The managers' copy of a registry image, if they have one.
+    pub(crate) async fn copy_of(&self, image: &str) -> Option<Manifest> {
+        let source = self.source().ok().filter(|_| image.contains('@'))?;
+        source.describe(image).await.ok()
+    }
+}
+
+async fn config(source: &dyn ImageSource, blob: Blob) -> Result<Config, ExecError> {
+    let (sink, mut chunks) = mpsc::channel::<Bytes>(CHUNKS_MAX);
+    let collect = async {
+        let mut json = Vec::new();
+        while let Some(chunk) = chunks.recv().await {
+            json.extend_from_slice(&chunk);
+        }
+        Ok(json)
+    };
+    let read = async move { source.read(blob, &sink).await };
+    let ((), json) = try_join(read, collect).await?;
+    Config::parse(&json).map_err(|why| ExecError::rejected(why.to_string()))
+}
+
+/// Whether the containerd image store has a layer of an image only in another compression. The
+/// image runs then, but not after the removal of the image that brought that layer.
+async fn lacks_content(engine: &Engine, name: &str) -> bool {
+    let options = ListImagesOptions {
+        manifests: true,
+        ..ListImagesOptions::default()
+    };
+    let listed = engine.docker().list_images(Some(options)).await;
+    let mut images = listed.unwrap_or_default().into_iter();
+    let found = images.find(|found| found.repo_tags.iter().any(|tag| tag == name));
+    let manifests = found.and_then(|found| found.manifests).unwrap_or_default();
+    manifests.iter().any(|manifest| !manifest.available)
+}
+
+/// How many of the lowest layers the engine has from other stored images. Images from elsewhere
+/// most likely have them in another compression.
+async fn present_layers(engine: &Engine, wanted: &[Sha256]) -> usize {
+    let docker = engine.docker();
+    let listed = docker.list_images(None::<ListImagesOptions>).await;
+    let mut images = listed.unwrap_or_default();
+    images.retain(|found| found.repo_tags.iter().any(|tag| image::is_stored(tag)));
+    images.sort_by_key(|found| -found.created);
+    let mut most = 0;
+    for found in images.iter().take(COMPARED_MAX) {
+        let inspected = docker.inspect_image(&found.id).await.ok();
+        let layers = inspected.and_then(|inspected| inspected.root_fs?.layers);
+        let pairs = layers.iter().flatten().zip(wanted);
+        most = most.max(pairs.take_while(|(a, b)| **a == b.to_string()).count());
+    }
+    most
+}
+
+async fn send(
+    engine: &Engine,
+    source: &dyn ImageSource,
+    parts: Vec<Part>,
+) -> Result<(), ExecError> {
+    let (sink, chunks) = mpsc::channel(CHUNKS_MAX);
+    let produce = async move {
+        for part in parts {
+            match part {
+                // The engine has given up, and its answer says why.
+                _ if sink.is_closed() => break,
+                Part::Bytes(bytes) => drop(sink.send(bytes.into()).await),
+                Part::Blob(blob) => source.read(blob, &sink).await?,
+            }
+        }
+        Ok(())
+    };
+    let post = async {
+        let answer = post(engine, chunks).await.map_err(|error| {
+            ExecError::retry(format!("cannot load the image into the engine: {error}"))
+        })?;
+        match refusal(&answer) {
+            Some(why) => Err(ExecError::rejected(format!("cannot load the image: {why}"))),
+            None => Ok(()),
+        }
+    };
+    try_join(produce, post).await.map(drop)
+}
+
+/// It has no deadline: the engine answers only when it has unpacked all layers.
+async fn post(engine: &Engine, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<Bytes> {
+    let chunks = stream::poll_fn(move |context| chunks.poll_recv(context));
+    let body = StreamBody::new(chunks.map(|chunk| Ok::<_, io::Error>(Frame::data(chunk))));
+    let request = Request::post("/images/load?quiet=1").header(CONTENT_TYPE, "application/x-tar");
+    let request = request.body(body).map_err(io::Error::other)?;
+    let answer = engine.address.send(request).await?.into_body().collect();
+    Ok(answer.await.map_err(io::Error::other)?.to_bytes())
+}
+
+/// Why the engine did not load an image, from its sequence of JSON messages.
+fn refusal(answer: &[u8]) -> Option<String> {
+    let mut is_loaded = false;
+    let messages = serde_json::Deserializer::from_slice(answer).into_iter::<Value>();
+    for message in messages.map_while(Result::ok) {
+        let output = message["stream"].as_str().unwrap_or_default();
+        let error = message["errorDetail"]["message"].as_str();
+        let error = error.or(message["message"].as_str());
+        if let Some(error) = error.or(output.starts_with(NOT_UNPACKED).then_some(output)) {
+            return Some(error.trim().to_owned());
+        }
+        is_loaded |= output.starts_with("Loaded image");
+    }
+    (!is_loaded).then(|| "the engine did not confirm it".to_owned())
+}
+
+/// Sends an image of the engine as `docker save` writes it.
+pub(crate) async fn export(engine: &Engine, image: &str, sink: ByteSink) -> Result<(), ExecError> {
+    let name = match image.split_once('@') {
+        Some((name, digest)) => format!("{}@{digest}", image::repository(name)),
+        None => image.to_owned(),
+    };
+    // The classic image store answers only when it has written all layers to a temporary file.
+    let docker = engine.docker_for_stop();
+    let mut chunks = Box::pin(docker.export_image(&name));
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|error| engine.failed("cannot export the image", &error))?;
+        if sink.send(chunk).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_counts_only_if_the_engine_confirms_it_and_reports_no_failure() {
+        let loaded = r#"{"stream":"Loaded image: a:1\n"}"#;
+        assert_eq!(refusal(loaded.as_bytes()), None);
+        let not_unpacked = format!(r#"{loaded}{{"stream":"{NOT_UNPACKED} a:1: no space\n"}}"#);
+        for (answer, why) in [
+            (r#"{"errorDetail":{"message":"no space"}}"#, "no space"),
+            (r#"{"message":"no space"}"#, "no space"),
+            (&not_unpacked, "no space"),
+            ("", "did not confirm it"),
+        ] {
+            assert!(refusal(answer.as_bytes()).unwrap().ends_with(why));
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Copies the registry images of services from the leader's engine into the image store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use executor::Executor;
+use futures_util::future::try_join;
+use manager::Manager;
+use manager::images::ImageStore;
+use manager::ledger::Ledger;
+use store::Change;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use types::ContainerSpec;
+
+/// How often the leader looks for work without a change. A new leader begins within this time.
+const CHECK_PERIOD: Duration = Duration::from_secs(10);
+
+/// The pause after a failure doubles from [`CHECK_PERIOD`] to this: registries limit pulls.
+const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// Chunks on their way from the engine to the disk.
+const CHUNKS_MAX: usize = 4;
+
+/// Keeps copies while the cluster's settings ask for them.
+pub(crate) struct Copier {
+    store: ImageStore,
+    ledger: Arc<Ledger>,
+    executor: Arc<dyn Executor>,
+    failures: BTreeMap<String, Failure>,
+}
+
+struct Failure {
+    why: String,
+    at: Instant,
+    pause: Duration,
+}
+
+impl Copier {
+    pub(crate) fn new(manager: &Manager, executor: Arc<dyn Executor>) -> Self {
+        Self {
+            store: manager.images(),
+            ledger: manager.ledger().clone(),
+            executor,
+            failures: BTreeMap::new(),
+        }
+    }
+
+    /// Runs as long as the manager does.
+    pub(crate) async fn run(mut self) {
+        let (_, mut cursor) = self.ledger.subscribe();
+        loop {
+            let changed =
+                cursor.next_where(|c| matches!(c, Change::Service(_) | Change::Cluster(_)));
+            if let Ok(None) = tokio::time::timeout(CHECK_PERIOD, changed).await {
+                return;
+            }
+            self.pass().await;
+        }
+    }
+
+    async fn pass(&mut self) {
+        let state = self.ledger.state();
+        let due = control::image::copies_due(&state);
+        self.failures
+            .retain(|image, _| due.contains_key(image.as_str()));
+        for (image, spec) in due {
+            let last = self.failures.get(image);
+            if self.ledger.leadership().is_none() || last.is_some_and(|f| f.at.elapsed() < f.pause)
+            {
+                continue;
+            }
+            let pause = last.map_or(CHECK_PERIOD, |last| PAUSE_MAX.min(2 * last.pause));
+            if let Err(why) = Box::pin(self.copy(spec)).await {
+                tracing::warn!(image, error = why, "cannot keep a copy of the image");
+                let at = Instant::now();
+                self.failures
+                    .insert(image.to_owned(), Failure { why, at, pause });
+            }
+            let errors = self.failures.iter();
+            let errors = errors.map(|(image, failure)| (image.clone(), failure.why.clone()));
+            self.store.set_copy_errors(errors.collect());
+        }
+    }
+
+    async fn copy(&self, spec: &ContainerSpec) -> Result<(), String> {
+        let (sink, chunks) = mpsc::channel(CHUNKS_MAX);
+        let export = async {
+            let exported = self.executor.export_image(spec, sink).await;
+            exported.map_err(|why| why.to_string())
+        };
+        let import = async {
+            let imported = self.store.import(&spec.image, chunks).await;
+            imported.map_err(|status| status.message().to_owned())
+        };
+        try_join(export, import).await.map(drop)
+    }
+}

@@ -1,0 +1,146 @@
+//! Fetches stored images for this node's executor, from whichever manager has them.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent::{Connect, Peer, SessionFacts};
+use executor::{BoxFuture, ByteSink, ExecError, ImageSource};
+use tokio::sync::watch;
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+use types::NodeId;
+use types::image::{Blob, Manifest};
+use wire::swarm::v1::image_store_client::ImageStoreClient;
+use wire::swarm::v1::{BlobChunk, FindImageRequest, ImageBlob};
+
+/// How long a manager may be silent.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Client = ImageStoreClient<Channel>;
+
+/// The managers. Each call has a connection of its own, so that it does not delay heartbeats.
+pub(crate) struct Managers {
+    node: NodeId,
+    connect: Arc<dyn Connect>,
+    facts: watch::Receiver<Option<SessionFacts>>,
+    /// The manager that answered last, which is asked first.
+    last: watch::Sender<Option<String>>,
+}
+
+impl fmt::Debug for Managers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("managers")
+    }
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let done = tokio::time::timeout(STALL_TIMEOUT, Box::pin(work)).await;
+    done.unwrap_or_else(|_| Err(Status::unavailable("no answer in time")))
+}
+
+fn retry(why: &str) -> ExecError {
+    ExecError::retry(format!(
+        "cannot fetch the image from the managers; retrying: {why}"
+    ))
+}
+
+impl Managers {
+    pub(crate) fn new(
+        node: NodeId,
+        connect: Arc<dyn Connect>,
+        facts: watch::Receiver<Option<SessionFacts>>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            connect,
+            facts,
+            last: watch::Sender::new(None),
+        })
+    }
+
+    /// This node's own manager first. Nodes begin with different others, to spread the load.
+    fn in_order(&self) -> Vec<Peer> {
+        let facts = self.facts.borrow();
+        let managers = facts.iter().flat_map(|facts| &facts.managers);
+        let mut peers: Vec<_> = managers.map(|(peer, _)| peer.clone()).collect();
+        let start = self.node.get().checked_rem(peers.len() as u128);
+        peers.rotate_left(start.unwrap_or_default() as usize);
+        let last = self.last.borrow();
+        peers.sort_by_key(|p| (p.node != Some(self.node), last.as_ref() != Some(&p.addr)));
+        peers
+    }
+
+    async fn client(&self, peer: &Peer) -> Result<Client, Status> {
+        let own = self
+            .connect
+            .local()
+            .filter(|_| peer.node == Some(self.node));
+        let channel = match own {
+            Some(channel) => Ok(channel),
+            None => self.connect.connect(peer).await,
+        };
+        let channel = channel.map_err(|why| Status::unavailable(why.to_string()))?;
+        Ok(Client::new(channel))
+    }
+
+    /// The answer of the first manager that gives one.
+    async fn first<T, F>(&self, ask: impl Fn(Client) -> F) -> Result<T, ExecError>
+    where
+        F: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let mut failures = Vec::new();
+        for peer in self.in_order() {
+            match in_time(async { ask(self.client(&peer).await?).await }).await {
+                Ok(answer) => {
+                    self.last.send_replace(Some(peer.addr));
+                    return Ok(answer.into_inner());
+                }
+                Err(status) => failures.push(format!("{}: {}", peer.addr, status.message())),
+            }
+        }
+        Err(match failures.is_empty() {
+            true => retry("no manager is known yet"),
+            false => retry(&failures.join("; ")),
+        })
+    }
+}
+
+async fn forward(
+    mut chunks: Streaming<BlobChunk>,
+    blob: Blob,
+    sink: &ByteSink,
+) -> Result<(), Status> {
+    let mut received_bytes = 0;
+    while let Some(chunk) = in_time(chunks.message()).await? {
+        received_bytes += chunk.data.len() as u64;
+        if sink.send(chunk.data).await.is_err() {
+            return Ok(());
+        }
+    }
+    match received_bytes == blob.size_bytes {
+        true => Ok(()),
+        false => Err(Status::data_loss("the transfer was cut short")),
+    }
+}
+
+impl ImageSource for Managers {
+    fn describe<'a>(&'a self, image: &'a str) -> BoxFuture<'a, Result<Manifest, ExecError>> {
+        Box::pin(async move {
+            let ask = |mut client: Client| async move {
+                let name = image.to_owned();
+                client.describe(FindImageRequest { name }).await
+            };
+            let manifest = Manifest::try_from(self.first(ask).await?);
+            manifest.map_err(|why| retry(&why.to_string()))
+        })
+    }
+
+    fn read<'a>(&'a self, blob: Blob, sink: &'a ByteSink) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async move {
+            let ask = |mut client: Client| async move { client.read(ImageBlob::from(blob)).await };
+            let forwarded = forward(self.first(ask).await?, blob, sink).await;
+            forwarded.map_err(|status| retry(status.message()))
+        })
+    }
+}

@@ -1,0 +1,138 @@
+//! Images without a registry, and registries that fail, on real engines.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use integration::{Cluster, Role};
+
+use crate::support::{cluster, prepared};
+
+const LIMIT: Duration = Duration::from_secs(180);
+
+const PROJECT: &str = "
+services:
+  web:
+    build: {context: ., args: [VERSION]}
+    network_mode: host
+    stop_signal: SIGKILL
+    deploy: {placement: {constraints: [node.role == worker]}}
+";
+
+const DOCKERFILE: &str = r#"
+FROM busybox
+RUN echo base > /base
+ARG VERSION
+RUN echo $VERSION > /version
+CMD ["sleep", "1000"]
+"#;
+
+/// Prints a login that is valid only if the file beside it says so, like a token that expires.
+const HELPER: &str = r#"#!/bin/sh
+printf '{"Username": "user", "Secret": "%s"}' "$(cat "$(dirname "$0")/token")"
+"#;
+
+/// Runs `compose up` with the first host's engine as the local one, and returns its messages.
+fn up(cluster: &Cluster, version: &str, flags: &[&str]) -> Result<String> {
+    let line = [&["compose", "up", "-d", "--wait-timeout=180"], flags].concat();
+    let engine = format!("unix://{}", cluster.rig()?.engine(1)?.0.display());
+    let mut command = cluster.ctl_command(0, &line);
+    command.current_dir(cluster.dir().join("shop"));
+    command
+        .env("DOCKER_HOST", engine)
+        .env("DOCKER_BUILDKIT", "0");
+    let done = command.env("VERSION", version).output()?;
+    let said = String::from_utf8_lossy(&done.stderr).into_owned();
+    ensure!(
+        done.status.success(),
+        "{said}\n{}",
+        cluster.node(1).log_tail(20)
+    );
+    Ok(said)
+}
+
+#[test]
+#[ignore = "soak: builds images on hosts"]
+fn a_project_is_built_here_and_runs_on_a_node_that_fetches_only_new_layers() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let dir = cluster.dir().join("shop");
+    fs::create_dir(&dir)?;
+    fs::write(dir.join("compose.yaml"), PROJECT)?;
+    fs::write(dir.join("Dockerfile"), DOCKERFILE)?;
+    let runs = |cluster: &Cluster| cluster.ctl_ok(0, &["exec", "shop_web", "cat", "/version"]);
+
+    let said = up(&cluster, "one", &[])?;
+    assert!(said.contains("sent 3 of 3 layers"), "{said}");
+    assert_eq!(runs(&cluster)?, "one\n");
+    let said = up(&cluster, "two", &[])?;
+    assert!(!said.contains("building"), "{said}");
+
+    // A restarted node connects to its engine later than it learns where the managers are.
+    cluster.kill(1)?;
+    cluster.resume(1)?;
+    cluster.ready(1)?;
+    let said = up(&cluster, "two", &["--build"])?;
+    assert!(said.contains("sent 1 of 3 layers"), "{said}");
+    assert_eq!(runs(&cluster)?, "two\n");
+    let logged = cluster.node(1).logged();
+    assert!(logged.contains("layers=3 present=2"), "{logged}");
+
+    let tasks = cluster.wait_running(0, "shop_web", 1, LIMIT)?;
+    up(&cluster, "two", &["--build"])?;
+    assert_eq!(cluster.wait_running(0, "shop_web", 1, LIMIT)?, tasks);
+    cluster.ctl_ok(0, &["service", "rollback", "shop_web"])?;
+    assert_eq!(runs(&cluster)?, "one\n");
+    Ok(())
+}
+
+/// The registry listens on the manager's loopback, so the worker can never reach it.
+#[test]
+#[ignore = "soak: pulls images on hosts"]
+fn a_credential_helper_logs_in_and_the_managers_copy_replaces_the_registry() -> Result<()> {
+    let Some(mut cluster) = prepared(2)? else {
+        return Ok(());
+    };
+    let rig = cluster.rig()?;
+    rig.on(1, &["python3", "-c", include_str!("registry.py")])?;
+    let dir = cluster.dir().to_owned();
+    let (helper, config) = (dir.join("docker-credential-test"), dir.join("config.json"));
+    fs::write(&helper, HELPER)?;
+    fs::set_permissions(&helper, PermissionsExt::from_mode(0o755))?;
+    fs::write(&config, r#"{"credHelpers": {"localhost:5000": "test"}}"#)?;
+    let manager = cluster.add(&["--registry-config", &config.display().to_string()]);
+    let path = format!("{}:{}", dir.display(), std::env::var("PATH")?);
+    cluster
+        .node_mut(manager)
+        .environment
+        .push(("PATH".into(), path));
+    cluster.start(manager, &["init"])?;
+    cluster.ready(manager)?;
+    cluster.join(manager, Role::Worker, &[])?;
+    let set_token = |token: &str| fs::write(dir.join("token"), token);
+    let ctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>());
+
+    set_token("word")?;
+    ctl(
+        "service create -d --name=app --replicas=0 --stop-signal=KILL \
+         --constraint=node.role==worker --mount=type=bind,src=/bin/busybox,dst=/sleep \
+         localhost:5000/app /sleep 1000",
+    )?
+    .ok()?;
+    set_token("expired")?;
+    ctl("cluster update --keep-images")?.ok()?;
+    cluster.wait("the pull to be denied", LIMIT, |_| {
+        Ok(ctl("image ls")?
+            .err
+            .contains("could not be pulled")
+            .then_some(()))
+    })?;
+    set_token("word")?;
+    cluster.wait("the copy", LIMIT, |_| {
+        Ok(ctl("image ls")?.out.contains("registry copy").then_some(()))
+    })?;
+    ctl("service scale -d app=2")?.ok()?;
+    cluster.wait_running(0, "app", 2, LIMIT).map(drop)
+}
