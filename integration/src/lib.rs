@@ -13,6 +13,7 @@
 //!
 //! Nothing here knows what swarmd does inside: it sees what a user sees.
 
+mod backup;
 mod binaries;
 mod clock;
 mod cluster;
@@ -25,6 +26,7 @@ mod releases;
 mod rig;
 mod waiting;
 
+pub use backup::{S3Server, program_or_skip};
 pub use binaries::Binaries;
 pub use clock::Faketime;
 pub use cluster::{Cluster, Node, Role};

@@ -306,7 +306,7 @@ impl Rig {
         command
     }
 
-    fn script(&self) -> Command {
+    pub(crate) fn script(&self) -> Command {
         let mut command = script(&self.name);
         if !self.engines {
             command.env("NODOCKER", "1");
@@ -359,7 +359,7 @@ fn remove_left_over() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn find_program(name: &str) -> Option<PathBuf> {
+pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     let in_dir = |dir: PathBuf| Some(dir.join(name)).filter(|file| file.is_file());
     std::env::split_paths(&path).find_map(in_dir)

@@ -94,6 +94,9 @@ pub(crate) enum Command {
     /// Manage volumes and the nodes that hold their data
     #[command(subcommand)]
     Volume(crate::volume::Command),
+    /// Manage backup targets, and list backups of volumes and the cluster state
+    #[command(subcommand)]
+    Backup(crate::backup::Command),
     /// Import services, networks, secrets, configs and node labels from a running Docker swarm
     Import(swarm_import::ImportArgs),
     /// Show the versions of swarmctl and the manager
@@ -237,6 +240,7 @@ impl Cli {
             Command::Image(command) => Box::pin(crate::image::run(&client, command)).await,
             Command::Network(command) => Box::pin(network::run(&client, command)).await,
             Command::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
+            Command::Backup(command) => Box::pin(crate::backup::run(&client, command)).await,
             Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
             Command::Version(_)
             | Command::Completion { .. }

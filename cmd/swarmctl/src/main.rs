@@ -1,5 +1,6 @@
 //! The command line of a cluster: talks to a manager over its control socket.
 
+mod backup;
 mod ca;
 mod cli;
 mod cluster;

@@ -7,6 +7,7 @@ pub(crate) mod warn;
 use clap::{Args, Subcommand};
 use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, PinVolumeRequest};
 
+use crate::backup::operation;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out::inspect::{self, InspectArgs};
@@ -32,6 +33,10 @@ pub(crate) enum Command {
     },
     /// Pin a volume to a node and move its tasks there; no data is copied
     Pin(PinArgs),
+    /// Back up a volume to a backup target, and print the ID of the snapshot
+    Backup(operation::BackupArgs),
+    /// Replace the data of a volume with a backup, on any node, and restart its tasks there
+    Restore(operation::RestoreArgs),
     /// Delete volumes and their data
     #[command(alias = "remove")]
     Rm(rm::RmArgs),
@@ -69,6 +74,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             inspect::print(found, &args)
         }
         Command::Pin(args) => pin(client, args).await,
+        Command::Backup(args) => Box::pin(operation::backup(client, args)).await,
+        Command::Restore(args) => Box::pin(operation::restore(client, args)).await,
         Command::Rm(args) => rm::run(client, &args).await,
     }
 }

@@ -4,6 +4,7 @@
 //! bring the sentence about, it takes them as they were printed. [`sources`] fails for a command
 //! that no test quotes.
 
+mod backups;
 mod nodes;
 mod services;
 mod sources;

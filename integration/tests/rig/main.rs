@@ -3,6 +3,7 @@
 
 mod addresses;
 mod attachable;
+mod backups;
 mod cluster_view;
 mod compose;
 mod connections;

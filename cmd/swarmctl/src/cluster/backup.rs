@@ -20,6 +20,9 @@ const ATTEMPT: &str = "take a backup";
 pub(crate) struct BackupArgs {
     /// File to write, or "-" for standard output (default: swarm-TIME.backup)
     file: Option<PathBuf>,
+    /// Store the backup on this backup target instead of in a file
+    #[arg(long, value_name = "NAME", conflicts_with = "file")]
+    target: Option<String>,
 }
 
 /// Takes a backup. A file is replaced only by a whole one.
@@ -27,6 +30,9 @@ pub(crate) struct BackupArgs {
 /// # Errors
 /// If the cluster gives none, or it cannot be written.
 pub(super) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
+    if let Some(target) = args.target {
+        return Box::pin(crate::backup::operation::backup_cluster(client, target)).await;
+    }
     let path = args.file.unwrap_or_else(dated_name);
     let to_stdout = path == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {

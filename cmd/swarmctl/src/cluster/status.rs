@@ -32,6 +32,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
     if status.has_quorum {
         crate::node::trouble::warn_of_all(client).await;
         crate::volume::warn::of_cluster(client, pins_volumes(&status)).await;
+        crate::backup::show::warn(&crate::backup::show::health(client).await);
     }
     Ok(())
 }

@@ -1,13 +1,13 @@
 //! `volume ls` and `volume inspect`.
 
 use serde_json::{Value, json};
-use wire::swarm::v1::{LocalVolume, VolumeLocation};
+use wire::swarm::v1::{BackupHealth, LocalVolume, VolumeLocation};
 
 use crate::client::Client;
 use crate::error::Result;
 use crate::out::listing::{ListArgs, Listing, Row};
 use crate::parse::filter::Filters;
-use crate::{out, show};
+use crate::{backup, out, show};
 
 fn status(location: &VolumeLocation) -> String {
     show::dashed(location.status().as_str_name())
@@ -24,6 +24,8 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         passes("name", &|prefix| volume.name.starts_with(prefix))
             && passes("service", &|name| volume.services.iter().any(|s| s == name))
     });
+    let mut backups = backup::show::health(client).await;
+    backups.retain(|health| volumes.iter().any(|volume| volume.name == health.volume));
     let mut rows = Vec::new();
     for volume in &mut volumes {
         volume.locations.sort_by(|a, b| a.hostname.cmp(&b.hostname));
@@ -33,7 +35,7 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
             }) && passes("status", &|wanted| status(at) == wanted)
         });
         let most = if args.quiet { 1 } else { usize::MAX };
-        rows.extend(listed.take(most).map(|at| row(volume, at)));
+        rows.extend(listed.take(most).map(|at| row(volume, at, &backups)));
     }
     let listing = Listing {
         columns: &[
@@ -41,6 +43,7 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
             ("Node", "NODE"),
             ("Status", "STATUS"),
             ("Services", "SERVICES"),
+            ("LastBackup", "LAST BACKUP"),
         ],
         extra: &[("ID", "ID")],
         table: None,
@@ -48,10 +51,12 @@ pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     };
     out::list(&listing, args)?;
     super::warn::of_problems(&volumes);
+    backup::show::warn(&backups);
     Ok(())
 }
 
-fn row(volume: &LocalVolume, location: &VolumeLocation) -> Row {
+fn row(volume: &LocalVolume, location: &VolumeLocation, backups: &[BackupHealth]) -> Row {
+    let last_backup = backup::show::last_backup(backups, &volume.name, &location.slots);
     let status = match location.node_is_up {
         true => status(location),
         false => format!("{} (node unavailable)", status(location)),
@@ -63,6 +68,7 @@ fn row(volume: &LocalVolume, location: &VolumeLocation) -> Row {
         ("Node".to_owned(), json!(location.hostname)),
         ("Status".to_owned(), json!(status)),
         ("Services".to_owned(), json!(volume.services.join(","))),
+        ("LastBackup".to_owned(), json!(last_backup)),
     ])
 }
 

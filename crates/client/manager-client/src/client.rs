@@ -14,6 +14,7 @@ use wire::api::ca_client::CaClient;
 use wire::api::control_client::ControlClient;
 use wire::api::logs_client::LogsClient;
 use wire::swarm::v1::authority_client::AuthorityClient;
+use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::cluster_client::ClusterClient;
 use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::image_store_client::ImageStoreClient;
@@ -113,6 +114,11 @@ impl Client {
     /// Local volumes and their claims.
     pub fn volumes(&self) -> VolumesClient<Channel> {
         VolumesClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Backup targets, and operations on volumes.
+    pub fn backups(&self) -> BackupsClient<Channel> {
+        BackupsClient::new(self.channel.clone())
     }
 
     /// What registries say, as the manager's machine hears it.

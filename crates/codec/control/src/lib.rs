@@ -6,6 +6,7 @@
 //! - [`attachment`]: what nodes may ask for their containers that are no tasks.
 //! - [`volume`]: the claims and inventories of local volumes.
 //! - [`image`]: the names and the use of stored images.
+//! - [`backup`]: backup targets, and the operations that back up and restore.
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
@@ -16,6 +17,7 @@
 
 mod advice;
 pub mod attachment;
+pub mod backup;
 pub mod certificate;
 pub mod check;
 pub mod cluster;

@@ -74,6 +74,16 @@ pub fn restored(
     now: Timestamp,
 ) -> Result<State, ControlError> {
     let mut draft = Draft::new(backup, now);
+    // A restore of a volume that was under way then must not replace today's data.
+    for operation in backup.operations().iter().filter(|o| o.is_active()) {
+        crud::run(&mut draft, Action::Remove(Key::Operation(operation.id)))?;
+    }
+    // The backups of a drill must not pass for those of the real cluster.
+    for target in backup.targets().iter().filter(|_| drill.is_some()) {
+        let mut target = types::Target::clone(target);
+        target.is_read_only = true;
+        crud::run(&mut draft, Action::Update(target.into()))?;
+    }
     if let Some((old, (id, root_ca))) = backup.cluster().zip(drill) {
         let cluster = Cluster {
             id,

@@ -152,6 +152,7 @@ fn shown(change: &Change) -> (Option<Shown>, Option<Shown>) {
         Change::Volume(d) => both(d, |v| Shown::Volume(v.into())),
         // SwarmKit's messages have no form for these.
         Change::Claim(_) | Change::Inventory(_) | Change::StoredImage(_) => (None, None),
+        Change::Target(_) | Change::Operation(_) => (None, None),
     }
 }
 
@@ -186,6 +187,8 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::Claim(d) => of(d),
         Change::Inventory(d) => of(d),
         Change::StoredImage(d) => of(d),
+        Change::Target(d) => of(d),
+        Change::Operation(d) => of(d),
     }
 }
 

@@ -11,6 +11,7 @@ pub mod convert;
 mod image;
 pub mod labels;
 pub mod log;
+pub mod operation;
 pub mod reason;
 mod record;
 mod refusal;

@@ -14,6 +14,7 @@ use types::{Annotations, Cluster, Driver, Meta, NodeId, TaskId, TaskState, Times
 use crate::api;
 use crate::claim;
 use crate::convert::ConvertError;
+use crate::operation;
 use crate::reason;
 use crate::swarm::v1::{self, ObjectKind, object_record};
 
@@ -65,7 +66,7 @@ pub(crate) fn id<T>(field: &'static str, bytes: &[u8], read: fn(&[u8]) -> Option
     read(bytes).ok_or(RecordError::Id(field))
 }
 
-fn optional_id<T>(
+pub(crate) fn optional_id<T>(
     field: &'static str,
     bytes: &[u8],
     read: fn(&[u8]) -> Option<T>,
@@ -82,7 +83,7 @@ pub(crate) fn id_bytes(id: [u8; ID_BYTES]) -> Bytes {
     Bytes::copy_from_slice(&id)
 }
 
-fn optional_id_bytes(id: Option<[u8; ID_BYTES]>) -> Bytes {
+pub(crate) fn optional_id_bytes(id: Option<[u8; ID_BYTES]>) -> Bytes {
     id.map_or_else(Bytes::new, id_bytes)
 }
 
@@ -114,6 +115,8 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::Claim(row) => Record::Claim(claim::claim(row)),
         Object::Inventory(row) => Record::Inventory(claim::inventory(row)),
         Object::StoredImage(row) => Record::Image(crate::image::record(row)),
+        Object::Target(row) => Record::Target(operation::target(row)),
+        Object::Operation(row) => Record::Operation((&**row).into()),
     };
     let origin = match object {
         Object::Service(row) => row.update_status.as_ref().and_then(|s| s.stated_origin),
@@ -170,6 +173,8 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Claim(row) => claim::read_claim(row)?.into(),
         Record::Inventory(row) => claim::read_inventory(row)?.into(),
         Record::Image(row) => crate::image::read(row)?.into(),
+        Record::Target(row) => operation::read_target(row)?.into(),
+        Record::Operation(row) => types::Operation::try_from(row)?.into(),
     })
 }
 
@@ -242,6 +247,8 @@ pub(crate) fn key(key: Key) -> v1::ObjectKey {
         Key::Claim(id) => (ObjectKind::Claim, id.to_bytes()),
         Key::Inventory(id) => (ObjectKind::Inventory, id.to_bytes()),
         Key::StoredImage(id) => (ObjectKind::Image, id.to_bytes()),
+        Key::Target(id) => (ObjectKind::Target, id.to_bytes()),
+        Key::Operation(id) => (ObjectKind::Operation, id.to_bytes()),
     };
     v1::ObjectKey {
         kind: kind.into(),
@@ -268,6 +275,8 @@ pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
         ObjectKind::Claim => Key::Claim(id("id", bytes, types::ClaimId::from_bytes)?),
         ObjectKind::Inventory => Key::Inventory(id("id", bytes, NodeId::from_bytes)?),
         ObjectKind::Image => Key::StoredImage(id("id", bytes, types::ImageId::from_bytes)?),
+        ObjectKind::Target => Key::Target(id("id", bytes, types::TargetId::from_bytes)?),
+        ObjectKind::Operation => Key::Operation(id("id", bytes, types::OperationId::from_bytes)?),
     })
 }
 

@@ -1,6 +1,7 @@
 //! The stages of the pipeline, in the order in which they run.
 
 use allocator::Allocator;
+use backups::BackupController;
 use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer};
 use scheduler::Scheduler;
 use store::{Change, Plan, State};
@@ -12,6 +13,8 @@ use volumes::ClaimKeeper;
 pub enum StageKind {
     /// Updates volume claims.
     ClaimKeeper,
+    /// Starts scheduled backups, and advances operations on volumes.
+    BackupController,
     /// Evicts tasks whose node no longer fits.
     Enforcer,
     /// Makes tasks of services.
@@ -46,6 +49,7 @@ impl StageKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::ClaimKeeper => "claim keeper",
+            Self::BackupController => "backup controller",
             Self::Enforcer => "constraint enforcer",
             Self::Orchestrator => "orchestrator",
             Self::Rebalancer => "rebalancer",
@@ -76,6 +80,7 @@ macro_rules! stage {
 }
 
 stage!(ClaimKeeper, entropy);
+stage!(BackupController, entropy);
 stage!(Enforcer);
 stage!(Orchestrator, entropy);
 stage!(Rebalancer, entropy);
@@ -87,6 +92,7 @@ stage!(Reaper);
 pub fn make(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
     vec![
         Box::new(ClaimKeeper::new(view, now)),
+        Box::new(BackupController::new(view, now)),
         Box::new(Enforcer::new(view, now)),
         Box::new(Orchestrator::new(view, now)),
         Box::new(Rebalancer::new(view, now)),

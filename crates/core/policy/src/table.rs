@@ -171,6 +171,14 @@ pub const TABLE: &[Row] = rows! {
         MANAGERS Local: Replicate Holdings;
         MANAGERS Read: Unused;
     }
+    "swarm.v1.Backups" {
+        OPERATORS Read: ListTargets ListOperations ListHealth;
+        OPERATORS Leader: AddTarget UpdateTarget RemoveTarget Start Cancel;
+        // It changes nothing, but hands out a password, so the audit log records it.
+        OPERATORS Leader: GetRepository;
+        // A node sees and advances only its own operations, with the keys for those alone.
+        MEMBERS Leader: Watch Report;
+    }
     "swarm.v1.Images" {
         // It makes the engine of this machine speak to a registry.
         MACHINE Local: Resolve;

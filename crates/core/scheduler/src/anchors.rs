@@ -33,6 +33,7 @@ impl Anchors {
         match change {
             _ if self.reviews.is_empty() => {}
             Change::Claim(diff) => _ = self.stale_volumes.insert(diff.latest().volume.clone()),
+            Change::Operation(diff) => _ = self.stale_volumes.insert(diff.latest().volume.clone()),
             Change::Cluster(_) | Change::Inventory(_) => self.is_all_stale = true,
             Change::Node(diff) => self.is_all_stale |= diff.old.is_none(),
             Change::Service(diff) => {

@@ -9,6 +9,7 @@ use types::{
     Service, ServiceId, StoredImage, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume,
     VolumeId,
 };
+use types::{Operation, OperationId, Target, TargetId};
 
 use crate::digest::Digest;
 use crate::error::Kind;
@@ -206,4 +207,6 @@ objects! {
     Claim(ClaimId),
     Inventory(NodeId),
     StoredImage(ImageId),
+    Target(TargetId),
+    Operation(OperationId),
 }

@@ -189,6 +189,8 @@ impl<'a> Applying<'a> {
             }
             Object::Inventory(row) => created(&mut state.inventories, row, stamp)?,
             Object::StoredImage(row) => created(&mut state.stored_images, row, stamp)?,
+            Object::Target(row) => created(&mut state.targets, row, stamp)?,
+            Object::Operation(row) => created(&mut state.operations, row, stamp)?,
         };
         self.changed(change);
         Ok(())
@@ -222,6 +224,8 @@ impl<'a> Applying<'a> {
             }
             Object::Inventory(row) => updated(&mut state.inventories, row, stamp)?,
             Object::StoredImage(row) => updated(&mut state.stored_images, row, stamp)?,
+            Object::Target(row) => updated(&mut state.targets, row, stamp)?,
+            Object::Operation(row) => updated(&mut state.operations, row, stamp)?,
         };
         self.changed(change);
         Ok(())
@@ -254,6 +258,8 @@ impl<'a> Applying<'a> {
             Key::Claim(id) => removed(&mut state.claims, id)?,
             Key::Inventory(id) => removed(&mut state.inventories, id)?,
             Key::StoredImage(id) => removed(&mut state.stored_images, id)?,
+            Key::Target(id) => removed(&mut state.targets, id)?,
+            Key::Operation(id) => removed(&mut state.operations, id)?,
         };
         self.changed(change);
         Ok(())

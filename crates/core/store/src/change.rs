@@ -7,6 +7,7 @@ use types::{
     Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service,
     StoredImage, Task, Timestamp, Volume,
 };
+use types::{Operation, Target};
 
 use crate::digest::Digest;
 use crate::error::Kind;
@@ -104,6 +105,8 @@ changes! {
     Claim,
     Inventory,
     StoredImage,
+    Target,
+    Operation,
 }
 
 impl Change {
@@ -115,6 +118,7 @@ impl Change {
             Self::Config(diff) => diff.latest().spec.data.len(),
             Self::Resource(diff) => diff.latest().payload.len(),
             Self::StoredImage(diff) => size_of_val(&diff.latest().manifest.layers[..]),
+            Self::Operation(diff) => size_of_val(&diff.latest().outcome.snapshots[..]),
             Self::Inventory(diff) => {
                 let inventory = diff.latest();
                 inventory

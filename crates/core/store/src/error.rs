@@ -33,6 +33,10 @@ pub enum Kind {
     Inventory,
     /// An image that the managers store.
     StoredImage,
+    /// A backup target.
+    Target,
+    /// An operation on a volume.
+    Operation,
 }
 
 impl Kind {
@@ -52,6 +56,8 @@ impl Kind {
             Self::Claim => "volume claim",
             Self::Inventory => "volume inventory",
             Self::StoredImage => "image",
+            Self::Target => "backup target",
+            Self::Operation => "operation",
         }
     }
 }

@@ -61,6 +61,8 @@ impl State {
             .chain(self.claims.iter().cloned().map(Object::Claim))
             .chain(self.inventories.iter().cloned().map(Object::Inventory))
             .chain(self.stored_images.iter().cloned().map(Object::StoredImage))
+            .chain(self.targets.iter().cloned().map(Object::Target))
+            .chain(self.operations.iter().cloned().map(Object::Operation))
             .chain(self.tasks.iter().cloned().map(Object::Task));
         revisions.chain(objects.map(ImageItem::Object))
     }
@@ -130,6 +132,8 @@ impl Image {
             }
             Object::Inventory(row) => load!(inventories, row),
             Object::StoredImage(row) => load!(stored_images, row),
+            Object::Target(row) => load!(targets, row),
+            Object::Operation(row) => load!(operations, row),
         }
         Ok(())
     }

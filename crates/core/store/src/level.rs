@@ -68,6 +68,9 @@ impl State {
                 PREVIOUS_KEYS..=NEWEST
             }
             Action::Create(Object::Claim(_) | Object::Inventory(_)) => VOLUME_CLAIMS..=NEWEST,
+            Action::Create(Object::Target(_) | Object::Operation(_)) => {
+                types::level::BACKUPS..=NEWEST
+            }
             Action::Update(Object::Cluster(new)) if new.volume_policy != VolumePolicy::Warn => {
                 VOLUME_CLAIMS..=NEWEST
             }

@@ -19,6 +19,7 @@ mod digest;
 mod error;
 mod image;
 mod level;
+mod operations;
 mod plan;
 mod ports;
 mod record;

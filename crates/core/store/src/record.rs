@@ -7,6 +7,7 @@ use types::{
     ImageId, Inventory, Meta, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret,
     SecretId, Service, ServiceId, StoredImage, Task, TaskId, Volume, VolumeId,
 };
+use types::{Operation, OperationId, Target, TargetId};
 
 use crate::error::Kind;
 
@@ -97,6 +98,8 @@ record!(Resource, ResourceId, Resource, true, annotations);
 record!(Claim, ClaimId, Claim, false);
 record!(Inventory, NodeId, Inventory, false);
 record!(StoredImage, ImageId, StoredImage, false);
+record!(Target, TargetId, Target, true, annotations);
+record!(Operation, OperationId, Operation, false);
 
 impl Record for Node {
     type Id = NodeId;

@@ -43,6 +43,8 @@ pub struct State {
     pub(crate) claims: Table<Claim>,
     pub(crate) inventories: Table<Inventory>,
     pub(crate) stored_images: Table<StoredImage>,
+    pub(crate) targets: Table<types::Target>,
+    pub(crate) operations: Table<types::Operation>,
     pub(crate) revisions: OrdMap<(ServiceId, u64), Revision>,
     pub(crate) ports: PortIndex,
     pub(crate) claim_index: ClaimIndex,

@@ -175,6 +175,10 @@ ids! {
     ClaimId,
     /// Names the record of a stored image.
     ImageId,
+    /// Names a backup target.
+    TargetId,
+    /// Names an operation on a volume.
+    OperationId,
 }
 
 #[cfg(test)]

@@ -46,6 +46,9 @@ pub const SPREAD_OVER_NODES: u32 = 2;
 /// The cluster stores volume claims, the volumes of each node and the volume policy.
 pub const VOLUME_CLAIMS: u32 = 3;
 
+/// The cluster stores backup targets and operations on volumes.
+pub const BACKUPS: u32 = 3;
+
 /// A task on a node that is down is kept if no other node can replace it.
 pub const KEPT_TASKS: u32 = 3;
 

@@ -5,6 +5,7 @@
 //! reads a clock, draws a random number, does I/O or knows how a value travels on the wire.
 
 pub mod attachment;
+pub mod backup;
 pub mod claim;
 pub mod cluster;
 pub mod config;
@@ -19,6 +20,7 @@ pub mod naming;
 pub mod network;
 pub mod network_status;
 pub mod node;
+pub mod operation;
 pub mod options;
 pub mod reason;
 pub mod resources;
@@ -36,6 +38,7 @@ pub mod volume;
 pub mod waiting_labels;
 
 pub use attachment::Attachment;
+pub use backup::Target;
 pub use claim::{Claim, Inventory};
 pub use cluster::{Cluster, ClusterSpec};
 pub use config::{Config, ConfigSpec};
@@ -45,10 +48,12 @@ pub use id::{
     ClaimId, ClusterId, ConfigId, ExtensionId, ImageId, NetworkId, NodeId, ParseIdError,
     ResourceId, SecretId, ServiceId, TaskId, VolumeId,
 };
+pub use id::{OperationId, TargetId};
 pub use image::StoredImage;
 pub use meta::{Annotations, Driver, IndexEntry, Labels, Meta};
 pub use network::{Network, NetworkSpec};
 pub use node::{Availability, Node, NodeRole, NodeSpec, NodeState};
+pub use operation::Operation;
 pub use options::{ClusterOptions, ServiceOptions, Strategy};
 pub use reason::{TaskReason, UpdateOrigin};
 pub use resources::{GenericResource, Resources};

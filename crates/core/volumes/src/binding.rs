@@ -34,6 +34,8 @@ pub enum Conflict {
     Ambiguous(Required),
     /// No node has reported this external volume.
     NotFound(String),
+    /// The data of this volume is being replaced. This one ends by itself.
+    Held(String),
 }
 
 impl Conflict {
@@ -41,7 +43,7 @@ impl Conflict {
     pub fn volume(&self) -> &str {
         match self {
             Self::Split(_, required) | Self::Ambiguous(required) => &required.volume,
-            Self::NotFound(volume) => volume,
+            Self::NotFound(volume) | Self::Held(volume) => volume,
         }
     }
 
@@ -51,6 +53,7 @@ impl Conflict {
             Self::Split(a, b) => format!("{}, but {}", a.describe(view), b.describe(view)),
             Self::Ambiguous(copies) => format!("{}, and none is pinned", copies.describe(view)),
             Self::NotFound(volume) => format!("external volume {volume:?} is not on any node"),
+            Self::Held(volume) => format!("volume {volume:?} is being restored"),
         }
     }
 }
@@ -92,6 +95,9 @@ pub fn binding(
     let mut binding = Binding::default();
     let mut undecided = None;
     let mut all = uses(view, task);
+    if let Some(held) = all.iter().find(|one| view.is_volume_held(&one.volume)) {
+        return Err(Conflict::Held(held.volume.clone()));
+    }
     // The copies that a task depends on come before those that it only prefers.
     all.sort_by_key(|one| !one.waits);
     for one in &all {

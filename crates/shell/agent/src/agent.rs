@@ -8,6 +8,7 @@ use storage::LocalDb;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
 use types::entropy::SeededEntropy;
 use types::node::NodeDescription;
 use types::{NodeId, Task};
@@ -57,6 +58,7 @@ pub struct Agent {
     executor: Arc<dyn Executor>,
     facts: watch::Receiver<Option<SessionFacts>>,
     state: watch::Receiver<AgentState>,
+    channel: watch::Receiver<Option<Channel>>,
     reconnect: Arc<Notify>,
     departure: Departure,
     owner: mpsc::Sender<Message>,
@@ -95,6 +97,7 @@ impl Agent {
         let (facts_out, facts) = watch::channel(None);
         let waiting = AgentState::WaitsForExecutor { reason: None };
         let (state_out, state) = watch::channel(waiting);
+        let (channel_out, channel) = watch::channel(None);
         let (changed, tasks_changed) = watch::channel(());
         let stop = CancellationToken::new();
         let reconnect = Arc::new(Notify::new());
@@ -128,6 +131,7 @@ impl Agent {
             node_facts,
             facts: facts_out,
             state: state_out,
+            channel: channel_out,
             reconnect: reconnect.clone(),
             stop: stop.clone(),
         };
@@ -137,6 +141,7 @@ impl Agent {
             executor: config.executor,
             facts,
             state,
+            channel,
             reconnect,
             departure,
             owner,
@@ -153,6 +158,11 @@ impl Agent {
     /// What the agent is at.
     pub fn state(&self) -> watch::Receiver<AgentState> {
         self.state.clone()
+    }
+
+    /// The connection of the session while there is one, for work that outlives sessions.
+    pub fn channel(&self) -> watch::Receiver<Option<Channel>> {
+        self.channel.clone()
     }
 
     /// The way to ask for the processes of its tasks.

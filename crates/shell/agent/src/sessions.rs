@@ -88,6 +88,7 @@ pub(crate) struct Sessions {
     pub(crate) node_facts: watch::Sender<Option<NodeFacts>>,
     pub(crate) facts: watch::Sender<Option<SessionFacts>>,
     pub(crate) state: watch::Sender<AgentState>,
+    pub(crate) channel: watch::Sender<Option<Channel>>,
     pub(crate) reconnect: Arc<Notify>,
     pub(crate) stop: CancellationToken,
 }
@@ -305,6 +306,7 @@ impl Sessions {
         }
         let manager = dialled.peer.as_ref().map(|peer| peer.addr.clone());
         self.state.send_replace(AgentState::Connected { manager });
+        self.channel.send_replace(Some(channel.clone()));
         let session = Session {
             link,
             executor: self.executor.as_ref(),
@@ -337,6 +339,7 @@ impl Sessions {
             () = networks => SessionError::Stopping,
             () = volumes => SessionError::Stopping,
         };
+        self.channel.send_replace(None);
         // The owner is gone only when the agent stops.
         let _gone = self.owner.send(Message::Disconnected { link }).await;
         error

@@ -13,6 +13,7 @@
 
 mod addresses;
 pub mod backup;
+mod backups;
 pub mod ca;
 mod certificate_life;
 pub mod clock;

@@ -485,6 +485,7 @@ impl Manager {
         use api::node_ca_server as node_ca;
         use api::raft_membership_server as raft_membership;
         use api::watch_server as watch;
+        use pb::backups_server;
         use pb::cluster_server as cluster;
         use pb::exec_server as exec;
         use pb::image_store_server as images;
@@ -492,6 +493,8 @@ impl Manager {
         use pb::raft_transport_server as raft_transport;
         use pb::volumes_server as volumes;
         let volumes_api = crate::volumes::VolumesApi(s.control.clone());
+        let (control, ledger) = (s.control.clone(), self.ledger.clone());
+        let backups = crate::backups::BackupsApi { control, ledger };
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
         let (small, usual) = (CERTIFICATE_BYTES_MAX, MESSAGE_BYTES_MAX);
@@ -516,6 +519,7 @@ impl Manager {
             .with(server!(images::ImageStoreServer, s.images, usual))
             .with(server!(networks::NetworksServer, s.networks, usual))
             .with(server!(volumes::VolumesServer, volumes_api, usual))
+            .with(server!(backups_server::BackupsServer, backups, usual))
             .with(server!(
                 raft_transport::RaftTransportServer,
                 s.raft,

@@ -8,6 +8,7 @@
 mod absence;
 mod addresses;
 mod audit;
+mod backups;
 mod comeback;
 mod config;
 mod connect;

@@ -157,6 +157,7 @@ fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
     let state = ledger.state();
     nodes_and_tasks(&mut out, &state);
     objects(&mut out, &state);
+    backups(&mut out, &state);
     let version = usize::try_from(state.version()).unwrap_or(usize::MAX);
     let help = "Transactions applied to the cluster state.";
     gauge(
@@ -225,6 +226,30 @@ fn objects(out: &mut String, state: &State) {
         let name = format!("swarm_manager_{kind}_total");
         gauge(out, &name, help, [(String::new(), count)]);
     }
+}
+
+fn backups(out: &mut String, state: &State) {
+    let all = control::backup::health(state, manager::clock::now());
+    let labels = |health: &wire::swarm::v1::BackupHealth| {
+        let target = health.target.replace(['"', '\\', '\n'], "_");
+        let (volume, slot) = (&health.volume, health.slot);
+        format!("volume=\"{volume}\",slot=\"{slot}\",target=\"{target}\"")
+    };
+    let times = all.iter().map(|health| {
+        let secs = types::Timestamp(health.last_success_ns).secs();
+        (format!("{{{}}}", labels(health)), secs as usize)
+    });
+    let help = "When the last successful backup began; 0 if there is none.";
+    gauge(
+        out,
+        "swarm_backup_last_success_timestamp_seconds",
+        help,
+        times,
+    );
+    let troubled = all.iter().filter(|health| !health.problem.is_empty());
+    let problems = troubled.map(|h| (format!("{{{},kind=\"{}\"}}", labels(h), h.problem), 1));
+    let help = "1 for each backup that has failed, is overdue or cannot run.";
+    gauge(out, "swarm_backup_problem", help, problems);
 }
 
 fn gauge(

@@ -22,6 +22,7 @@ use types::{ClusterId, NodeId, NodeRole};
 
 use crate::absence::Handover;
 use crate::addresses::Addresses;
+use crate::backups::Backups;
 use crate::config::{Memory, NodeConfig, RestoreOptions, Start};
 use crate::connect::{self, MemberConnect};
 use crate::error::NodeError;
@@ -369,7 +370,7 @@ impl Node {
         let machine = connect::machine(dir.root());
         let connect = MemberConnect::new(credentials.clone(), addresses.listen, machine);
         let connect = Arc::new(connect);
-        let (database, vault) = (database(&dir)?, dir.vault().clone());
+        let (database, vault, worker) = (database(&dir)?, dir.vault().clone(), dir.worker());
         let (shared, creds, addrs) = (config.clone(), credentials.clone(), addresses.clone());
         let mut supervisor = Supervisor::new(dir, shared, creds, addrs, memory);
         Box::pin(supervisor.begin(beginning.origin, beginning.port)).await?;
@@ -399,8 +400,9 @@ impl Node {
         let (state, bearing) = (agent.state(), supervisor.bearing());
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
         let departure = agent.departure();
+        let backups = Backups::start(&config, &worker, &agent, &stop);
         let supervised = Box::pin(supervisor.run(agent, stop.clone()));
-        let task = tokio::spawn(beside(supervised, metrics));
+        let task = tokio::spawn(beside(backups.during(supervised), metrics));
         Ok(Self {
             stop,
             task,

@@ -1,5 +1,6 @@
 //! From the model to specs.
 
+mod backup;
 mod binds;
 mod build;
 mod commands;

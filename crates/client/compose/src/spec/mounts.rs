@@ -261,6 +261,7 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
             "x-exclusive" if value.truth()? => {
                 pairs.push(("volume-label", "swarm.volume.exclusive=true".to_owned()))
             }
+            "x-backup" => pairs.extend(super::backup::labels(context, &value)?),
             "name" | "external" => {}
             _ if key.starts_with("x-") => {}
             _ => return value.fail("unknown key"),

@@ -566,6 +566,25 @@ fn a_dollar_in_a_default_is_text_unless_the_default_can_be_expanded() {
 }
 
 #[test]
+fn the_backup_of_a_volume_becomes_labels_of_its_mounts() {
+    let flags = |backup: &str| {
+        let services = "services: {db: {image: a, volumes: ['data:/data']}}";
+        let file = format!("{services}\nvolumes: {{data: {{x-backup: {backup}}}}}");
+        stack(&[&file]).ok().map(|s| s.services[0].flags.join(" "))
+    };
+    assert!(flags("offsite").unwrap().contains("backup.to=offsite"));
+    let full = flags("{to: s3, keep: {daily: 7, weekly: 4}, max-pause: 1m, service: db}").unwrap();
+    for label in ["keep=daily=7,weekly=4", "max-pause=60s", "service=shop_db"] {
+        assert!(
+            full.contains(&format!("swarm.volume.backup.{label}")),
+            "{full}"
+        );
+    }
+    assert_eq!(flags("{to: s3, corn: '@daily'}"), None);
+    assert_eq!(flags("{cron: '@daily'}"), None);
+}
+
+#[test]
 fn keys_that_were_refused_are_taken() {
     let file = "
 services:

@@ -18,6 +18,7 @@ pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) ->
         return Ok(());
     }
     volumes::named_volumes(spec).try_for_each(check_labels)?;
+    crate::backup::check(state, spec)?;
     let id = old.map(|old| old.id);
     let task = first_task(id, spec);
     for one in uses(state, &task)

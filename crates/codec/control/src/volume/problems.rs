@@ -68,6 +68,14 @@ fn on_required(state: &State, Required { volume, nodes }: &Required) -> String {
         format!("copy the data to another node and run `swarmctl volume pin {volume} NODE`");
     let node = nodes.first().and_then(|id| state.nodes().get(*id));
     let Some(node) = node.filter(|node| !state.is_node_lost(node.id)) else {
+        if backups::is_backed_up(state, volume) {
+            let abandon = node.map(|node| format!(" --abandon {}", host(state, node.id)));
+            return format!(
+                "bring the node back; if it is off for good, restore the last backup with \
+                 swarmctl volume restore {volume} --node NODE{}",
+                abandon.unwrap_or_default()
+            );
+        }
         return format!(
             "bring the node back, or {elsewhere}; to give up the data and start empty, run \
              `swarmctl volume rm --force {volume}`"
@@ -86,6 +94,7 @@ pub(super) fn on_conflict(conflict: &Conflict) -> String {
     match conflict {
         Conflict::Split(..) => format!("copy the data of both volumes to one node and run {pin}"),
         Conflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
+        Conflict::Held(_) => "wait for the restore to end".to_owned(),
         Conflict::NotFound(_) => format!(
             "create the volume on a node; if that node is a stock Docker Engine, also run {pin}"
         ),

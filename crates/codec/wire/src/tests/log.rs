@@ -13,7 +13,7 @@ use crate::swarm::v1;
 use crate::testgen::Gen;
 
 fn object(g: &mut Gen) -> Object {
-    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45]);
+    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45, 55, 56]);
     match kind {
         0 => {
             let mut cluster = g.cluster();
@@ -36,6 +36,8 @@ fn object(g: &mut Gen) -> Object {
         9 => g.claim().into(),
         10 => g.inventory().into(),
         45 => g.stored_image().into(),
+        55 => g.target().into(),
+        56 => g.operation().into(),
         _ => g.resource().into(),
     }
 }

@@ -41,7 +41,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
             .into(),
         ));
     }
-    let others: [Object; 13] = [
+    let others: [Object; 15] = [
         g.cluster().into(),
         g.node().into(),
         service.into(),
@@ -55,6 +55,8 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.claim().into(),
         g.inventory().into(),
         g.stored_image().into(),
+        g.target().into(),
+        g.operation().into(),
     ];
     others
         .into_iter()

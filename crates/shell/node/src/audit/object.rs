@@ -97,6 +97,7 @@ impl FirstMessage {
             | "ImageStore/Remove"
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,
+            name if name.starts_with("Backups/") => ById::decode(bytes).ok()?.id,
             "Authority/Admit" => pb::AdmitRequest::decode(bytes).ok()?.node_ids.join(","),
             "Cluster/Rebalance" => pb::RebalanceRequest::decode(bytes).ok()?.service_id,
             "Exec/Run" => match pb::ExecInput::decode(bytes).ok()?.input? {

@@ -1,0 +1,92 @@
+//! `backup …`: targets, snapshots, and the operations that make and restore them.
+
+pub(crate) mod operation;
+pub(crate) mod show;
+mod target;
+
+use clap::{Args, Subcommand};
+use wire::swarm::v1::start_operation_request::Kind;
+use wire::swarm::v1::{CancelOperationRequest, StartOperationRequest};
+
+use crate::client::{Client, call};
+use crate::error::Result;
+use crate::out;
+use crate::out::listing::ListArgs;
+
+/// Commands for backups.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Manage the places that hold backups
+    #[command(subcommand)]
+    Target(target::Command),
+    /// Show the schedule, the last backup and the problems of each volume
+    Status(ListArgs),
+    /// List the snapshots of a volume, or of the cluster state
+    #[command(alias = "list")]
+    Ls {
+        /// Volume name (default: the cluster state)
+        #[arg(value_name = "VOLUME")]
+        volume: Option<String>,
+        #[command(flatten)]
+        repository: RepositoryArgs,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// List the backups and restores that are running or have ended lately
+    Ps(ListArgs),
+    /// Cancel a backup or a restore
+    Cancel {
+        /// ID of the operation, or a prefix of it
+        #[arg(value_name = "ID")]
+        id: String,
+    },
+}
+
+/// Flags that select the repository of a volume.
+#[derive(Debug, Default, Args)]
+pub(crate) struct RepositoryArgs {
+    /// Backup target (default: the volume's own, or the only one)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) target: Option<String>,
+    /// Slot of the replica, if each replica has a copy of the volume
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) slot: Option<u64>,
+}
+
+impl RepositoryArgs {
+    /// A request for this repository of a volume, or of the cluster state for an empty name.
+    fn request(&self, kind: Kind, volume: &str) -> StartOperationRequest {
+        StartOperationRequest {
+            volume: volume.to_owned(),
+            slot: self.slot.unwrap_or_default(),
+            target: self.target.clone().unwrap_or_default(),
+            kind: kind.into(),
+            ..<_>::default()
+        }
+    }
+}
+
+/// Runs one of the commands.
+///
+/// # Errors
+/// If it cannot be done.
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
+    match command {
+        Command::Target(command) => Box::pin(target::run(client, command)).await,
+        Command::Status(list) => show::status(client, &list).await,
+        Command::Ls {
+            volume,
+            repository,
+            list,
+        } => {
+            let request = repository.request(Kind::List, &volume.unwrap_or_default());
+            let listed = operation::perform(client, "list the snapshots", request).await?;
+            show::snapshots(&listed.outcome.unwrap_or_default().snapshots, &list)
+        }
+        Command::Ps(list) => show::operations(client, &list).await,
+        Command::Cancel { id } => {
+            let (attempt, request) = (format!("cancel {id}"), CancelOperationRequest { id });
+            out::print(&call(&attempt, client.backups().cancel(request)).await?.id)
+        }
+    }
+}

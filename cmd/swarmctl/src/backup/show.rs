@@ -1,0 +1,205 @@
+//! Lists of snapshots and operations, and the health of backups.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tonic::{Response, Status, Streaming};
+use types::Timestamp;
+use wire::swarm::v1::{
+    BackupHealth, BackupSnapshot, ListBackupHealthRequest, ListOperationsRequest, OperationStatus,
+};
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out::listing::{ListArgs, Listing, Row};
+use crate::out::{self, human};
+
+/// Maximum number of problems that are printed beside other output.
+const PROBLEMS_MAX: usize = 10;
+
+/// The health needs a leader, and the commands that warn must not wait for one.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Columns = &'static [(&'static str, &'static str)];
+
+/// Prints rows, each of which is an object with the field `ID`.
+pub(super) fn table(
+    columns: Columns,
+    rows: impl Iterator<Item = Value>,
+    args: &ListArgs,
+) -> Result<()> {
+    if !args.filter.is_empty() {
+        return Err(CliError::Usage("this list has no filters".to_owned()));
+    }
+    let rows: Vec<Row> = rows.filter_map(|row| row.as_object().cloned()).collect();
+    let has_id = columns.iter().any(|(field, _)| *field == "ID");
+    let listing = Listing {
+        columns,
+        extra: if has_id { &[] } else { &[("ID", "ID")] },
+        table: None,
+        rows,
+    };
+    out::list(&listing, args)
+}
+
+async fn collect<T>(
+    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+) -> Result<Response<Vec<T>>, Status> {
+    let (mut stream, mut all) = (opened.await?.into_inner(), Vec::new());
+    while let Some(item) = stream.message().await? {
+        all.push(item);
+    }
+    Ok(Response::new(all))
+}
+
+/// A moment in UTC, to the second.
+pub(super) fn time(nanos: u64) -> String {
+    format!("{:.19}Z", Timestamp(nanos).to_string())
+}
+
+fn age(nanos: u64) -> String {
+    match nanos {
+        0 => "never".to_owned(),
+        _ => human::ago(Timestamp(nanos), human::now()),
+    }
+}
+
+fn subject(volume: &str, slot: u64) -> String {
+    match (volume, slot) {
+        ("", _) => "(cluster state)".to_owned(),
+        (_, ..=1) => volume.to_owned(),
+        _ => format!("{volume} (slot {slot})"),
+    }
+}
+
+fn shortened(id: &str, length: usize, args: &ListArgs) -> String {
+    let length = if args.no_trunc { usize::MAX } else { length };
+    id.chars().take(length).collect()
+}
+
+pub(super) fn snapshots(all: &[BackupSnapshot], args: &ListArgs) -> Result<()> {
+    let row = |snapshot: &BackupSnapshot| {
+        json!({
+            "ID": shortened(&snapshot.id, 8, args),
+            "Time": time(snapshot.time_ns),
+            "Size": human::bytes(snapshot.bytes),
+            "Content": if snapshot.dump { "dump" } else { "files" },
+            "Taken": if snapshot.scheduled { "on schedule" } else { "on demand" },
+            "Node": snapshot.host,
+        })
+    };
+    let columns = &[
+        ("ID", "ID"),
+        ("Time", "TIME"),
+        ("Size", "SIZE"),
+        ("Content", "CONTENT"),
+        ("Taken", "TAKEN"),
+        ("Node", "NODE"),
+    ];
+    table(columns, all.iter().rev().map(row), args)
+}
+
+/// One operation, or for an empty ID all backups and restores.
+pub(super) async fn list_operations(client: &Client, id: &str) -> Result<Vec<OperationStatus>> {
+    let (mut backups, id) = (client.backups(), id.to_owned());
+    let opened = backups.list_operations(ListOperationsRequest { id });
+    call("list operations", collect(opened)).await
+}
+
+pub(super) async fn operations(client: &Client, args: &ListArgs) -> Result<()> {
+    let mut all = list_operations(client, "").await?;
+    all.sort_by_key(|operation| std::cmp::Reverse(operation.created_at_ns));
+    let row = |operation: OperationStatus| {
+        let phase = operation.phase().as_str_name();
+        let outcome = operation.outcome.unwrap_or_default();
+        let message = match outcome.previous_volume.as_str() {
+            "" => outcome.message.replace('\n', "; "),
+            kept => format!("previous data in {kept}"),
+        };
+        json!({
+            "ID": shortened(&operation.id, 12, args),
+            "Kind": operation.kind,
+            "Volume": subject(&operation.volume, operation.slot),
+            "Target": operation.target,
+            "Node": operation.hostname,
+            "State": phase.trim_start_matches("OPERATION_PHASE_").to_lowercase(),
+            "Started": age(operation.created_at_ns),
+            "Message": message,
+        })
+    };
+    let columns = &[
+        ("ID", "ID"),
+        ("Kind", "KIND"),
+        ("Volume", "VOLUME"),
+        ("Target", "TARGET"),
+        ("Node", "NODE"),
+        ("State", "STATE"),
+        ("Started", "STARTED"),
+        ("Message", "MESSAGE"),
+    ];
+    table(columns, all.into_iter().map(row), args)
+}
+
+async fn list_health(client: &Client) -> Result<Vec<BackupHealth>> {
+    let mut backups = client.backups();
+    let opened = backups.list_health(ListBackupHealthRequest {});
+    call("read the status of backups", collect(opened)).await
+}
+
+/// The health of all backups, or nothing if the leader is slow or too old to know it.
+pub(crate) async fn health(client: &Client) -> Vec<BackupHealth> {
+    let listed = tokio::time::timeout(HEALTH_TIMEOUT, list_health(client)).await;
+    listed.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
+    let all = list_health(client).await?;
+    let row = |health: &BackupHealth| {
+        json!({
+            "ID": subject(&health.volume, health.slot),
+            "Volume": subject(&health.volume, health.slot),
+            "Target": health.target,
+            "Schedule": health.cron,
+            "LastBackup": age(health.last_success_ns),
+            "Status": match (health.problem.as_str(), health.last_success_ns) {
+                ("", 0) => "pending",
+                ("", _) => "ok",
+                (problem, _) => problem,
+            },
+        })
+    };
+    let columns = &[
+        ("Volume", "VOLUME"),
+        ("Target", "TARGET"),
+        ("Schedule", "SCHEDULE"),
+        ("LastBackup", "LAST BACKUP"),
+        ("Status", "STATUS"),
+    ];
+    table(columns, all.iter().map(row), args)?;
+    warn(&all);
+    Ok(())
+}
+
+/// The age of the last backup of some copies of a volume, with its problem if it has one.
+pub(crate) fn last_backup(all: &[BackupHealth], volume: &str, slots: &[u64]) -> String {
+    let own = || {
+        all.iter()
+            .filter(|h| h.volume == volume && slots.contains(&h.slot))
+    };
+    let last = own().map(|health| health.last_success_ns).max().map(age);
+    match own().find(|health| !health.problem.is_empty()) {
+        Some(health) => format!("{} ({})", last.unwrap_or_default(), health.problem),
+        None => last.unwrap_or_default(),
+    }
+}
+
+/// Prints the problems of backups.
+pub(crate) fn warn(all: &[BackupHealth]) {
+    let mut troubled = all.iter().filter(|health| !health.problem.is_empty());
+    for health in troubled.by_ref().take(PROBLEMS_MAX) {
+        out::note_with_hints(&format!("warning: {}", health.message));
+    }
+    if let more @ 1.. = troubled.count() {
+        out::note(&format!("warning: {more} more backups have problems"));
+    }
+}

@@ -1,0 +1,306 @@
+//! `backup target …`.
+
+use std::path::{Path, PathBuf};
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use serde_json::json;
+use wire::swarm::v1::start_operation_request::Kind;
+use wire::swarm::v1::{self as pb, TargetChanges, TargetCredential};
+
+use super::{RepositoryArgs, operation, show};
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out::listing::ListArgs;
+use crate::{input, out};
+
+/// Commands for backup targets.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Add and test a target, and print its password
+    Add {
+        /// File with the password of existing backups, or "-" (default: generate one)
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
+        #[command(flatten)]
+        settings: SettingsArgs,
+        /// Name of the target
+        name: String,
+        /// s3:URL/BUCKET[/PREFIX], or the absolute path of a directory that all nodes share
+        location: String,
+    },
+    /// Change the settings of a target
+    Update {
+        #[command(flatten)]
+        settings: SettingsArgs,
+        /// Name of the target
+        name: String,
+    },
+    /// List targets
+    #[command(alias = "list")]
+    Ls(ListArgs),
+    /// Print the password of a target, or of one volume's repository
+    Password {
+        /// Print the password of this volume's repository
+        #[arg(long, value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+        volume: Option<String>,
+        /// Slot of the replica, if each replica has a copy of the volume
+        #[arg(long, value_name = "N", requires = "volume")]
+        slot: Option<u64>,
+        /// Name of the target
+        name: String,
+    },
+    /// Remove a target and its password from the cluster; its backups stay
+    #[command(alias = "remove")]
+    Rm {
+        /// Name of the target
+        name: String,
+    },
+}
+
+/// The settings of a target that can change.
+#[derive(Debug, Args)]
+pub(crate) struct SettingsArgs {
+    /// File that sets AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "-"
+    #[arg(long, value_name = "FILE")]
+    credentials_file: Option<PathBuf>,
+    /// Schedule of the cluster state, and the default for volumes (default: "0 3 * * *")
+    #[arg(long, value_name = "EXPRESSION")]
+    cron: Option<String>,
+    /// Time zone of all schedules, such as Europe/Berlin (default: UTC)
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Scheduled backups to keep (default: hourly=24,daily=7,weekly=4,monthly=6)
+    #[arg(long, value_name = "PERIOD=N,...")]
+    keep: Option<String>,
+    /// Back up the cluster state on the schedule (default: true)
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    cluster_state: Option<bool>,
+    /// Use the target only for restores
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    read_only: Option<bool>,
+}
+
+impl SettingsArgs {
+    fn changes(self) -> Result<TargetChanges> {
+        let read = |path: PathBuf| {
+            let unreadable =
+                |why| CliError::Failed(format!("cannot read {}: {why}", path.display()));
+            credentials(&text_of(&path)?).map_err(unreadable)
+        };
+        let credentials = self.credentials_file.map(read).transpose()?;
+        Ok(TargetChanges {
+            credentials: credentials.unwrap_or_default(),
+            cron: self.cron,
+            time_zone: self.time_zone,
+            retention: self.keep,
+            has_cluster_state: self.cluster_state,
+            read_only: self.read_only,
+        })
+    }
+}
+
+/// The text of a file that must not be empty, without the space around it.
+fn text_of(path: &Path) -> Result<String> {
+    let failed = |why: String| CliError::Failed(format!("cannot read {}: {why}", path.display()));
+    let text = input::text(path).map_err(|error| failed(error.to_string()))?;
+    match text.trim() {
+        "" => Err(failed("it is empty".to_owned())),
+        text => Ok(text.to_owned()),
+    }
+}
+
+/// Reads an environment file, or an AWS credentials file with one profile. Errors quote no line,
+/// because it may hold a secret.
+fn credentials(text: &str) -> Result<Vec<TargetCredential>, String> {
+    let mut all: Vec<TargetCredential> = Vec::new();
+    for (line, number) in text.lines().map(str::trim).zip(1..) {
+        if line.is_empty() || line.starts_with(['#', ';', '[']) {
+            continue;
+        }
+        let pair = line.strip_prefix("export ").unwrap_or(line).split_once('=');
+        let (name, value) = pair.ok_or_else(|| format!("line {number} is not NAME=VALUE"))?;
+        let name = match name.trim().to_ascii_uppercase() {
+            name if name == "REGION" || name == "AWS_REGION" => "AWS_DEFAULT_REGION".to_owned(),
+            name => name,
+        };
+        if all.iter().any(|known| known.name == name) {
+            return Err(format!("line {number} sets a variable for the second time"));
+        }
+        let value = value.trim();
+        let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+        let value = unquoted('"').or(unquoted('\'')).unwrap_or(value);
+        let value = value.to_owned().into();
+        all.push(TargetCredential { name, value });
+    }
+    match all.is_empty() {
+        true => Err("it sets no variable".to_owned()),
+        false => Ok(all),
+    }
+}
+
+pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
+    match command {
+        Command::Add {
+            password_file,
+            settings,
+            name,
+            location,
+        } => {
+            let password = password_file.as_deref().map(text_of).transpose()?;
+            let request = pb::AddTargetRequest {
+                name,
+                location,
+                password: password.unwrap_or_default().into(),
+                settings: Some(settings.changes()?),
+            };
+            Box::pin(add(client, request)).await
+        }
+        Command::Update { settings, name } => {
+            let changes = settings.changes()?;
+            let has_credentials = !changes.credentials.is_empty();
+            update(client, &name, changes, false).await?;
+            if has_credentials {
+                check(client, &name, "use the new credentials").await?;
+            }
+            out::print(&name)
+        }
+        Command::Ls(args) => ls(client, &args).await,
+        Command::Password { volume, slot, name } => {
+            let volume = volume.unwrap_or_default();
+            let found = repository(client, &name, volume, slot.unwrap_or(1)).await?;
+            out::note(&format!("restic repository: {}", found.address));
+            out::print(&found.password)
+        }
+        Command::Rm { name } => {
+            let attempt = format!("remove backup target {name}");
+            let request = pb::RemoveTargetRequest { name: name.clone() };
+            call(&attempt, client.backups().remove_target(request)).await?;
+            out::print(&name)
+        }
+    }
+}
+
+/// The target takes no backup before its password has been printed.
+async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
+    let (name, is_generated) = (request.name.clone(), request.password.is_empty());
+    let attempt = format!("add backup target {name}");
+    call(&attempt, client.backups().add_target(request)).await?;
+    check(client, &name, &attempt).await?;
+    let mut result = name.clone();
+    if is_generated {
+        result = repository(client, &name, String::new(), 1).await?.password;
+        out::note("Store this password outside the cluster. No backup can be restored without it.");
+    }
+    let unshown = |error| CliError::Failed(format!("cannot {attempt}: {error}"));
+    out::print(&result).map_err(unshown)?;
+    update(client, &name, TargetChanges::default(), true).await
+}
+
+async fn check(client: &Client, name: &str, attempt: &str) -> Result<()> {
+    let (target, slot) = (Some(name.to_owned()), None);
+    let request = RepositoryArgs { target, slot }.request(Kind::Check, "");
+    operation::perform(client, attempt, request).await.map(drop)
+}
+
+async fn update(client: &Client, name: &str, changes: TargetChanges, confirm: bool) -> Result<()> {
+    let request = pb::UpdateTargetRequest {
+        name: name.to_owned(),
+        settings: Some(changes),
+        confirm,
+    };
+    let attempt = format!("update backup target {name}");
+    let updated = call(&attempt, client.backups().update_target(request)).await;
+    updated.map(drop)
+}
+
+async fn repository(
+    client: &Client,
+    name: &str,
+    volume: String,
+    slot: u64,
+) -> Result<pb::Repository> {
+    let request = pb::GetRepositoryRequest {
+        target: name.to_owned(),
+        volume,
+        slot,
+    };
+    call(
+        "read the password",
+        client.backups().get_repository(request),
+    )
+    .await
+}
+
+async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
+    let request = pb::ListTargetsRequest {};
+    let all = call(
+        "list backup targets",
+        client.backups().list_targets(request),
+    )
+    .await?;
+    let row = |target: pb::TargetSettings| {
+        json!({
+            "ID": target.name,
+            "Name": target.name,
+            "Location": target.location,
+            "Schedule": format!("{} {}", target.cron, target.time_zone).trim_end(),
+            "Keep": target.retention,
+            "Status": match (target.confirmed, target.read_only) {
+                (false, _) => "unverified",
+                (true, true) => "read-only",
+                (true, false) => "active",
+            },
+        })
+    };
+    let columns = &[
+        ("Name", "NAME"),
+        ("Location", "LOCATION"),
+        ("Schedule", "SCHEDULE"),
+        ("Keep", "KEEP"),
+        ("Status", "STATUS"),
+    ];
+    show::table(columns, all.targets.into_iter().map(row), args)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    #[test]
+    fn an_unreadable_file_of_credentials_is_refused_without_showing_it() {
+        for (text, why) in [
+            ("s3cret", "line 1 is not NAME=VALUE"),
+            (
+                "[a]\nk = s3cret\n[b]\nk = s3cret",
+                "line 4 sets a variable for the second time",
+            ),
+            ("# s3cret", "it sets no variable"),
+        ] {
+            assert_eq!(credentials(text).unwrap_err(), why);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(31), ..<_>::default() })]
+
+        #[test]
+        fn credentials_are_the_same_however_they_were_saved(
+            head in "(\\[default\\]\r?\n|# a=b\n|\n)? {0,2}(export )?",
+            name in "AWS_ACCESS_KEY_ID|aws_access_key_id",
+            equals in " ?= ?",
+            quote in "[\"']?",
+            value in "[A-Za-z0-9/+=#]{1,40}",
+            end in " ?(\r?\n)?",
+        ) {
+            let text = format!("{head}{name}{equals}{quote}{value}{quote}{end}");
+            let (name, value) = ("AWS_ACCESS_KEY_ID".to_owned(), value.into());
+            prop_assert_eq!(credentials(&text), Ok(vec![TargetCredential { name, value }]));
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! `x-backup` of a volume, as the labels of its mounts.
+
+use docker_cli::parse::scalar;
+
+use super::context::Context;
+use super::mounts::Pairs;
+use crate::error::Result;
+use crate::field::Field;
+
+const TARGET_LABEL: &str = "swarm.volume.backup.to";
+
+/// Reads the name of a target, or a mapping of settings. The manager checks the values.
+pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
+    let label = |key: &str, text: &str| {
+        let prefix = TARGET_LABEL.trim_end_matches("to");
+        (
+            "volume-label",
+            format!("{prefix}{key}={}", context.literal(text)),
+        )
+    };
+    if let Ok(target) = field.text() {
+        return Ok(vec![label("to", &target)]);
+    }
+    if !field.is_null() && field.get("to")?.is_none() {
+        return field.fail("expected the name of a backup target in \"to\"");
+    }
+    let mut pairs = Pairs::new();
+    for (key, value) in field.map()? {
+        let text = match key {
+            "to" if value.is_null() => String::new(),
+            "to" | "cron" | "how" | "command" => value.text()?,
+            "keep" => value.pairs()?.join(","),
+            "service" => context.project.service_name(&value.text()?),
+            "max-pause" | "max_pause" => {
+                let pause = scalar::duration(&value.text()?).or_else(|why| value.fail(why))?;
+                format!("{}s", pause.as_secs())
+            }
+            _ => return value.fail("unknown key"),
+        };
+        pairs.push(label(&key.replace('_', "-"), &text));
+    }
+    Ok(pairs)
+}

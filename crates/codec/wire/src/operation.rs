@@ -1,0 +1,242 @@
+//! Backup targets and operations, in the form that the log holds and that nodes are told.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use types::backup::{Method, Retention, Snapshot};
+use types::operation::{Outcome, Phase, Restore, Work};
+use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
+
+use crate::claim::{meta, read_meta};
+use crate::record::{RecordError, Result, id, id_bytes, optional_id, optional_id_bytes};
+use crate::swarm::v1::backup_work::Method as MethodRecord;
+use crate::swarm::v1::operation_work::Kind;
+use crate::swarm::v1::{self, OperationPhase};
+
+/// Writes the credentials of a target.
+pub fn credentials(target: &Target) -> Vec<v1::TargetCredential> {
+    let one = |(name, value): (&String, &SecretBytes)| v1::TargetCredential {
+        name: name.clone(),
+        value: Bytes::copy_from_slice(value.expose()),
+    };
+    target.credentials.iter().map(one).collect()
+}
+
+/// Reads the credentials of a target.
+pub fn read_credentials(all: &[v1::TargetCredential]) -> BTreeMap<String, SecretBytes> {
+    let one = |c: &v1::TargetCredential| (c.name.clone(), SecretBytes::new(&c.value[..]));
+    all.iter().map(one).collect()
+}
+
+/// The settings of a target without its credentials and its password.
+pub fn public_settings(target: &Target) -> v1::TargetSettings {
+    v1::TargetSettings {
+        name: target.name().to_owned(),
+        location: target.location.clone(),
+        credentials: Vec::new(),
+        password: Bytes::new(),
+        cron: target.cron.clone(),
+        time_zone: target.time_zone.clone(),
+        retention: target.retention.to_string(),
+        has_cluster_state: target.has_cluster_state,
+        confirmed: target.is_confirmed,
+        read_only: target.is_read_only,
+    }
+}
+
+pub(crate) fn target(target: &Target) -> v1::TargetRecord {
+    v1::TargetRecord {
+        id: id_bytes(target.id.to_bytes()),
+        meta: meta(&target.meta),
+        settings: Some(v1::TargetSettings {
+            credentials: credentials(target),
+            password: Bytes::copy_from_slice(target.password.expose()),
+            ..public_settings(target)
+        }),
+    }
+}
+
+pub(crate) fn read_target(record: v1::TargetRecord) -> Result<Target> {
+    let settings = record.settings.ok_or(RecordError::Unknown("settings"))?;
+    Ok(Target {
+        id: id("id", &record.id, TargetId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        annotations: Annotations::named(settings.name),
+        location: settings.location,
+        credentials: read_credentials(&settings.credentials),
+        password: SecretBytes::new(&settings.password[..]),
+        cron: settings.cron,
+        time_zone: settings.time_zone,
+        retention: read_retention(&settings.retention)?,
+        has_cluster_state: settings.has_cluster_state,
+        is_confirmed: settings.confirmed,
+        is_read_only: settings.read_only,
+    })
+}
+
+fn read_retention(text: &str) -> Result<Retention> {
+    text.parse().map_err(|_| RecordError::Unknown("retention"))
+}
+
+impl From<&Operation> for v1::OperationRecord {
+    fn from(operation: &Operation) -> Self {
+        Self {
+            id: id_bytes(operation.id.to_bytes()),
+            meta: meta(&operation.meta),
+            volume: operation.volume.clone(),
+            slot: operation.slot,
+            node_id: id_bytes(operation.node.to_bytes()),
+            target: operation.target.clone(),
+            work: Some(v1::OperationWork {
+                kind: Some(work(&operation.work)),
+            }),
+            phase: OperationPhase::from(operation.phase).into(),
+            outcome: Some((&operation.outcome).into()),
+        }
+    }
+}
+
+impl TryFrom<v1::OperationRecord> for Operation {
+    type Error = RecordError;
+
+    fn try_from(record: v1::OperationRecord) -> Result<Self> {
+        let phase = OperationPhase::try_from(record.phase);
+        let kind = record.work.and_then(|work| work.kind);
+        Ok(Self {
+            id: id("id", &record.id, OperationId::from_bytes)?,
+            meta: read_meta(record.meta)?,
+            volume: record.volume,
+            slot: record.slot,
+            node: id("node_id", &record.node_id, NodeId::from_bytes)?,
+            target: record.target,
+            work: read_work(kind.ok_or(RecordError::Unknown("work"))?)?,
+            phase: phase.map_err(|_| RecordError::Unknown("phase"))?.into(),
+            outcome: record.outcome.unwrap_or_default().into(),
+        })
+    }
+}
+
+fn work(work: &Work) -> Kind {
+    match work {
+        Work::Check => Kind::Check(true),
+        Work::List => Kind::List(true),
+        Work::Backup { method, retention } => {
+            let (method, service) = match method {
+                Method::Snapshot(pause) => {
+                    let millis = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
+                    (MethodRecord::SnapshotMs(millis), String::new())
+                }
+                Method::Live => (MethodRecord::Live(true), String::new()),
+                Method::Command { service, line } => {
+                    (MethodRecord::Command(line.clone()), service.clone())
+                }
+            };
+            Kind::Backup(v1::BackupWork {
+                method: Some(method),
+                service,
+                retention: retention.map(|kept| kept.to_string()).unwrap_or_default(),
+            })
+        }
+        Work::Restore(restore) => Kind::Restore(v1::RestoreWork {
+            source: restore.source.clone(),
+            source_slot: restore.source_slot,
+            snapshot: restore.snapshot.clone(),
+            abandoned_node_id: optional_id_bytes(restore.abandoned.map(NodeId::to_bytes)),
+        }),
+    }
+}
+
+fn read_work(kind: Kind) -> Result<Work> {
+    Ok(match kind {
+        Kind::Check(_) => Work::Check,
+        Kind::List(_) => Work::List,
+        Kind::Backup(backup) => Work::Backup {
+            method: match backup.method.ok_or(RecordError::Unknown("method"))? {
+                MethodRecord::SnapshotMs(ms) => Method::Snapshot(Duration::from_millis(ms)),
+                MethodRecord::Live(_) => Method::Live,
+                MethodRecord::Command(line) => Method::Command {
+                    service: backup.service,
+                    line,
+                },
+            },
+            retention: match backup.retention.as_str() {
+                "" => None,
+                text => Some(read_retention(text)?),
+            },
+        },
+        Kind::Restore(restore) => {
+            let abandoned = &restore.abandoned_node_id;
+            Work::Restore(Restore {
+                abandoned: optional_id("abandoned_node_id", abandoned, NodeId::from_bytes)?,
+                source: restore.source,
+                source_slot: restore.source_slot,
+                snapshot: restore.snapshot,
+            })
+        }
+    })
+}
+
+impl From<Phase> for OperationPhase {
+    fn from(phase: Phase) -> Self {
+        match phase {
+            Phase::Assigned => Self::Assigned,
+            Phase::Running => Self::Running,
+            Phase::Stopping => Self::Stopping,
+            Phase::Swapping => Self::Swapping,
+            Phase::Done => Self::Done,
+            Phase::Failed => Self::Failed,
+        }
+    }
+}
+
+impl From<OperationPhase> for Phase {
+    fn from(phase: OperationPhase) -> Self {
+        match phase {
+            OperationPhase::Assigned => Self::Assigned,
+            OperationPhase::Running => Self::Running,
+            OperationPhase::Stopping => Self::Stopping,
+            OperationPhase::Swapping => Self::Swapping,
+            OperationPhase::Done => Self::Done,
+            OperationPhase::Failed => Self::Failed,
+        }
+    }
+}
+
+impl From<&Outcome> for v1::OperationOutcome {
+    fn from(outcome: &Outcome) -> Self {
+        let snapshot = |snapshot: &Snapshot| v1::BackupSnapshot {
+            id: snapshot.id.clone(),
+            time_ns: snapshot.time.0,
+            bytes: snapshot.bytes,
+            host: snapshot.host.clone(),
+            dump: snapshot.is_dump,
+            scheduled: snapshot.is_scheduled,
+        };
+        Self {
+            message: outcome.message.clone(),
+            snapshots: outcome.snapshots.iter().map(snapshot).collect(),
+            previous_volume: outcome.previous.clone(),
+            paused_ms: outcome.paused_millis,
+        }
+    }
+}
+
+impl From<v1::OperationOutcome> for Outcome {
+    fn from(outcome: v1::OperationOutcome) -> Self {
+        let snapshot = |snapshot: v1::BackupSnapshot| Snapshot {
+            id: snapshot.id,
+            time: types::Timestamp(snapshot.time_ns),
+            bytes: snapshot.bytes,
+            host: snapshot.host,
+            is_dump: snapshot.dump,
+            is_scheduled: snapshot.scheduled,
+        };
+        Self {
+            message: outcome.message,
+            snapshots: outcome.snapshots.into_iter().map(snapshot).collect(),
+            previous: outcome.previous_volume,
+            paused_millis: outcome.paused_ms,
+        }
+    }
+}

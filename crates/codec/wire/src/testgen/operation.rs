@@ -1,0 +1,80 @@
+//! Random backup targets and operations.
+
+use std::time::Duration;
+
+use types::backup::{Method, Retention, Snapshot};
+use types::operation::{Outcome, Phase, Restore, Work};
+use types::{Annotations, NodeId, Operation, OperationId, Target, TargetId};
+
+use super::Gen;
+
+impl Gen {
+    /// A backup target.
+    pub fn target(&mut self) -> Target {
+        let credentials = self.list(|g| (g.text(), g.secret_bytes()));
+        Target {
+            id: TargetId::random(self.entropy()),
+            meta: self.meta(),
+            annotations: Annotations::named(self.text()),
+            location: self.text(),
+            credentials: credentials.into_iter().collect(),
+            password: self.secret_bytes(),
+            cron: self.text(),
+            time_zone: self.text(),
+            retention: self.retention(),
+            has_cluster_state: self.flip(),
+            is_confirmed: self.flip(),
+            is_read_only: self.flip(),
+        }
+    }
+
+    /// An operation on a volume.
+    pub fn operation(&mut self) -> Operation {
+        use Phase::{Assigned, Done, Failed, Running, Stopping, Swapping};
+        let snapshot = |g: &mut Self| Snapshot {
+            id: g.text(),
+            time: g.moment(),
+            bytes: g.number(),
+            host: g.text(),
+            is_dump: g.flip(),
+            is_scheduled: g.flip(),
+        };
+        Operation {
+            id: OperationId::random(self.entropy()),
+            meta: self.meta(),
+            volume: self.text(),
+            slot: self.number(),
+            node: NodeId::random(self.entropy()),
+            target: self.text(),
+            work: self.work(),
+            phase: self.pick(&[Assigned, Running, Stopping, Swapping, Done, Failed]),
+            outcome: Outcome {
+                message: self.text(),
+                snapshots: self.list(snapshot),
+                previous: self.text(),
+                paused_millis: self.number(),
+            },
+        }
+    }
+
+    fn retention(&mut self) -> Retention {
+        let text = self.pick(&["last=1", "hourly=2,yearly=9"]);
+        text.parse().unwrap_or_default()
+    }
+
+    fn work(&mut self) -> Work {
+        let (service, line) = (self.text(), self.text());
+        let snapshot = Method::Snapshot(Duration::from_millis(self.number()));
+        let backup = Work::Backup {
+            method: self.pick(&[snapshot, Method::Live, Method::Command { service, line }]),
+            retention: self.maybe(Self::retention),
+        };
+        let restore = Work::Restore(Restore {
+            source: self.text(),
+            source_slot: self.number(),
+            snapshot: self.text(),
+            abandoned: self.maybe(|g| NodeId::random(g.entropy())),
+        });
+        self.pick(&[Work::Check, Work::List, backup, restore])
+    }
+}

@@ -1,0 +1,268 @@
+//! The stage that starts scheduled backups and advances operations.
+
+use std::time::Duration;
+
+use store::{Action, Change, Guard, Key, Plan, State, Step};
+use types::operation::{Outcome, Phase, Work};
+use types::task::Eviction;
+use types::{Entropy, Meta, NodeId, Operation, OperationId, Task, TaskState, Timestamp};
+
+use crate::history::{History, Latest};
+use crate::jobs::{Job, Scheduled, has_settings, jobs, manager};
+use crate::progress::fail;
+
+/// How long a node may take to accept an operation.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long the node of an operation may be down. A short partition does not end an upload.
+const ABSENCE_MAX: Duration = Duration::from_secs(60);
+
+/// How long an operation may stay in one phase.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+
+/// A scheduled backup that failed is tried again after this time.
+const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
+
+/// How long the record of an ended operation stays, unless it is the latest backup.
+const RECORD_LIFE: Duration = Duration::from_secs(10 * 60);
+
+/// How long the record of a restore stays. It names the volume with the previous data.
+const RESTORE_RECORD_LIFE: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// Maximum number of steps in one plan.
+const STEPS_MAX: usize = 1_000;
+
+/// Starts scheduled backups and advances operations. It remembers only whether to look again.
+#[derive(Debug)]
+pub struct BackupController {
+    is_stale: bool,
+    wake_at: Option<Timestamp>,
+    /// Whether an operation is active, so that nodes matter.
+    is_busy: bool,
+    /// Whether an operation waits for tasks to stop.
+    awaits_tasks: bool,
+}
+
+impl BackupController {
+    /// A stage that has everything to look at.
+    pub fn new(_view: &State, _now: Timestamp) -> Self {
+        Self {
+            is_stale: true,
+            wake_at: None,
+            is_busy: false,
+            awaits_tasks: false,
+        }
+    }
+
+    /// Notes whether to look again.
+    pub fn observe(&mut self, change: &Change) {
+        self.is_stale |= match change {
+            Change::Target(_) | Change::Operation(_) | Change::Claim(_) => true,
+            Change::Inventory(_) => true,
+            Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
+            Change::Node(_) => self.is_busy,
+            Change::Task(diff) => self.awaits_tasks && volumes::needs_review(diff.latest()),
+            _ => false,
+        };
+    }
+
+    /// What to change now.
+    pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
+        let mut plan = Plan::default();
+        let is_due = self.wake_at.is_some_and(|at| at <= now);
+        if !std::mem::take(&mut self.is_stale) && !is_due {
+            plan.wake_at = self.wake_at;
+            return plan;
+        }
+        if !view.targets().is_empty() || !view.operations().is_empty() {
+            let history = History::of(view);
+            let needed = history.needed();
+            for operation in view.operations().iter() {
+                match operation.is_active() {
+                    true => advance(view, operation, now, &mut plan),
+                    false if needed.contains(&operation.id) => {}
+                    false => expire(operation, now, &mut plan),
+                }
+            }
+            start_due(view, history, now, entropy, &mut plan);
+        }
+        plan.steps.truncate(STEPS_MAX);
+        let operations = || view.operations().iter();
+        self.is_busy = operations().any(|operation| operation.is_active());
+        self.awaits_tasks = operations().any(|operation| operation.phase == Phase::Stopping);
+        // A step may be dropped, so the stage looks again until nothing is left to do.
+        self.is_stale = !plan.steps.is_empty();
+        self.wake_at = plan.wake_at;
+        plan
+    }
+}
+
+/// Whether a moment has come. If not, the plan asks to be woken then.
+fn has_come(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
+    if at > now {
+        plan.wake(at);
+    }
+    at <= now
+}
+
+fn expire(operation: &Operation, now: Timestamp, plan: &mut Plan) {
+    let life = match operation.work.replaces_data() {
+        true => RESTORE_RECORD_LIFE,
+        false => RECORD_LIFE,
+    };
+    if has_come(operation.meta.updated_at.plus(life), now, plan) {
+        let remove = Action::Remove(Key::Operation(operation.id));
+        plan.push(Step::unguarded(remove));
+    }
+}
+
+fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
+    match obstacle(view, operation, now, plan) {
+        Some(why) => plan.push(Step::unguarded(fail(operation, why))),
+        None if operation.phase == Phase::Stopping => stop_tasks(view, operation, plan),
+        None => {}
+    }
+}
+
+/// Why an operation cannot finish.
+fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Option<String> {
+    let name = view.node_name(op.node);
+    let Some(node) = view.nodes().get(op.node) else {
+        return Some(format!("node {name} was removed"));
+    };
+    // Only the node knows whether it has exchanged the data, so the volume stays held.
+    if op.phase == Phase::Swapping {
+        return None;
+    }
+    let absence = match op.phase {
+        Phase::Running => node.meta.updated_at.plus(ABSENCE_MAX),
+        _ => Timestamp::ZERO,
+    };
+    if view.is_node_lost(op.node) && has_come(absence, now, plan) {
+        return Some(format!("node {name} is down"));
+    }
+    let reads_volume = matches!(op.work, Work::Backup { .. }) && !op.volume.is_empty();
+    if reads_volume && view.claim(&op.volume, op.slot).map(|c| c.node) != Some(op.node) {
+        return Some(format!("the volume is no longer claimed on node {name}"));
+    }
+    let since = op.meta.updated_at;
+    match op.phase {
+        Phase::Assigned => has_come(since.plus(ACCEPT_TIMEOUT), now, plan).then(|| {
+            format!("node {name} did not respond\nhint: it must run swarmd 0.3.0 or later")
+        }),
+        _ => has_come(since.plus(PHASE_TIMEOUT), now, plan)
+            .then(|| "it did not finish within 24 hours".to_owned()),
+    }
+}
+
+/// The tasks that use the copy which is replaced, or the claim which moves.
+fn users<'a>(view: &'a State, operation: &'a Operation) -> impl Iterator<Item = &'a Task> {
+    let services = view.services().iter();
+    let stateful = services.filter(|s| volumes::named_volumes(&s.spec).next().is_some());
+    let of_services = stateful.flat_map(|service| view.tasks().of_service(service.id));
+    // These include the tasks of removed services and of earlier specs.
+    let claimed = view.claim(&operation.volume, operation.slot);
+    let nodes = claimed.map(|c| c.node).into_iter().chain([operation.node]);
+    let on_nodes = nodes.flat_map(|node| view.tasks().on_node(node));
+    let mut all: Vec<&Task> = of_services.chain(on_nodes).map(|task| &**task).collect();
+    all.sort_by_key(|task| task.id);
+    all.dedup_by_key(|task| task.id);
+    all.into_iter().filter(move |task| {
+        let is_there = task.node_id == Some(operation.node);
+        let is_it = |one: &volumes::Use<'_>| {
+            one.volume == operation.volume && (is_there || one.slot == Some(operation.slot))
+        };
+        task.is_active() && volumes::uses(view, task).iter().any(is_it)
+    })
+}
+
+/// Stops the tasks of a volume, and lets the node swap once each has ended or was abandoned.
+fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
+    let abandoned = match &operation.work {
+        Work::Restore(restore) => restore.abandoned,
+        _ => None,
+    };
+    let is_written_off = |node: NodeId| {
+        view.is_node_lost(node) && (abandoned == Some(node) || !view.nodes().contains(node))
+    };
+    let users: Vec<_> = users(view, operation).collect();
+    let nodes = || users.iter().filter_map(|task| task.node_id);
+    if let Some(node) = nodes().find(|node| view.is_node_lost(*node) && !is_written_off(*node)) {
+        let node = view.node_name(node);
+        let why = format!("node {node} is down, and its task may still use the volume");
+        return plan.push(Step::unguarded(fail(operation, why)));
+    }
+    let running: Vec<_> = users.iter().filter(|task| task.is_runnable()).collect();
+    for task in &running {
+        // An eviction does not count against the restart policy.
+        let (id, cause, state) = (task.id, Eviction::NodeUnfit, TaskState::Shutdown);
+        let mut step = Step::guarded(Guard::task(task), Action::Evict { task: id, cause });
+        step.actions.push(Action::Desire { task: id, state });
+        plan.push(step);
+    }
+    if running.is_empty() && nodes().all(is_written_off) {
+        let next = Operation {
+            phase: Phase::Swapping,
+            ..operation.clone()
+        };
+        plan.push(Step::unguarded(Action::Update(next.into())));
+    }
+}
+
+fn start_due(
+    view: &State,
+    mut history: History<'_>,
+    now: Timestamp,
+    entropy: &mut dyn Entropy,
+    plan: &mut Plan,
+) {
+    let mut busy: std::collections::BTreeSet<_> =
+        std::mem::take(&mut history.active).into_keys().collect();
+    for job in jobs(view) {
+        let Job {
+            subject,
+            target,
+            schedule: Ok(schedule),
+        } = job
+        else {
+            continue;
+        };
+        let latest = history.latest(&subject, &target);
+        let is_due = next_run(&schedule, latest).is_some_and(|at| has_come(at, now, plan));
+        let failed = latest.failure.map(|failure| failure.node);
+        let node = schedule.claim.map(|c| c.node);
+        let node = node.or_else(|| manager(view, failed)).filter(|_| is_due);
+        let Some(node) = node.filter(|_| busy.insert(subject.clone())) else {
+            continue;
+        };
+        let operation = Operation {
+            id: OperationId::random(entropy),
+            meta: Meta::default(),
+            volume: subject.0,
+            slot: subject.1,
+            node,
+            target,
+            work: Work::Backup {
+                method: schedule.method,
+                retention: Some(schedule.retention),
+            },
+            phase: Phase::Assigned,
+            outcome: Outcome::default(),
+        };
+        let mut step = Step::unguarded(Action::Create(operation.into()));
+        step.guards.extend(schedule.claim.map(|c| Guard::claim(c)));
+        plan.push(step);
+    }
+}
+
+/// When the next backup starts. Times that were missed count as one.
+fn next_run(schedule: &Scheduled<'_>, latest: Latest<'_>) -> Option<Timestamp> {
+    let since = latest.success.map_or(schedule.since, |s| s.meta.created_at);
+    let due = schedule.calendar.next_after(since)?;
+    let Some(failure) = latest.failure else {
+        return Some(due);
+    };
+    let retry = failure.meta.updated_at.plus(RETRY_PAUSE);
+    let next = schedule.calendar.next_after(failure.meta.updated_at);
+    Some(due.max(next.map_or(retry, |next| next.min(retry))))
+}

@@ -1,0 +1,85 @@
+//! How an operation advances on the word of its node, or ends on that of an operator.
+
+use store::{Action, State};
+use types::operation::{Outcome, Phase};
+use types::{Claim, ClaimId, Entropy, Operation};
+
+use crate::request::Refusal;
+
+/// The action that ends an operation with a failure.
+pub(crate) fn fail(operation: &Operation, message: String) -> Action {
+    let mut next = operation.clone();
+    (next.phase, next.outcome.message) = (Phase::Failed, message);
+    Action::Update(next.into())
+}
+
+/// The actions that follow when the node of an operation wants it to enter a phase. A report that
+/// is repeated or out of turn changes nothing: only the controller lets a node swap.
+pub fn report(
+    view: &State,
+    operation: &Operation,
+    (phase, outcome): (Phase, Outcome),
+    entropy: &mut dyn Entropy,
+) -> Vec<Action> {
+    let replaces = operation.work.replaces_data();
+    let is_in_turn = match (operation.phase, phase) {
+        (Phase::Assigned, Phase::Running) => true,
+        (Phase::Running, Phase::Stopping) | (Phase::Swapping, Phase::Done) => replaces,
+        (Phase::Running, Phase::Done) => !replaces,
+        (_, Phase::Failed) => operation.is_active(),
+        _ => false,
+    };
+    if !is_in_turn {
+        return Vec::new();
+    }
+    let next = Operation {
+        phase,
+        outcome,
+        ..operation.clone()
+    };
+    let commit = (replaces && phase == Phase::Done).then(|| claim(view, operation, entropy));
+    let advance = Action::Update(next.into());
+    commit.into_iter().chain([advance]).collect()
+}
+
+/// Binds the volume to the node that now has its data, in the transaction that ends the hold.
+fn claim(view: &State, operation: &Operation, entropy: &mut dyn Entropy) -> Action {
+    let (volume, slot, node) = (&operation.volume, operation.slot, operation.node);
+    match view.claim(volume, slot) {
+        Some(known) => {
+            let moved = Claim {
+                node,
+                created: true,
+                left_on: Vec::new(),
+                ..Claim::clone(known)
+            };
+            Action::Update(moved.into())
+        }
+        None => {
+            let new = Claim {
+                pinned: true,
+                created: true,
+                ..Claim::new(ClaimId::random(entropy), volume, slot, node)
+            };
+            Action::Create(new.into())
+        }
+    }
+}
+
+/// The action that cancels an operation.
+///
+/// # Errors
+/// If it has ended, or its node may be exchanging the data at this moment.
+pub fn cancel(view: &State, operation: &Operation) -> Result<Action, Refusal> {
+    match operation.phase {
+        Phase::Done | Phase::Failed => Err(Refusal::new(
+            "the operation has already ended",
+            "there is nothing to cancel",
+        )),
+        Phase::Swapping if !view.is_node_lost(operation.node) => Err(Refusal::new(
+            "the restore is already replacing the data",
+            "wait for it to end; it keeps the previous data",
+        )),
+        _ => Ok(fail(operation, "it was canceled".to_owned())),
+    }
+}

@@ -1,0 +1,97 @@
+//! The backup labels of a mounted volume.
+
+use std::time::Duration;
+
+use types::backup::label::{ALL, COMMAND, CRON, HOW, KEEP, MAX_PAUSE, SERVICE, TARGET};
+use types::backup::{Method, PAUSE_DEFAULT, PAUSE_MAX, Retention};
+use types::container::Mount;
+
+use crate::jobs::calendar;
+
+/// How a mount wants its volume to be backed up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// Name of the target.
+    pub target: String,
+    /// The schedule; `None` for that of the target.
+    pub cron: Option<String>,
+    /// What is kept; `None` for what the target keeps.
+    pub retention: Option<Retention>,
+    /// How the data is read.
+    pub method: Method,
+}
+
+impl Settings {
+    /// Whether a mount has any backup label.
+    pub fn are_given(mount: &Mount) -> bool {
+        keys(mount).next().is_some()
+    }
+
+    /// Reads the labels of a mount of a service. `None` if they name no target.
+    ///
+    /// # Errors
+    /// Which label is invalid, and why.
+    pub fn of(service: &str, mount: &Mount) -> Result<Option<Self>, String> {
+        if let Some(key) = keys(mount).find(|key| !ALL.contains(key)) {
+            return Err(format!("unknown label {key}; use {}", ALL.join(", ")));
+        }
+        let target = match label(mount, TARGET) {
+            None if Self::are_given(mount) => return Err(format!("label {TARGET} is missing")),
+            None | Some("") => return Ok(None),
+            Some(target) => target.to_owned(),
+        };
+        let cron = label(mount, CRON);
+        let checked = cron.map(|cron| calendar(cron, "")).transpose();
+        checked.map_err(|why| format!("label {CRON}: {why}"))?;
+        let retention = label(mount, KEEP).map(str::parse).transpose();
+        Ok(Some(Self {
+            target,
+            cron: cron.map(str::to_owned),
+            retention: retention.map_err(|why| format!("label {KEEP}: {why}"))?,
+            method: method(service, mount)?,
+        }))
+    }
+}
+
+fn keys(mount: &Mount) -> impl Iterator<Item = &str> {
+    let prefix = TARGET.trim_end_matches(".to");
+    let all = mount.volume.iter().flat_map(|volume| volume.labels.keys());
+    all.map(String::as_str)
+        .filter(move |key| key.starts_with(prefix))
+}
+
+fn label<'a>(mount: &'a Mount, key: &str) -> Option<&'a str> {
+    Some(mount.volume.as_ref()?.labels.get(key)?.trim())
+}
+
+fn method(service: &str, mount: &Mount) -> Result<Method, String> {
+    let command = label(mount, COMMAND).filter(|line| !line.is_empty());
+    match (label(mount, HOW), command) {
+        (None | Some("command"), Some(line)) => Ok(Method::Command {
+            service: label(mount, SERVICE).unwrap_or(service).to_owned(),
+            line: line.to_owned(),
+        }),
+        (None | Some("snapshot"), None) => pause(mount).map(Method::Snapshot),
+        (Some("live"), None) => Ok(Method::Live),
+        (Some("command"), None) => Err(format!("label {COMMAND} is missing")),
+        (Some(how @ ("snapshot" | "live")), Some(_)) => Err(format!(
+            "label {COMMAND} cannot be combined with {HOW}={how}"
+        )),
+        (Some(how), _) => Err(format!(
+            "label {HOW} must be snapshot, command or live, not {how:?}"
+        )),
+    }
+}
+
+fn pause(mount: &Mount) -> Result<Duration, String> {
+    let Some(text) = label(mount, MAX_PAUSE) else {
+        return Ok(PAUSE_DEFAULT);
+    };
+    let most = PAUSE_MAX.as_secs();
+    match text.strip_suffix('s').unwrap_or(text).parse() {
+        Ok(secs) if (1..=most).contains(&secs) => Ok(Duration::from_secs(secs)),
+        _ => Err(format!(
+            "label {MAX_PAUSE} must be 1s to {most}s in whole seconds, not {text:?}"
+        )),
+    }
+}

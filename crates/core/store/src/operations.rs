@@ -1,0 +1,31 @@
+//! Backup targets and the operations on volumes. Both tables are small.
+
+use std::sync::Arc;
+
+use types::{Operation, Target};
+
+use crate::state::State;
+use crate::table::Table;
+
+impl State {
+    /// Backup targets.
+    pub fn targets(&self) -> &Table<Target> {
+        &self.targets
+    }
+
+    /// The backup target of this name.
+    pub fn target(&self, name: &str) -> Option<&Arc<Target>> {
+        self.targets.by_name(name).next()
+    }
+
+    /// Operations that are active, or have ended lately.
+    pub fn operations(&self) -> &Table<Operation> {
+        &self.operations
+    }
+
+    /// Whether an operation keeps tasks away from a volume.
+    pub fn is_volume_held(&self, volume: &str) -> bool {
+        let mut all = self.operations.iter();
+        all.any(|operation| operation.holds_volume() && operation.volume == volume)
+    }
+}

@@ -1,0 +1,215 @@
+//! Backup targets, and what a backup is made with.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::id::TargetId;
+use crate::meta::{Annotations, Meta};
+use crate::secret::SecretBytes;
+use crate::time::Timestamp;
+
+/// The labels of a mounted volume that ask for backups.
+pub mod label {
+    /// Name of the target. An empty value turns backups off.
+    pub const TARGET: &str = "swarm.volume.backup.to";
+    /// The schedule.
+    pub const CRON: &str = "swarm.volume.backup.cron";
+    /// The retention.
+    pub const KEEP: &str = "swarm.volume.backup.keep";
+    /// `snapshot`, `command` or `live`.
+    pub const HOW: &str = "swarm.volume.backup.how";
+    /// The dump command.
+    pub const COMMAND: &str = "swarm.volume.backup.command";
+    /// The service in whose task the dump command runs.
+    pub const SERVICE: &str = "swarm.volume.backup.service";
+    /// The longest pause of a snapshot.
+    pub const MAX_PAUSE: &str = "swarm.volume.backup.max-pause";
+    /// All of them.
+    pub const ALL: [&str; 7] = [TARGET, CRON, KEEP, HOW, COMMAND, SERVICE, MAX_PAUSE];
+}
+
+/// How long a snapshot may pause containers unless its volume says otherwise.
+pub const PAUSE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// The longest pause that a volume may allow.
+pub const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+
+/// Maximum number of snapshots that a listing holds. The newest are kept.
+pub const SNAPSHOTS_MAX: usize = 1_000;
+
+/// The repository of the cluster state, relative to the location of a target.
+pub const CLUSTER_REPOSITORY: &str = "cluster";
+
+/// A place that holds backups: one restic repository for each volume, and one for the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    /// ID.
+    pub id: TargetId,
+    /// Version and timestamps.
+    pub meta: Meta,
+    /// Its name.
+    pub annotations: Annotations,
+    /// `s3:URL` or an absolute path, without a final slash.
+    pub location: String,
+    /// Environment variables with which restic reaches the location.
+    pub credentials: BTreeMap<String, SecretBytes>,
+    /// Opens the cluster's repository. The passwords of the volumes are derived from it.
+    pub password: SecretBytes,
+    /// When the cluster state is backed up, and volumes that have no schedule of their own.
+    pub cron: String,
+    /// IANA name of the time zone of all schedules; empty is UTC.
+    pub time_zone: String,
+    /// Which scheduled backups are kept, unless a volume says otherwise.
+    pub retention: Retention,
+    /// Whether the cluster state is backed up on the schedule.
+    pub has_cluster_state: bool,
+    /// Whether the target has passed its check, and its password has been shown.
+    pub is_confirmed: bool,
+    /// Whether the target serves only restores.
+    pub is_read_only: bool,
+}
+
+impl Target {
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.annotations.name
+    }
+}
+
+/// How the data of a volume is read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Method {
+    /// The files as they were at one moment. Containers are paused for at most this long.
+    Snapshot(Duration),
+    /// The files as they are while they are read.
+    Live,
+    /// The output of a shell command in a task.
+    Command {
+        /// Name of the task's service.
+        service: String,
+        /// The command.
+        line: String,
+    },
+}
+
+/// One backup in a repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Snapshot {
+    /// The ID that restic gave it.
+    pub id: String,
+    /// When it was taken.
+    pub time: Timestamp,
+    /// Size of its files.
+    pub bytes: u64,
+    /// Name of the node that took it.
+    pub host: String,
+    /// Whether it holds the output of a command instead of the volume's files.
+    pub is_dump: bool,
+    /// Whether a schedule took it, so that retention applies to it.
+    pub is_scheduled: bool,
+}
+
+/// How many backups are kept for each period. It always keeps at least one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retention([u32; Self::PERIODS.len()]);
+
+impl Retention {
+    /// The periods, as restic names them.
+    const PERIODS: [&str; 6] = ["last", "hourly", "daily", "weekly", "monthly", "yearly"];
+
+    /// Each period of which backups are kept, with their number.
+    pub fn rules(self) -> impl Iterator<Item = (&'static str, u32)> {
+        let all = Self::PERIODS.into_iter().zip(self.0);
+        all.filter(|(_, count)| *count > 0)
+    }
+}
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self([0, 24, 7, 4, 6, 0])
+    }
+}
+
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let rules = self.rules().map(|(period, n)| format!("{period}={n}"));
+        f.pad(&rules.collect::<Vec<_>>().join(","))
+    }
+}
+
+impl FromStr for Retention {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut counts = [None; Self::PERIODS.len()];
+        let rules = text.split(|c: char| c == ',' || c.is_whitespace());
+        for rule in rules.filter(|rule| !rule.is_empty()) {
+            let (period, count) = rule.split_once('=').unwrap_or((rule, ""));
+            let is_it = |known: &&str| known.eq_ignore_ascii_case(period);
+            let known = Self::PERIODS.iter().position(is_it);
+            let (Some(at), Ok(count)) = (known, count.parse::<u16>()) else {
+                return Err(format!(
+                    "expected PERIOD=COUNT with one of the periods {}, not {rule:?}",
+                    Self::PERIODS.join(", ")
+                ));
+            };
+            if counts[at].replace(u32::from(count)).is_some() {
+                return Err(format!("{period} is given twice"));
+            }
+        }
+        let retention = Self(counts.map(Option::unwrap_or_default));
+        let keeps_any = retention.rules().next().is_some();
+        let nothing = || "it would keep no backup".to_owned();
+        keeps_any.then_some(retention).ok_or_else(nothing)
+    }
+}
+
+/// The repository of one copy of a volume, or of the cluster state for an empty name, relative to
+/// the location of a target.
+pub fn repository(volume: &str, slot: u64) -> String {
+    match (volume, slot) {
+        ("", _) => CLUSTER_REPOSITORY.to_owned(),
+        (_, 1) => format!("volumes/{volume}"),
+        _ => format!("volumes/{volume}@{slot}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    #[test]
+    fn a_retention_is_read_as_people_type_it_and_never_keeps_nothing() {
+        let read = |text: &str| text.parse::<Retention>().map(|r| r.to_string());
+        assert_eq!(read(" Weekly=4, daily=7,").unwrap(), "daily=7,weekly=4");
+        for (bad, why) in [
+            ("", "keep no backup"),
+            ("daily=0", "keep no backup"),
+            ("daily=-1", "PERIOD=COUNT"),
+            ("dayly=1", "PERIOD=COUNT"),
+            ("7", "PERIOD=COUNT"),
+            ("daily=7 daily=0", "twice"),
+        ] {
+            assert!(read(bad).unwrap_err().contains(why), "{bad}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(31), ..<_>::default() })]
+
+        #[test]
+        fn whatever_is_accepted_keeps_something_and_reads_back(
+            text in "((last|daily|yearly|\\PC)=?[0-9]{0,6}[, ]){0,3}"
+        ) {
+            if let Ok(retention) = text.parse::<Retention>() {
+                prop_assert!(retention.rules().next().is_some());
+                prop_assert_eq!(retention.to_string().parse(), Ok(retention));
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Operations: work on the data of a volume that the leader assigns to one node.
+
+use crate::backup::{Method, Retention, Snapshot};
+use crate::id::{NodeId, OperationId};
+use crate::meta::Meta;
+
+/// Work on one copy of a volume, or on the cluster state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Operation {
+    /// ID.
+    pub id: OperationId,
+    /// Version and timestamps.
+    pub meta: Meta,
+    /// The volume that is read or written; empty for the cluster state.
+    pub volume: String,
+    /// Slot of the volume's claim.
+    pub slot: u64,
+    /// The node that does the work.
+    pub node: NodeId,
+    /// Name of the backup target.
+    pub target: String,
+    /// What is to be done.
+    pub work: Work,
+    /// How far it is.
+    pub phase: Phase,
+    /// What came of it.
+    pub outcome: Outcome,
+}
+
+/// The kinds of operations.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Work {
+    /// Opens the cluster's repository, or creates it.
+    Check,
+    /// Lists the snapshots of a repository.
+    List,
+    /// Adds a snapshot to a repository.
+    Backup {
+        /// How the data is read.
+        method: Method,
+        /// Which scheduled backups are kept afterwards; `None` for a backup on demand.
+        retention: Option<Retention>,
+    },
+    /// Replaces the data of the volume with a snapshot, and binds the volume to the node.
+    Restore(Restore),
+}
+
+/// What is restored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restore {
+    /// The volume that was backed up.
+    pub source: String,
+    /// Slot of the claim that was backed up.
+    pub source_slot: u64,
+    /// A prefix of the snapshot's ID; empty for the newest.
+    pub snapshot: String,
+    /// An unreachable node that the operator has declared to be off.
+    pub abandoned: Option<NodeId>,
+}
+
+/// How far an operation is. It never goes back. Only work that replaces the data of a volume passes
+/// through `Stopping` and `Swapping`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// The node has not answered yet.
+    Assigned,
+    /// The node works. Tasks keep running.
+    Running,
+    /// The new data is complete, and the volume's tasks are being stopped.
+    Stopping,
+    /// No task uses the volume, and the node may exchange its data.
+    Swapping,
+    /// It has succeeded.
+    Done,
+    /// It has failed, or was canceled.
+    Failed,
+}
+
+/// What came of an operation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The cause of a failure, or a warning after a success.
+    pub message: String,
+    /// The snapshots that were listed, or the one that was taken or restored.
+    pub snapshots: Vec<Snapshot>,
+    /// The volume that holds the data from before a restore, if there was any.
+    pub previous: String,
+    /// How long containers were paused.
+    pub paused_millis: u64,
+}
+
+impl Operation {
+    /// Whether it has neither succeeded nor failed.
+    pub fn is_active(&self) -> bool {
+        self.phase < Phase::Done
+    }
+
+    /// Whether no task may be given the volume now.
+    pub fn holds_volume(&self) -> bool {
+        matches!(self.phase, Phase::Stopping | Phase::Swapping)
+    }
+}
+
+impl Work {
+    /// The kind, as users see it.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Check => "check",
+            Self::List => "list",
+            Self::Backup { .. } => "backup",
+            Self::Restore(_) => "restore",
+        }
+    }
+
+    /// Whether it gives the volume other data, for which its tasks must stop.
+    pub fn replaces_data(&self) -> bool {
+        matches!(self, Self::Restore(_))
+    }
+}

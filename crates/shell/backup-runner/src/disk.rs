@@ -1,0 +1,61 @@
+//! Small operations on the disk that holds the volumes.
+
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::Path;
+
+use crate::error::{Context, Result};
+
+/// The directory that holds a volume's files, in the engine and in every snapshot.
+pub(crate) const DATA: &str = "_data";
+
+/// Running tasks write to the same disk, so a twentieth of it stays free, or this much.
+const RESERVE_BYTES_MAX: u64 = 1 << 30;
+
+/// Fails unless the disk of a directory has room for so many more bytes.
+pub(crate) fn ensure_room(dir: &Path, bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(dir)?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / 20).min(RESERVE_BYTES_MAX);
+    if free >= bytes.saturating_add(reserve) {
+        return Ok(());
+    }
+    let [free, bytes, reserve] = [free, bytes, reserve].map(|count| count.div_ceil(1 << 20));
+    let text = format!(
+        "not enough disk space: {bytes} MiB more are needed, {free} MiB are free, and {reserve} \
+         MiB are left to running tasks"
+    );
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
+}
+
+/// Creates a directory that only its owner can enter.
+pub(crate) fn create_private(dir: &Path) -> Result<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.cannot_at("create", dir)
+}
+
+/// Removes a directory with its content, if it exists.
+pub(crate) async fn remove(dir: &Path) -> Result<()> {
+    match tokio::fs::remove_dir_all(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.cannot_at("remove", dir),
+    }
+}
+
+/// Makes everything durable that was written to the disk of a directory.
+pub(crate) async fn sync(dir: &Path) -> Result<()> {
+    let file = File::open(dir).cannot_at("open", dir)?;
+    let synced = tokio::task::spawn_blocking(move || rustix::fs::syncfs(file)).await;
+    synced.cannot_at("sync", dir)?.cannot_at("sync", dir)
+}
+
+/// What identifies a directory, whichever name it has.
+pub(crate) fn inode(dir: &Path) -> Option<u64> {
+    dir.metadata().ok().map(|found| found.ino())
+}
+
+/// Whether a directory is known to be empty.
+pub(crate) fn is_empty(dir: &Path) -> bool {
+    dir.read_dir().is_ok_and(|mut all| all.next().is_none())
+}

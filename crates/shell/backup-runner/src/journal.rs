@@ -1,0 +1,168 @@
+//! What an operation has to undo on this node, kept in the state directory.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+use types::OperationId;
+
+use crate::disk;
+use crate::engine::Engine;
+use crate::error::{CANCELED, Context, Result};
+
+const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Each field is stored before the change that it describes is made.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Notes {
+    /// Containers that may be paused.
+    pub(crate) paused: Vec<String>,
+    /// A directory of temporary files.
+    pub(crate) staging: Option<PathBuf>,
+    /// The volume that a restore fills. After the swap it holds the previous data.
+    pub(crate) spare: Option<String>,
+    /// The inode of the restored directory, once that is complete.
+    pub(crate) restored: Option<u64>,
+    /// The directory that the restored one is exchanged with.
+    pub(crate) destination: Option<PathBuf>,
+    /// The destination's volume, if the restore has created it.
+    pub(crate) created: Option<String>,
+}
+
+/// The notes of one operation.
+#[derive(Debug)]
+pub(crate) struct Journal {
+    pub(crate) notes: Notes,
+    path: PathBuf,
+    /// Every restic process inherits this lock. One that outlives the daemon would store an
+    /// incomplete snapshot if the next daemon deleted the files that it reads.
+    lock: File,
+}
+
+impl Journal {
+    /// The operations that have a journal in a directory.
+    pub(crate) fn all(dir: &Path) -> Vec<OperationId> {
+        let entries = dir.read_dir().into_iter().flatten().flatten();
+        let id = |entry: fs::DirEntry| {
+            let name = entry.file_name();
+            name.to_str()?.strip_suffix(".lock")?.parse().ok()
+        };
+        entries.filter_map(id).collect()
+    }
+
+    /// Opens or creates a journal.
+    pub(crate) fn open(dir: &Path, id: OperationId) -> Result<Self> {
+        disk::create_private(dir)?;
+        let path = dir.join(format!("{id}.json"));
+        let lock = path.with_extension("lock");
+        let mut options = File::options();
+        let opened = options.read(true).append(true).create(true).open(&lock);
+        let notes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Notes::default(),
+            read => {
+                serde_json::from_slice(&read.cannot_at("read", &path)?).cannot_at("read", &path)?
+            }
+        };
+        let lock = opened.cannot_at("create", &lock)?;
+        Ok(Self { notes, path, lock })
+    }
+
+    /// Waits until no process of an earlier daemon works on the operation.
+    pub(crate) async fn lock(&self, cancel: &CancellationToken) -> Result<()> {
+        loop {
+            match self.lock.try_lock() {
+                Err(TryLockError::WouldBlock) if cancel.is_cancelled() => {
+                    return Err(CANCELED.to_owned());
+                }
+                Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_RETRY_PAUSE).await,
+                locked => return locked.cannot_at("lock", &self.path),
+            }
+        }
+    }
+
+    /// The lock, for a child process.
+    pub(crate) fn share_lock(&self) -> Result<File> {
+        self.lock.try_clone().cannot_at("lock", &self.path)
+    }
+
+    /// Changes the notes durably.
+    pub(crate) async fn note(&mut self, change: impl FnOnce(&mut Notes)) -> Result<()> {
+        change(&mut self.notes);
+        let bytes = serde_json::to_vec(&self.notes).cannot_at("write", &self.path)?;
+        let path = self.path.clone();
+        let written = tokio::task::spawn_blocking(move || replace(&path, &bytes)).await;
+        let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+        written.cannot_at("write", &self.path)
+    }
+
+    /// Creates an empty directory of temporary files.
+    pub(crate) async fn stage(&mut self, dir: PathBuf) -> Result<PathBuf> {
+        self.note(|notes| notes.staging = Some(dir.clone())).await?;
+        disk::remove(&dir).await?;
+        disk::create_private(&dir).map(|()| dir)
+    }
+
+    /// Resumes the containers that the operation has paused.
+    pub(crate) async fn resume(&mut self, engine: &Engine) -> Result<()> {
+        if self.notes.paused.is_empty() {
+            return Ok(());
+        }
+        let mut resumed = Ok(());
+        for container in &self.notes.paused {
+            resumed = resumed.and(engine.resume(container).await);
+        }
+        resumed.cannot("resume a container")?;
+        self.note(|notes| notes.paused.clear()).await
+    }
+
+    /// Undoes what the operation has left. Of volumes, only empty ones and a restored copy that was
+    /// never used are removed.
+    pub(crate) async fn tidy(&mut self, engine: &Engine) -> Result<()> {
+        self.resume(engine).await?;
+        if let Some(staging) = &self.notes.staging {
+            disk::remove(staging).await?;
+        }
+        let created = self.notes.created.iter().filter(|_| !self.is_swapped());
+        for name in created.chain(&self.notes.spare) {
+            let Some(dir) = engine.volume(name).await? else {
+                continue;
+            };
+            let is_unused = self.notes.spare.as_ref() == Some(name) && self.is_restored(&dir);
+            if is_unused || disk::is_empty(&dir) {
+                engine.remove_volume(name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a directory is the complete, restored one.
+    pub(crate) fn is_restored(&self, dir: &Path) -> bool {
+        self.notes.restored.is_some() && disk::inode(dir) == self.notes.restored
+    }
+
+    /// Whether the restored directory has become the volume's.
+    pub(crate) fn is_swapped(&self) -> bool {
+        let destination = self.notes.destination.as_deref();
+        destination.is_some_and(|dir| self.is_restored(dir))
+    }
+
+    /// Deletes the journal.
+    pub(crate) fn remove(self) {
+        for extension in ["json", "new", "lock"] {
+            let _tidied_again_later = fs::remove_file(self.path.with_extension(extension));
+        }
+    }
+}
+
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&new, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}

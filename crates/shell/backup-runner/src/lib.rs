@@ -1,0 +1,20 @@
+//! Backs up and restores the volumes of a node with restic.
+//!
+//! [`run`] follows the operations that the leader assigns to this node, and reports each phase that
+//! one reaches. It decides nothing: the rules are in the `backups` crate.
+//!
+//! An operation outlives sessions, and continues after a restart of the daemon. Whatever it has to
+//! undo is in its journal before it is done.
+
+mod backup;
+mod copy;
+mod disk;
+mod engine;
+mod error;
+mod job;
+mod journal;
+mod restic;
+mod restore;
+mod runner;
+
+pub use runner::{Config, run};

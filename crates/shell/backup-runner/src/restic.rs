@@ -1,0 +1,400 @@
+//! Runs restic on one repository.
+
+use std::collections::VecDeque;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::Deserialize;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use types::Timestamp;
+use types::backup::{CLUSTER_REPOSITORY, Retention, Snapshot};
+use wire::swarm::v1::OperationOrder;
+
+use crate::disk::DATA;
+use crate::error::{CANCELED, Context, Result};
+
+/// The first version whose exit codes tell a missing repository from an unreachable one.
+const VERSION_MIN: (u32, u32) = (0, 17);
+
+const INCOMPLETE: i32 = 3;
+const NO_REPOSITORY: i32 = 10;
+const LOCKED: i32 = 11;
+const WRONG_PASSWORD: i32 = 12;
+
+const TAG_SCHEDULED: &str = "scheduled";
+const TAG_DUMP: &str = "dump";
+
+/// restic retries a request for 15 minutes. Opening a repository gets only this many retries.
+const PROBE_RETRIES_MAX: usize = 4;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long an interrupted restic may take to remove its lock from the repository.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+const OUTPUT_BYTES_MAX: u64 = 64 << 20;
+const LINE_BYTES_MAX: u64 = 4_096;
+const ERROR_LINES_MAX: usize = 4;
+
+/// The daemon's variables that restic gets.
+const INHERITED: &str = "PATH TMPDIR HTTP_PROXY HTTPS_PROXY NO_PROXY http_proxy https_proxy \
+                         no_proxy SSL_CERT_FILE SSL_CERT_DIR RESTIC_CACERT";
+
+/// The repository of an operation.
+pub(crate) struct Restic<'a> {
+    pub(crate) order: &'a OperationOrder,
+    /// The lock of the operation's journal.
+    pub(crate) lock: File,
+    pub(crate) cancel: &'a CancellationToken,
+}
+
+/// What kind of snapshot is taken.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Tags {
+    pub(crate) is_scheduled: bool,
+    pub(crate) is_dump: bool,
+}
+
+struct Ended {
+    /// `None` if it was stopped.
+    code: Option<i32>,
+    output: Vec<u8>,
+    errors: VecDeque<String>,
+}
+
+#[derive(Deserialize)]
+struct Listed {
+    id: String,
+    time: String,
+    #[serde(default)]
+    hostname: String,
+    tags: Option<Vec<String>>,
+    summary: Option<Summary>,
+}
+
+#[derive(Deserialize)]
+struct Summary {
+    #[serde(default)]
+    snapshot_id: String,
+    #[serde(default)]
+    total_bytes_processed: u64,
+}
+
+impl Restic<'_> {
+    /// Checks the program and the location. Returns whether the repository exists.
+    pub(crate) async fn probe(&self, is_check: bool) -> Result<bool> {
+        let version = self.run(self.command(&["version"]), true).await?.ok()?;
+        check_version(&String::from_utf8_lossy(&version))?;
+        check_directory(Path::new(&self.order.location), is_check)?;
+        let command = self.command(&["cat", "config", "--no-lock"]);
+        match self.run(command, true).await? {
+            ended if ended.code == Some(NO_REPOSITORY) => Ok(false),
+            ended => ended.ok().map(|_| true).cannot("open the repository"),
+        }
+    }
+
+    /// Creates the repository unless it exists.
+    pub(crate) async fn create(&self, is_check: bool) -> Result<()> {
+        if self.probe(is_check).await? {
+            return Ok(());
+        }
+        let ended = self.run(self.command(&["init"]), true).await?;
+        ended.ok().map(drop).cannot("create the repository")
+    }
+
+    /// All snapshots, oldest first.
+    pub(crate) async fn snapshots(&self) -> Result<Vec<Snapshot>> {
+        if !self.probe(false).await? {
+            return Err(format!("{} holds no backup of it", self.order.location));
+        }
+        let command = self.command(&["snapshots", "--json", "--no-lock"]);
+        let listed = self.run(command, true).await?.ok();
+        read_snapshots(&listed.cannot("list the snapshots")?)
+    }
+
+    /// Stores the directory `_data` of `dir`. Returns the snapshot's ID and size.
+    pub(crate) async fn backup(
+        &self,
+        dir: &Path,
+        tags: Tags,
+        is_copy: bool,
+    ) -> Result<(String, u64)> {
+        let mut names = vec![self.origin()];
+        names.extend(tags.is_scheduled.then(|| TAG_SCHEDULED.to_owned()));
+        names.extend(tags.is_dump.then(|| TAG_DUMP.to_owned()));
+        let tags = format!("--tag={}", names.join(","));
+        let host = format!("--host={}", self.order.hostname);
+        let command = || {
+            let mut command = self.command(&["backup", "--json", &tags, &host, DATA]);
+            // The inodes and change times of a copy say nothing about its files.
+            command.args(is_copy.then_some("--force")).current_dir(dir);
+            command
+        };
+        let ended = self.run_locking(command).await?;
+        let lines = ended.output.split(|byte| *byte == b'\n');
+        let mut summaries = lines.filter_map(|line| serde_json::from_slice::<Summary>(line).ok());
+        let summary = summaries.rfind(|summary| !summary.snapshot_id.is_empty());
+        // restic skips files that vanish, as all do if somebody removes the volume.
+        let is_gone = !dir.join(DATA).is_dir();
+        if let Some(summary) = &summary
+            && (is_gone || ended.code == Some(INCOMPLETE))
+        {
+            let forget = || self.command(&["forget", &summary.snapshot_id]);
+            let forgotten = self.run_locking(forget).await.and_then(Ended::ok);
+            forgotten.cannot(&format!(
+                "remove the incomplete snapshot {}",
+                summary.snapshot_id
+            ))?;
+        }
+        ended.ok().cannot("upload")?;
+        match summary.filter(|_| !is_gone) {
+            Some(summary) => Ok((summary.snapshot_id, summary.total_bytes_processed)),
+            None => Err("the files were removed during the upload".to_owned()),
+        }
+    }
+
+    /// Deletes the scheduled snapshots of this origin that are no longer kept. Those of an earlier
+    /// volume of the same name may be the only copy of its data.
+    pub(crate) async fn apply(&self, retention: Retention) -> Result<()> {
+        let tags = format!("--tag={TAG_SCHEDULED},{}", self.origin());
+        let command = || {
+            let mut command = self.command(&["forget", "--prune", "--group-by=tags", &tags]);
+            command.args(
+                retention
+                    .rules()
+                    .map(|(period, n)| format!("--keep-{period}={n}")),
+            );
+            command
+        };
+        self.run_locking(command).await?.ok().map(drop)
+    }
+
+    /// Restores a snapshot into an empty directory, and reads it back. It takes no lock, so neither
+    /// the lock of a lost node nor read-only credentials stand in its way.
+    pub(crate) async fn restore(&self, snapshot: &str, into: &Path) -> Result<()> {
+        let mut command = self.command(&["restore", "--no-lock", "--verify", "--sparse"]);
+        command.arg("--target").arg(into).args(["--", snapshot]);
+        let ended = self.run(command, false).await?;
+        ended.ok().map(drop).cannot("download")
+    }
+
+    fn origin(&self) -> String {
+        format!("origin={}", self.order.origin)
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new("restic");
+        command
+            .args(["--no-cache", "--quiet"])
+            .args(args)
+            .env_clear();
+        for name in INHERITED.split_whitespace() {
+            command.envs(std::env::var_os(name).map(|value| (name, value)));
+        }
+        for credential in &self.order.credentials {
+            command.env(&credential.name, OsStr::from_bytes(&credential.value));
+        }
+        let repository = self.order.repository.clone().unwrap_or_default();
+        command.env("RESTIC_REPOSITORY", repository.address);
+        command.env("RESTIC_PASSWORD", repository.password);
+        command.env("TZ", "UTC");
+        command
+    }
+
+    /// Runs a command that locks the repository. `unlock` removes only stale locks.
+    async fn run_locking(&self, command: impl Fn() -> Command) -> Result<Ended> {
+        let ended = self.run(command(), false).await?;
+        if ended.code != Some(LOCKED) {
+            return Ok(ended);
+        }
+        self.run(self.command(&["unlock"]), true).await?.ok()?;
+        self.run(command(), false).await
+    }
+
+    async fn run(&self, mut command: Command, is_probe: bool) -> Result<Ended> {
+        command.stdin(self.lock.try_clone().cannot("start restic")?);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = match command.kill_on_drop(true).spawn() {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Err(install("is not installed"));
+            }
+            spawned => spawned.cannot("start restic")?,
+        };
+        let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
+            return Err("cannot read the output of restic".to_owned());
+        };
+        let (mut output, mut errors) = (Vec::new(), VecDeque::new());
+        let gives_up = self.cancel.child_token();
+        let mut stdout = stdout.take(OUTPUT_BYTES_MAX);
+        let retries_max = if is_probe {
+            PROBE_RETRIES_MAX
+        } else {
+            usize::MAX
+        };
+        let work = async {
+            let errors = read_errors(stderr, &mut errors, retries_max, &gives_up);
+            let _its_status_tells = tokio::join!(stdout.read_to_end(&mut output), errors);
+            child.wait().await
+        };
+        let status = tokio::select! {
+            status = work => Some(status.cannot("wait for restic")?),
+            () = gives_up.cancelled() => None,
+            () = sleep(PROBE_TIMEOUT), if is_probe => None,
+        };
+        if status.is_none() {
+            interrupt(child).await;
+        }
+        if self.cancel.is_cancelled() {
+            return Err(CANCELED.to_owned());
+        }
+        let code = status.map(|status| status.code().unwrap_or(-1));
+        Ok(Ended {
+            code,
+            output,
+            errors,
+        })
+    }
+}
+
+impl Ended {
+    /// The output, or why it failed.
+    fn ok(mut self) -> Result<Vec<u8>> {
+        match (self.code, self.errors.is_empty()) {
+            (Some(0), _) => Ok(self.output),
+            (Some(WRONG_PASSWORD), _) => Err("it was created with a different password\n\
+                hint: add the target with its original password, using --password-file"
+                .to_owned()),
+            (None, _) => Err((self.errors.pop_back()).unwrap_or("restic timed out".to_owned())),
+            (Some(-1), true) => Err("restic was killed by a signal".to_owned()),
+            (Some(code), true) => Err(format!("restic exited with code {code}")),
+            (Some(_), false) => Err(Vec::from(self.errors).join("; ")),
+        }
+    }
+}
+
+async fn interrupt(mut child: Child) {
+    if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
+        let _has_ended = kill(Pid::from_raw(pid), Signal::SIGINT);
+    }
+    if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
+        let _has_ended = child.kill().await;
+    }
+}
+
+/// Keeps the last lines, and gives up after too many retries.
+async fn read_errors(
+    stderr: impl AsyncRead + Unpin,
+    errors: &mut VecDeque<String>,
+    mut retries_left: usize,
+    gives_up: &CancellationToken,
+) {
+    let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());
+    loop {
+        line.clear();
+        let mut bounded = (&mut stderr).take(LINE_BYTES_MAX);
+        if !matches!(bounded.read_until(b'\n', &mut line).await, Ok(1..)) {
+            return;
+        }
+        let line = String::from_utf8_lossy(&line);
+        let retried = line.split_once("retrying after ");
+        let cause = retried.and_then(|(_, rest)| rest.split_once(": "));
+        let text = cause.map_or(&*line, |(_, cause)| cause).trim();
+        if !text.is_empty() && errors.back().is_none_or(|last| last != text) {
+            errors.push_back(text.trim_start_matches("Fatal: ").to_owned());
+            errors.drain(..errors.len().saturating_sub(ERROR_LINES_MAX));
+        }
+        retries_left = retries_left.saturating_sub(usize::from(retried.is_some()));
+        if retries_left == 0 {
+            gives_up.cancel();
+        }
+    }
+}
+
+fn install(trouble: &str) -> String {
+    let (major, minor) = VERSION_MIN;
+    format!("restic {trouble}\nhint: install restic {major}.{minor} or later on this node")
+}
+
+fn check_version(output: &str) -> Result<()> {
+    let version = output.split_whitespace().nth(1).unwrap_or_default();
+    let mut numbers = version.split('.').map(str::parse::<u32>);
+    match (numbers.next(), numbers.next()) {
+        (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= VERSION_MIN => Ok(()),
+        _ => Err(install(&format!("has version {version:?}"))),
+    }
+}
+
+/// A directory that is not mounted on this node would take backups that are lost with the node.
+fn check_directory(location: &Path, is_check: bool) -> Result<()> {
+    let (needed, fault) = match is_check {
+        true => (location.to_owned(), "does not exist"),
+        false => (
+            location.join(CLUSTER_REPOSITORY),
+            "is not the target's directory",
+        ),
+    };
+    match location.is_absolute() && !needed.is_dir() {
+        true => Err(format!(
+            "{} {fault} on this node\nhint: mount the same shared directory there on every node",
+            location.display()
+        )),
+        false => Ok(()),
+    }
+}
+
+fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
+    let listed: Vec<Listed> = serde_json::from_slice(json).cannot("read the snapshots")?;
+    let mut all = Vec::new();
+    for one in listed {
+        let time = one.time.parse::<prost_types::Timestamp>();
+        let time = time.cannot("read the time of a snapshot")?;
+        let has = |wanted: &str| one.tags.iter().flatten().any(|tag| tag == wanted);
+        all.push(Snapshot {
+            time: Timestamp::from_parts(time.seconds, time.nanos),
+            bytes: one
+                .summary
+                .map_or(0, |summary| summary.total_bytes_processed),
+            is_dump: has(TAG_DUMP),
+            is_scheduled: has(TAG_SCHEDULED),
+            host: one.hostname,
+            id: one.id,
+        });
+    }
+    all.sort_by_key(|snapshot| snapshot.time);
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_restic_is_refused_with_its_version() {
+        let old = check_version("restic 0.14.0 compiled with go1.19.8 on linux/amd64");
+        assert!(
+            old.unwrap_err()
+                .contains("\"0.14.0\"\nhint: install restic 0.17")
+        );
+        assert!(check_version("restic 0.17.0-dev (compiled manually)").is_ok());
+        assert!(check_version("restic 1.0.0").is_ok());
+        assert!(check_version("").is_err());
+    }
+
+    #[test]
+    fn snapshots_are_ordered_by_their_moment_whatever_their_time_zone() {
+        let json = br#"[{"id": "b", "time": "2026-01-01T09:00:00.5Z", "tags": ["dump"]},
+                        {"id": "a", "time": "2026-01-01T10:00:00+02:00", "tags": null}]"#;
+        let all = read_snapshots(json).unwrap();
+        let found: Vec<_> = all.iter().map(|one| (&*one.id, one.is_dump)).collect();
+        assert_eq!(found, [("a", false), ("b", true)]);
+    }
+}

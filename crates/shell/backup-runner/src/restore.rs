@@ -1,0 +1,135 @@
+//! Restores a backup: fills a spare volume, and exchanges its directory with the volume's.
+//!
+//! The exchange is one system call, so the volume has either its previous data or all of the
+//! restored data, and the spare volume has the other.
+
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::fs::{CWD, RenameFlags};
+use tokio::time::{Instant, sleep};
+use types::Operation;
+use types::backup::Snapshot;
+use types::operation::{Outcome, Restore};
+
+use crate::disk::{self, DATA};
+use crate::error::{Context, Result};
+use crate::job::Job;
+use crate::journal::Journal;
+
+/// How long a container may keep the volume after the managers have seen its tasks end.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
+const RELEASE_RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+fn spare_name(operation: &Operation) -> String {
+    format!("{:.200}.before-{:.8}", operation.volume, operation.id)
+}
+
+/// Downloads the snapshot into the spare volume. Tasks keep running meanwhile.
+pub(crate) async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
+    let (engine, restic) = (&job.node.engine, job.restic(journal)?);
+    // Refuses a volume that is not local.
+    engine.volume(&job.operation.volume).await?;
+    let snapshot = choose(restic.snapshots().await?, &restore.snapshot)?;
+    if snapshot.is_dump && restore.source == job.operation.volume {
+        return Err(format!(
+            "snapshot {:.8} holds the output of a command, not the files of the volume\nhint: \
+             restore it into a new volume with --as, or select another one with --snapshot",
+            snapshot.id
+        ));
+    }
+    // An attempt before a restart has swapped nothing, because the leader had not allowed it.
+    journal.tidy(engine).await?;
+    let spare = spare_name(&job.operation);
+    let begun = journal.note(|notes| (notes.spare, notes.restored) = (Some(spare.clone()), None));
+    begun.await?;
+    let data = engine.create_volume(&spare).await?;
+    let staging = journal.stage(data.with_file_name("swarmd-restore")).await?;
+    disk::ensure_room(&staging, snapshot.bytes).cannot("restore")?;
+    restic.restore(&snapshot.id, &staging).await?;
+    let restored = staging.join(DATA);
+    if !restored
+        .symlink_metadata()
+        .is_ok_and(|found| found.is_dir())
+    {
+        return Err(format!(
+            "snapshot {:.8} was not taken by swarmd",
+            snapshot.id
+        ));
+    }
+    journal
+        .note(|notes| notes.restored = disk::inode(&restored))
+        .await?;
+    std::fs::rename(&restored, &data).cannot_at("replace", &data)?;
+    disk::sync(&data).await?;
+    Ok(Outcome {
+        snapshots: vec![snapshot],
+        ..Outcome::default()
+    })
+}
+
+/// The snapshot whose ID begins with a prefix, or the newest one for an empty prefix.
+fn choose(mut all: Vec<Snapshot>, prefix: &str) -> Result<Snapshot> {
+    all.retain(|snapshot| snapshot.id.starts_with(prefix));
+    match (all.pop(), prefix) {
+        (None, "") => Err("the repository has no snapshot".to_owned()),
+        (None, _) => Err(format!("the repository has no snapshot {prefix}")),
+        (Some(only), _) if prefix.is_empty() || all.is_empty() => Ok(only),
+        (Some(_), _) => Err(format!("several snapshots begin with {prefix}")),
+    }
+}
+
+/// Gives the volume the restored data, unless an attempt before a restart has. Returns the volume
+/// that holds the previous data, or an empty name if there was none.
+pub(crate) async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
+    let spare = spare_name(&job.operation);
+    if !journal.is_swapped() {
+        exchange(job, journal, &spare).await?;
+    }
+    // From here on the restore has happened, so nothing may fail it.
+    let previous = job.node.engine.volume(&spare).await;
+    let is_none = previous.is_ok_and(|dir| dir.is_none_or(|dir| disk::is_empty(&dir)));
+    Ok(if is_none { String::new() } else { spare })
+}
+
+async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
+    let (engine, volume) = (&job.node.engine, &job.operation.volume);
+    let restored = engine.volume(spare).await?;
+    let restored = restored.filter(|dir| journal.is_restored(dir));
+    let lost = || format!("the restored data is no longer in volume {spare:?}");
+    let restored = restored.ok_or_else(lost)?;
+    await_release(job).await?;
+    if engine.volume(volume).await?.is_none() {
+        journal
+            .note(|notes| notes.created = Some(volume.clone()))
+            .await?;
+    }
+    let destination = engine.create_volume(volume).await?;
+    let noted = journal.note(|notes| notes.destination = Some(destination.clone()));
+    noted.await?;
+    let exchanged =
+        rustix::fs::renameat_with(CWD, &restored, CWD, &destination, RenameFlags::EXCHANGE);
+    exchanged.cannot_at("replace", &destination)?;
+    let sync = |dir: &Path| File::open(dir.parent().unwrap_or(dir))?.sync_all();
+    let synced = tokio::task::spawn_blocking(move || sync(&destination).and(sync(&restored)));
+    if let Ok(Err(error)) = synced.await {
+        tracing::warn!(%error, volume, "cannot sync a restored volume");
+    }
+    Ok(())
+}
+
+/// A container that is no task, or a task of a global service, would keep the previous directory.
+async fn await_release(job: &Job) -> Result<()> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    while let Some(user) = job.node.engine.users(&job.operation.volume).await?.pop() {
+        if Instant::now() >= deadline {
+            return Err(format!(
+                "container {:.12} uses the volume\nhint: stop it, and restore again",
+                user.id
+            ));
+        }
+        job.unless_canceled(sleep(RELEASE_RETRY_PAUSE)).await?;
+    }
+    Ok(())
+}

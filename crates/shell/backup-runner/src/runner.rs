@@ -1,0 +1,215 @@
+//! Follows the operations of this node, with one job for each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use executor::Executor;
+use tokio::sync::{Mutex, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use types::operation::Phase;
+use types::{Operation, OperationId};
+use wire::swarm::v1::backups_client::BackupsClient;
+use wire::swarm::v1::{OperationOrder, WatchOperationsRequest};
+
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::job::Job;
+use crate::journal::Journal;
+
+/// Pause before a call to the managers or the engine is repeated.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Pause before a cleanup that failed is repeated.
+const TIDY_RETRY_PAUSE: Duration = Duration::from_secs(30);
+
+/// How long a stopping daemon waits for jobs to resume containers and to end restic.
+const STOP_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// What the runner is made from.
+#[derive(Debug)]
+pub struct Config {
+    /// Reaches the node's Docker Engine.
+    pub executor: Arc<dyn Executor>,
+    /// Holds the journals. It is created when the first one is.
+    pub dir: PathBuf,
+    /// The connection of the agent's session, while it has one.
+    pub session: watch::Receiver<Option<Channel>>,
+}
+
+/// What the jobs of a node share.
+pub(crate) struct Node {
+    pub(crate) engine: Engine,
+    pub(crate) dir: PathBuf,
+    /// Held for the duration of a backup.
+    pub(crate) backups: Mutex<()>,
+    session: watch::Receiver<Option<Channel>>,
+}
+
+impl Node {
+    /// Waits for a session, and returns its connection.
+    pub(crate) async fn channel(&self) -> Channel {
+        let mut session = self.session.clone();
+        let found = session.wait_for(Option::is_some).await;
+        let found = found.ok().and_then(|channel| channel.clone());
+        match found {
+            Some(channel) => channel,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// The runner's side of a job.
+struct Running {
+    phase: watch::Sender<Phase>,
+    cancel: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+struct Runner {
+    node: Arc<Node>,
+    jobs: BTreeMap<OperationId, Running>,
+    /// Journals of an earlier daemon, until the first list of orders says which are still needed.
+    inherited: BTreeSet<OperationId>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+/// Runs the operations of this node until `stop` is set.
+pub async fn run(config: Config, stop: CancellationToken) {
+    let mut runner = Runner {
+        inherited: Journal::all(&config.dir).into_iter().collect(),
+        node: Arc::new(Node {
+            engine: Engine(config.executor),
+            dir: config.dir,
+            backups: Mutex::new(()),
+            session: config.session,
+        }),
+        jobs: BTreeMap::new(),
+        tasks: TaskTracker::new(),
+        stop: stop.clone(),
+    };
+    stop.run_until_cancelled(Box::pin(runner.follow())).await;
+    runner.tasks.close();
+    let _the_journals_remain = timeout(STOP_TIMEOUT, runner.tasks.wait()).await;
+}
+
+impl Runner {
+    async fn follow(&mut self) -> Infallible {
+        self.resume_containers().await;
+        let mut session = self.node.session.clone();
+        loop {
+            let channel = session.borrow_and_update().clone();
+            let is_ended = tokio::select! {
+                changed = session.changed() => changed.is_err(),
+                never = self.listen(channel) => match never {},
+            };
+            if is_ended {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Containers that an earlier daemon has paused must not wait for a manager.
+    async fn resume_containers(&self) {
+        for id in &self.inherited {
+            let Ok(mut journal) = Journal::open(&self.node.dir, *id) else {
+                continue;
+            };
+            while journal.resume(&self.node.engine).await.is_err() {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn listen(&mut self, channel: Option<Channel>) -> Infallible {
+        while let Some(channel) = channel.clone() {
+            match self.read_orders(channel).await {
+                // An older leader. A new one means a new session.
+                Err(status) if status.code() == Code::Unimplemented => break,
+                Err(status) => tracing::debug!(error = status.message(), "cannot watch operations"),
+                Ok(()) => {}
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        std::future::pending().await
+    }
+
+    async fn read_orders(&mut self, channel: Channel) -> std::result::Result<(), Status> {
+        let mut client = BackupsClient::new(channel);
+        let mut stream = client.watch(WatchOperationsRequest {}).await?.into_inner();
+        while let Some(message) = stream.message().await? {
+            self.obey(message.orders);
+        }
+        Ok(())
+    }
+
+    fn obey(&mut self, orders: Vec<OperationOrder>) {
+        let mut ended = std::mem::take(&mut self.inherited);
+        ended.extend(self.jobs.keys());
+        for mut order in orders {
+            // One of a kind that this version does not know is not accepted, and times out.
+            let Some(Ok(operation)) = order.operation.take().map(Operation::try_from) else {
+                continue;
+            };
+            ended.remove(&operation.id);
+            match self.jobs.get(&operation.id) {
+                Some(running) => _ = running.phase.send_replace(operation.phase),
+                None => self.start(operation, order),
+            }
+        }
+        for id in ended {
+            let (node, job) = (self.node.clone(), self.jobs.remove(&id));
+            self.tasks.spawn(retire(node, id, job, self.stop.clone()));
+        }
+    }
+
+    fn start(&mut self, operation: Operation, order: OperationOrder) {
+        let (id, cancel) = (operation.id, self.stop.child_token());
+        let (phase, seen) = watch::channel(operation.phase);
+        let job = Job {
+            node: self.node.clone(),
+            operation,
+            order,
+            phase: seen,
+            cancel: cancel.clone(),
+        };
+        let task = self.tasks.spawn(Box::pin(job.run()));
+        let running = Running {
+            phase,
+            cancel,
+            task,
+        };
+        self.jobs.insert(id, running);
+    }
+}
+
+/// Ends the job of an operation that is no longer active, and removes what it has left.
+async fn retire(node: Arc<Node>, id: OperationId, job: Option<Running>, stop: CancellationToken) {
+    if let Some(job) = job {
+        job.cancel.cancel();
+        let _its_journal_is_tidied_anyway = job.task.await;
+    }
+    let tidy = async {
+        while let Err(error) = Box::pin(forget(&node, id, &stop)).await {
+            tracing::warn!(%id, ?error, "cannot clean up after an operation");
+            sleep(TIDY_RETRY_PAUSE).await;
+        }
+    };
+    stop.run_until_cancelled(tidy).await;
+}
+
+async fn forget(node: &Node, id: OperationId, stop: &CancellationToken) -> Result<()> {
+    let mut journal = Journal::open(&node.dir, id)?;
+    journal.lock(stop).await?;
+    journal.tidy(&node.engine).await?;
+    journal.remove();
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! The programs that tests of backups need: restic, and an S3 server.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use crate::rig::{Rig, find_program};
+use crate::waiting::wait_for;
+
+const S3_PORT: u16 = 8333;
+
+const S3_IDENTITIES: &str = r#"{"identities": [{"name": "test",
+    "credentials": [{"accessKey": "test", "secretKey": "s3cret"}],
+    "actions": ["Admin", "Read", "List", "Tagging", "Write"]}]}"#;
+
+/// The path of a program, or `None` with a printed reason.
+///
+/// # Errors
+/// If it is missing and `CI` is set.
+pub fn program_or_skip(name: &str) -> anyhow::Result<Option<PathBuf>> {
+    let found = find_program(name);
+    if found.is_none() {
+        ensure!(std::env::var_os("CI").is_none(), "no program {name}");
+        eprintln!("skipped: needs the program {name}");
+    }
+    Ok(found)
+}
+
+/// SeaweedFS on the machine outside of a rig's cluster. It ends when this is dropped.
+#[derive(Debug)]
+pub struct S3Server {
+    child: Child,
+    /// A location for a backup target.
+    pub location: String,
+}
+
+impl S3Server {
+    /// The variables with which it accepts requests.
+    pub const CREDENTIALS: [&str; 2] = ["AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=s3cret"];
+
+    /// Starts a server with one bucket, which keeps its files in a new directory.
+    ///
+    /// # Errors
+    /// If it does not come up.
+    pub fn start(rig: &Rig, dir: &Path) -> anyhow::Result<Self> {
+        std::fs::create_dir(dir)?;
+        std::fs::write(dir.join("s3.json"), S3_IDENTITIES)?;
+        let (address, log) = (rig.client_address(), File::create(dir.join("log"))?);
+        let mut command = rig.script();
+        command.args(["client", "weed", "-logtostderr", "server", "-dir=.", "-s3"]);
+        command.args([
+            "-s3.config=s3.json",
+            "-s3.port.iceberg=0",
+            "-master.telemetry=false",
+        ]);
+        command.args(["-master.volumeSizeLimitMB=256", "-volume.max=100"]);
+        command.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]);
+        command.arg(format!("-ip={address}")).current_dir(dir);
+        let child = command.stdout(Stdio::null()).stderr(log).spawn();
+        let server = Self {
+            child: child.context("start weed")?,
+            location: format!("s3:http://{address}:{S3_PORT}/backups/shop"),
+        };
+        let bucket = format!("http://{address}:{S3_PORT}/backups");
+        wait_for("the bucket to be created", Duration::from_secs(120), || {
+            let mut put: Command = rig.script();
+            put.args([
+                "client",
+                "curl",
+                "-fsS",
+                "--noproxy",
+                "*",
+                "-m",
+                "10",
+                "-X",
+                "PUT",
+            ]);
+            put.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "test:s3cret"]);
+            let done = put.arg(&bucket).output()?;
+            ensure!(done.status.success(), "{done:?}");
+            Ok(Some(()))
+        })?;
+        Ok(server)
+    }
+}
+
+impl Drop for S3Server {
+    fn drop(&mut self) {
+        let _has_ended = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
