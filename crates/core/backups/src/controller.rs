@@ -155,19 +155,14 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
     }
 }
 
-/// The tasks that use the copy which is replaced, or the claim which moves.
+/// The tasks that use the copy which is replaced, or the one which the claim leaves. A task on any
+/// other node, such as one that was abandoned earlier, has a copy that no longer counts.
 fn users<'a>(view: &'a State, operation: &'a Operation) -> impl Iterator<Item = &'a Task> {
-    let services = view.services().iter();
-    let stateful = services.filter(|s| volumes::named_volumes(&s.spec).next().is_some());
-    let of_services = stateful.flat_map(|service| view.tasks().of_service(service.id));
-    // These include the tasks of removed services and of earlier specs.
     let claimed = view.claim(&operation.volume, operation.slot);
-    let nodes = claimed.map(|c| c.node).into_iter().chain([operation.node]);
-    let on_nodes = nodes.flat_map(|node| view.tasks().on_node(node));
-    let mut all: Vec<&Task> = of_services.chain(on_nodes).map(|task| &**task).collect();
-    all.sort_by_key(|task| task.id);
-    all.dedup_by_key(|task| task.id);
-    all.into_iter().filter(move |task| {
+    let left = claimed.map(|c| c.node).filter(|n| *n != operation.node);
+    let nodes = left.into_iter().chain([operation.node]);
+    let tasks = nodes.flat_map(|node| view.tasks().on_node(node));
+    tasks.map(|task| &**task).filter(move |task| {
         let is_there = task.node_id == Some(operation.node);
         let is_it = |one: &volumes::Use<'_>| {
             one.volume == operation.volume && (is_there || one.slot == Some(operation.slot))

@@ -318,6 +318,9 @@ fn an_unreachable_node_is_given_up_only_on_the_word_of_the_operator() {
     world.reports(id, &[Phase::Running, Phase::Stopping, Phase::Done]);
     assert_eq!(world.home(), node(3));
     assert!(!world.task().is_runnable(), "it stops if its node returns");
+    let again = world.restore(3, None).unwrap();
+    world.reports(again, &[Phase::Running, Phase::Stopping, Phase::Done]);
+    assert_eq!(world.get(again).phase, Phase::Done, "node 2 still matters");
 
     let mut world = World::new(&[], false);
     let id = world.restore(3, None).unwrap();
