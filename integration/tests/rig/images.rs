@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Role};
+use integration::{Cluster, Engine, Role, rig_with_or_skip};
 
-use crate::support::{cluster, prepared};
+use crate::support::prepared;
 
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -33,6 +33,16 @@ const HELPER: &str = r#"#!/bin/sh
 printf '{"Username": "user", "Secret": "%s"}' "$(cat "$(dirname "$0")/token")"
 "#;
 
+/// Accepts connections and never answers, until its host ends.
+const SILENT_REGISTRY: &str = "
+import os, signal, socket
+server = socket.create_server(('127.0.0.1', 5000))
+if os.fork() == 0:
+    os.setsid()
+    os.closerange(0, 3)
+    signal.pause()
+";
+
 /// Runs `compose up` with the first host's engine as the local one, and returns its messages.
 fn up(cluster: &Cluster, version: &str, flags: &[&str]) -> Result<String> {
     let line = [&["compose", "up", "-d", "--wait-timeout=180"], flags].concat();
@@ -54,10 +64,28 @@ fn up(cluster: &Cluster, version: &str, flags: &[&str]) -> Result<String> {
 
 #[test]
 #[ignore = "soak: builds images on hosts"]
-fn a_project_is_built_here_and_runs_on_a_node_that_fetches_only_new_layers() -> Result<()> {
-    let Some(mut cluster) = cluster(1, 1)? else {
+fn an_image_of_the_system_engine_runs_on_docker_28() -> Result<()> {
+    builds_and_fetches_only_new_layers(Engine::System, Engine::Docker28)
+}
+
+#[test]
+#[ignore = "soak: builds images on hosts"]
+fn an_image_of_docker_28_runs_on_the_containerd_store() -> Result<()> {
+    builds_and_fetches_only_new_layers(Engine::Docker28, Engine::Docker28Containerd)
+}
+
+#[test]
+#[ignore = "soak: builds images on hosts"]
+fn an_image_of_the_containerd_store_runs_on_the_system_engine() -> Result<()> {
+    builds_and_fetches_only_new_layers(Engine::Docker28Containerd, Engine::System)
+}
+
+fn builds_and_fetches_only_new_layers(builder: Engine, worker: Engine) -> Result<()> {
+    let Some(rig) = rig_with_or_skip(&[builder, worker])? else {
         return Ok(());
     };
+    let mut cluster = Cluster::on_rig(rig)?;
+    cluster.form(1, 1)?;
     let dir = cluster.dir().join("shop");
     fs::create_dir(&dir)?;
     fs::write(dir.join("compose.yaml"), PROJECT)?;
@@ -134,5 +162,12 @@ fn a_credential_helper_logs_in_and_the_managers_copy_replaces_the_registry() -> 
         Ok(ctl("image ls")?.out.contains("registry copy").then_some(()))
     })?;
     ctl("service scale -d app=2")?.ok()?;
-    cluster.wait_running(0, "app", 2, LIMIT).map(drop)
+    cluster.wait_running(0, "app", 2, LIMIT)?;
+
+    cluster.rig()?.on(2, &["python3", "-c", SILENT_REGISTRY])?;
+    ctl("service scale -d app=3")?.ok()?;
+    cluster.wait_running(0, "app", 3, LIMIT)?;
+    let logged = cluster.node(1).logged();
+    assert!(logged.contains("the pull is slow"), "{logged}");
+    Ok(())
 }

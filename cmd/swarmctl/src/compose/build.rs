@@ -124,7 +124,9 @@ async fn is_available(
 ) -> Result<bool> {
     if pin::stored(client, &service.image).await?.is_some() {
         return Ok(true);
-    } else if !service.build.as_ref().is_some_and(|build| build.has_image) {
+    }
+    let has_image = service.build.as_ref().is_some_and(|build| build.has_image);
+    if !has_image || service.pull == Some(Pull::Never) {
         return Ok(false);
     }
     // A registry that is down must not replace the image that it gave with a local build.

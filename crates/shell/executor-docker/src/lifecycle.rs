@@ -191,14 +191,10 @@ impl Lifecycle {
             Created::Yes => return Ok(()),
             Created::ImageMissing(engine_words) => tracing::debug!(engine_words, "pulling"),
         }
-        let fetched = match pull_error {
-            Some(error) => Err(image::not_here(&expanded.image, &error)),
-            None => self.images.fetch(&self.engine, &expanded).await,
-        };
-        if let Err(error) = fetched {
-            let copy = self.images.fetch_copy(&self.engine, &expanded, error);
-            body.image = Some(Box::pin(copy).await?);
-        }
+        let fetched = self
+            .images
+            .fetch_or_copy(&self.engine, &expanded, pull_error);
+        body.image = Some(Box::pin(fetched).await?);
         match Box::pin(self.create(run, &expanded.mounts, body)).await? {
             Created::Yes => Ok(()),
             Created::ImageMissing(error) => Err(image::not_here(&expanded.image, &error)),

@@ -16,7 +16,7 @@ use image_archive::Config;
 use image_archive::load::{self, Part};
 use serde_json::Value;
 use tokio::sync::mpsc;
-use types::image::{self, Blob, Manifest, Sha256};
+use types::image::{self, Blob, Sha256};
 
 use crate::engine::Engine;
 
@@ -73,12 +73,6 @@ impl Loader {
             tracing::info!(image = name, layers, present, "loaded a stored image");
         }
         loaded
-    }
-
-    /// The managers' copy of a registry image, if they have one.
-    pub(crate) async fn copy_of(&self, image: &str) -> Option<Manifest> {
-        let source = self.source().ok().filter(|_| image.contains('@'))?;
-        source.describe(image).await.ok()
     }
 }
 

@@ -1,13 +1,19 @@
 //! Where an image comes from: the managers, or its registry with one login or the other.
 
+use std::time::Duration;
+
 use executor::{ExecError, ResolvedImage};
 use types::ContainerSpec;
 use types::container::PullOptions;
-use types::image::{engine_name, is_stored};
+use types::image::{Manifest, engine_name, is_stored};
 
-use super::{Images, pull, resolve};
+use super::{Images, not_here, pull, resolve};
 use crate::engine::Engine;
 use crate::logins;
+
+/// How long a pull may take before the managers are asked for a copy. A registry that drops packets
+/// fails much later, and would delay a failover by that time.
+const PULL_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Images {
     /// Loads a stored image, or pulls another one. The node's credentials come before those of the
@@ -40,24 +46,53 @@ impl Images {
         }
     }
 
-    /// Loads the managers' copy of a registry image that could not be pulled, and returns its name
-    /// in the engine. Without a copy for this node's architecture, it returns `error`.
-    pub(crate) async fn fetch_copy(
+    /// Gets an image that is not on the node, and returns its name in the engine. If the pull fails
+    /// or is slow, that is the managers' copy where they have one. `failure` is the outcome of a
+    /// pull that was just tried.
+    pub(crate) async fn fetch_or_copy(
         &self,
         engine: &Engine,
         spec: &ContainerSpec,
-        error: ExecError,
+        failure: Option<String>,
     ) -> Result<String, ExecError> {
-        let own = self.architecture.get();
-        let copy = self.loader.copy_of(&spec.image).await;
-        let copy = copy.filter(|copy| own.is_none_or(|own| *own == copy.platform.architecture));
-        let Some(copy) = copy else { return Err(error) };
-        tracing::warn!(image = spec.image, %error, "using the managers' copy of the image");
+        let pulled = async {
+            match failure {
+                Some(why) => Err(not_here(&spec.image, &why)),
+                None => self.fetch(engine, spec).await,
+            }
+        };
+        let later = async {
+            tokio::time::sleep(PULL_PATIENCE).await;
+            self.copy_of(&spec.image).await
+        };
+        let (copy, reason) = tokio::select! {
+            pulled = pulled => match pulled {
+                Ok(()) => return Ok(spec.image.clone()),
+                Err(error) => match self.copy_of(&spec.image).await {
+                    Some(copy) => (copy, error.to_string()),
+                    None => return Err(error),
+                },
+            },
+            Some(copy) = later => (copy, "the pull is slow".to_owned()),
+        };
+        tracing::warn!(
+            image = spec.image,
+            reason,
+            "using the managers' copy of the image"
+        );
         let local = ContainerSpec {
             image: copy.engine_name(),
             ..spec.clone()
         };
         self.fetch(engine, &local).await.map(|()| local.image)
+    }
+
+    /// The managers' copy of a registry image, if it is for this node's architecture.
+    async fn copy_of(&self, image: &str) -> Option<Manifest> {
+        let source = self.loader.source().ok().filter(|_| image.contains('@'))?;
+        let (copy, own) = (source.describe(image).await.ok()?, self.architecture.get());
+        own.is_none_or(|own| *own == copy.platform.architecture)
+            .then_some(copy)
     }
 
     /// Asks a registry for the digest of a tag, with the node's credentials if none are given.
