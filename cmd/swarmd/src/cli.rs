@@ -1,9 +1,11 @@
 //! The command line.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use run_options::Permission;
 use types::Subnet;
 
 /// Default place of a node's state.
@@ -141,6 +143,14 @@ pub(crate) struct NodeArgs {
     /// credential helpers; "" for none [default: the saved value]
     #[arg(long, value_name = "FILE", env = "SWARMD_REGISTRY_CONFIG")]
     pub registry_config: Option<String>,
+    /// Run options that tasks may use on this node: privileged, devices, host-namespaces,
+    /// unconfined. Not saved; give it at every start
+    #[arg(long, env = "SWARMD_ALLOW", value_name = "PERMISSION,...", value_parser = permissions)]
+    pub allow: Vec<BTreeSet<Permission>>,
+    /// GPUs to offer with --allow devices, as CDI names or as IDs for the engine's GPU driver
+    /// [default: the CDI devices of the class gpu]
+    #[arg(long, env = "SWARMD_GPUS", value_name = "GPU,...", value_parser = gpus)]
+    pub gpus: Vec<BTreeSet<String>>,
     /// Host name to report instead of the machine's
     #[arg(long, env = "SWARMD_HOSTNAME", value_parser = hostname)]
     pub hostname: Option<String>,
@@ -419,6 +429,21 @@ fn pool(text: &str) -> Result<Subnet, String> {
     range
         .filter(|range| range.base().is_ipv4())
         .ok_or_else(|| "expected an IPv4 range such as 10.20.0.0/16".to_owned())
+}
+
+/// The items of a list with commas. An empty variable is an empty list.
+fn items(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+}
+
+fn permissions(text: &str) -> Result<BTreeSet<Permission>, String> {
+    items(text).map(str::parse).collect()
+}
+
+fn gpus(text: &str) -> Result<BTreeSet<String>, String> {
+    items(text).map(run_options::gpu_name).collect()
 }
 
 /// Operators read it in every list of nodes, also with tools that escape nothing.

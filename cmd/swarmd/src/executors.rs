@@ -10,6 +10,7 @@ use executor_docker::{DockerConfig, DockerExecutor, EngineAddress, PatientDocker
 use executor_process::{ProcessConfig, ProcessExecutor};
 use executor_sim::{SimConfig, SimExecutor};
 use node::{Memory, Runner, Start};
+use run_options::Offer;
 
 use crate::cli::{ExecutorKind, NodeArgs, Pull};
 use crate::{open_files, report};
@@ -57,6 +58,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
     let docker = || {
         let mut config = docker(host, always_pulls)?;
         config.registry_config.clone_from(&registry_config);
+        config.offer = offer(args);
         crate::api::check_engine(args, &config.address).map(|()| config)
     };
     let executor: Arc<dyn Executor> = match kind(args, before.as_ref()) {
@@ -180,6 +182,14 @@ fn docker(host: Option<&str>, always_pulls: bool) -> anyhow::Result<DockerConfig
     Ok(config)
 }
 
+/// Consent is never saved, so that removing the flag withdraws it.
+fn offer(args: &NodeArgs) -> Offer {
+    Offer {
+        allowed: args.allow.iter().flatten().copied().collect(),
+        gpus: args.gpus.iter().flatten().cloned().collect(),
+    }
+}
+
 fn process(state_dir: &Path) -> anyhow::Result<ProcessExecutor> {
     let dir = processes_dir(state_dir);
     let shown = dir.display().to_string();
@@ -193,7 +203,10 @@ fn process(state_dir: &Path) -> anyhow::Result<ProcessExecutor> {
 }
 
 fn sim(args: &NodeArgs) -> SimExecutor {
-    let mut config = SimConfig::default();
+    let mut config = SimConfig {
+        offer: Some(offer(args)),
+        ..SimConfig::default()
+    };
     if let Some(hostname) = &args.hostname {
         config.hostname.clone_from(hostname);
     }

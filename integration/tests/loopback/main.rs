@@ -29,6 +29,7 @@ mod refusals;
 mod restores;
 mod roles;
 mod roots;
+mod run_options;
 mod scheduling;
 mod secrecy;
 mod seed;

@@ -22,6 +22,7 @@ mod power;
 mod restarts;
 mod restore;
 mod run_anywhere;
+mod run_options;
 mod scheduling;
 mod stack;
 mod stock_engine;

@@ -78,7 +78,12 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         Some(image) => {
             let service = resolve::service(client, &args.service).await?;
             let before = image_of(service.spec.as_ref());
-            Some(pin::image(client, image, before, &args.spec).await?)
+            let mut spec = service.spec.clone().unwrap_or_default();
+            let labels = &container_mut(spec.task.get_or_insert_default())?.labels;
+            Some(match args.spec.run.never_pulls(labels) {
+                true => Pinned::as_named(image),
+                false => pin::image(client, image, before, &args.spec).await?,
+            })
         }
         None => None,
     };

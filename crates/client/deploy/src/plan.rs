@@ -270,6 +270,14 @@ impl Plan {
             }
         }
         self.bind_files(container_mut(task)?, ids);
+        // The flag overrides `pull_policy: never`.
+        if service.pull == Some(Pull::Never)
+            && self.options.pull.is_some_and(|it| it != Pull::Never)
+        {
+            container_mut(task)?
+                .labels
+                .remove(&run_options::label("pull"));
+        }
         if let Some(before) = before.and_then(|service| service.spec.as_ref()) {
             let kept = Kept {
                 image: !self.resolves(service, Some(before)) && !self.images[at].is_stored(),

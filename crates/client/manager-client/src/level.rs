@@ -1,6 +1,6 @@
 //! Keeps from older managers what they would take for something else.
 
-use types::level::{LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL};
+use types::level::{LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, RUN_OPTIONS};
 use types::service::LOCALHOST_PORT;
 use wire::api;
 use wire::swarm::v1::StatusRequest;
@@ -9,21 +9,34 @@ use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 
 /// Refuses a spec that needs a higher feature level than the cluster has. A leader of 0.1.0 would
-/// open a port of localhost to everybody.
+/// open a port of localhost to everybody, and one of 0.2.0 would ignore run options.
 pub(crate) async fn check(
     client: &Client,
     attempt: &str,
     spec: Option<&api::ServiceSpec>,
 ) -> Result<()> {
-    let endpoint = spec.and_then(|spec| spec.endpoint.as_ref());
-    if !endpoint.is_some_and(|e| e.ports.iter().any(|port| port.name == LOCALHOST_PORT)) {
+    let Some((level, refusal)) = spec.and_then(needed) else {
         return Ok(());
-    }
+    };
     let status = call(attempt, client.cluster().status(StatusRequest {})).await?;
-    match status.feature_level < LOCALHOST_PORTS {
-        true => Err(CliError::Failed(format!(
-            "cannot {attempt}: {LOCALHOST_PORTS_REFUSAL}"
-        ))),
+    match status.feature_level < level {
+        true => Err(CliError::Failed(format!("cannot {attempt}: {refusal}"))),
         false => Ok(()),
     }
 }
+
+/// The highest level that a spec needs, and what to say below it.
+fn needed(spec: &api::ServiceSpec) -> Option<(u32, &'static str)> {
+    let runtime = spec.task.as_ref().and_then(|task| task.runtime.as_ref());
+    if let Some(api::task_spec::Runtime::Container(container)) = runtime
+        && run_options::given(&container.labels).next().is_some()
+    {
+        return Some((RUN_OPTIONS, RUN_OPTIONS_REFUSAL));
+    }
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let is_local = ports.any(|port| port.name == LOCALHOST_PORT);
+    is_local.then_some((LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL))
+}
+
+const RUN_OPTIONS_REFUSAL: &str = "a service with run options needs feature level 3; upgrade all \
+    managers, and see `swarmctl cluster status` for what the level waits for";

@@ -67,7 +67,8 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
         return Ok(stored);
     }
     let as_named = Pinned::as_named(image);
-    if args.no_resolve_image {
+    // A node that does not pull may have the tag with another digest, or with none.
+    if args.no_resolve_image || args.run.never_pulls(&types::Labels::new()) {
         return Ok(as_named);
     }
     // Nodes that have an image by its digest do not know it by its tag.

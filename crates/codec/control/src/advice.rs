@@ -2,6 +2,7 @@
 //! Changes nothing.
 
 use allocator::Missing;
+use run_options::{GPU_KIND, RunOptions};
 use scheduler::Filter;
 use scheduler::explain::{Exhausted, Explanation, Nearest};
 use store::State;
@@ -182,6 +183,15 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
         Filter::Plugins => {
             format!("install on {host} what it lacks, or take it out of the service")
         }
+        Filter::RunOptions => format!(
+            "{}set up a node for these options; it needs swarmd 0.3.0 or later and a Docker Engine",
+            join(", or ")
+        ),
+        Filter::Consent => format!(
+            "{host} {}: if you trust the service with that node, add the flag or set \
+             SWARMD_ALLOW there, and restart swarmd",
+            nearest.example.detail
+        ),
         Filter::Constraints => {
             let drop = update(&format!("--constraint-rm {}", expression()?));
             match &nearest.label {
@@ -202,7 +212,7 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
         Filter::Resources => format!(
             "{}free room on a node, or let it reserve less ({})",
             join(", "),
-            update(&reserve_flag(seen))
+            update(&reserve_flag(task, seen))
         ),
         Filter::HostPorts => format!(
             "{}each node has a port only once: publish another one, or run fewer replicas",
@@ -217,10 +227,13 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
 }
 
 /// The flag that changes what is short.
-fn reserve_flag(seen: &Explanation) -> String {
+fn reserve_flag(task: &Task, seen: &Explanation) -> String {
+    let options = RunOptions::of(task.spec()).ok().flatten();
+    let has_gpus = options.is_some_and(|options| options.gpus.is_some());
     match seen.exhausted.first().map(|e| (&*e.resource, e.free_max)) {
         Some(("cpu", _)) => "--reserve-cpu CORES".to_owned(),
         Some(("memory", _)) | None => "--reserve-memory SIZE".to_owned(),
+        Some((GPU_KIND, _)) if has_gpus => "--gpus COUNT".to_owned(),
         Some((kind, 0)) => format!("--generic-resource-rm {}", quoted(kind)),
         Some(_) => "--generic-resource-add KIND=COUNT".to_owned(),
     }

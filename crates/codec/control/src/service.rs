@@ -7,7 +7,7 @@ use scheduler::affinity;
 use store::{Draft, Key, State};
 use types::defaults;
 use types::level::{
-    LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, SPREAD_OVER_NODES, STANDALONE_CONTAINERS,
+    LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, RUN_OPTIONS, SPREAD_OVER_NODES, STANDALONE_CONTAINERS,
 };
 use types::service::{JobStatus, UpdateState, UpdateStatus};
 use types::task::PlacementPreference::Spread;
@@ -142,6 +142,9 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     let mut preferences = spec.task.placement.iter().flat_map(|p| &p.preferences);
     if preferences.any(|Spread { descriptor }| !descriptor.to_lowercase().contains(".labels.")) {
         crud::require_level(state, SPREAD_OVER_NODES, "spreading over nodes")?;
+    }
+    if run_options::RunOptions::of(&spec.task) != Ok(None) {
+        crud::require_level(state, RUN_OPTIONS, "a service with run options")?;
     }
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     match state.feature_level() < LOCALHOST_PORTS && ports.any(|port| port.is_on_localhost()) {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use run_options::{GPU_KIND, Gpus};
 use types::{GenericResource, Node, Resources};
 
 use crate::requirements::{HostPort, Load, Requirements};
@@ -178,7 +179,7 @@ impl Account {
 
     /// The first resource that does not suffice, with what is wanted and what is free of it.
     pub(crate) fn lacks<'a>(&self, asked: &'a Requirements, node: &Node) -> Option<Lack<'a>> {
-        if asked.nano_cpus <= 0 && asked.memory_bytes <= 0 && asked.generic.is_empty() {
+        if asked.nano_cpus <= 0 && asked.memory_bytes <= 0 && !asked.takes_units() {
             return None;
         }
         let nothing = Resources::default();
@@ -196,6 +197,14 @@ impl Account {
         if asked.memory_bytes > 0 && asked.memory_bytes > memory_free {
             return Some(lack("memory", asked.memory_bytes, memory_free));
         }
+        if let Some(gpus) = asked.gpus() {
+            let wanted = gpus.wanted(&has.generic);
+            let free = self.free_gpus(gpus, &has.generic).count();
+            if free < wanted {
+                let units = |count| i64::try_from(count).unwrap_or(i64::MAX);
+                return Some(lack(GPU_KIND, units(wanted), units(free)));
+            }
+        }
         asked.generic.iter().find_map(|(kind, wanted)| {
             let free = self.generic_free(kind, &has.generic);
             (free < *wanted).then(|| lack(kind, *wanted, free))
@@ -205,7 +214,7 @@ impl Account {
     /// The units a task gets: names where the node names them, in the node's order; counts else.
     /// Nothing where [`Account::lacks`] finds a lack.
     pub(crate) fn claim(&self, asked: &Requirements, node: &Node) -> Vec<GenericResource> {
-        if asked.generic.is_empty() {
+        if !asked.takes_units() {
             return Vec::new();
         }
         let Some(described) = &node.description else {
@@ -213,6 +222,9 @@ impl Account {
         };
         let has = &described.resources.generic;
         let mut claimed = Vec::new();
+        if let Some(gpus) = asked.gpus() {
+            claimed.extend(self.free_gpus(gpus, has).take(gpus.wanted(has)).cloned());
+        }
         for (kind, wanted) in &asked.generic {
             if has.iter().any(|r| is_named(r, kind)) {
                 let count = usize::try_from(*wanted).unwrap_or(usize::MAX);
@@ -239,6 +251,15 @@ impl Account {
             })
             .sum();
         total - self.discrete.get(kind).copied().unwrap_or(0)
+    }
+
+    fn free_gpus<'a>(
+        &'a self,
+        gpus: &'a Gpus,
+        has: &'a [GenericResource],
+    ) -> impl Iterator<Item = &'a GenericResource> {
+        self.free_units(GPU_KIND, has)
+            .filter(|gpu| gpus.includes(gpu))
     }
 
     fn free_units<'a>(

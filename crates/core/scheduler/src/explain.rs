@@ -487,6 +487,10 @@ impl<'a> Look<'a> {
             },
             Filter::Plugins => self.missing_plugins(node),
             Filter::Constraints => self.unmet_constraint(node),
+            Filter::RunOptions | Filter::Consent => {
+                let failed = filter::check_run_options(&self.asked, node);
+                failed.map(|(_, why)| why).unwrap_or_default()
+            }
             Filter::Affinity => self.unmet_affinity(node).unwrap_or_default(),
             other => other.reason(1),
         }

@@ -28,6 +28,10 @@ pub enum Filter {
     Plugins,
     /// Constraint expressions.
     Constraints,
+    /// The node reads run options, and has the runtime and the devices that they name.
+    RunOptions,
+    /// The node's operator allows the run options.
+    Consent,
     /// What else runs on the node, and the images it holds.
     Affinity,
     /// CPU, memory and generic resources, by reservation.
@@ -39,7 +43,7 @@ pub enum Filter {
 }
 
 /// All rules in order.
-pub const FILTERS: [Filter; 11] = [
+pub const FILTERS: [Filter; 13] = [
     Filter::Volumes,
     Filter::Pinning,
     Filter::Ready,
@@ -47,6 +51,8 @@ pub const FILTERS: [Filter; 11] = [
     Filter::Platform,
     Filter::Plugins,
     Filter::Constraints,
+    Filter::RunOptions,
+    Filter::Consent,
     Filter::Affinity,
     Filter::Resources,
     Filter::HostPorts,
@@ -64,6 +70,8 @@ impl Filter {
             Self::Platform => "platform",
             Self::Plugins => "plugins",
             Self::Constraints => "constraints",
+            Self::RunOptions => "run-options",
+            Self::Consent => "consent",
             Self::Affinity => "affinity",
             Self::Resources => "resources",
             Self::HostPorts => "host-ports",
@@ -83,6 +91,10 @@ impl Filter {
             Self::Plugins => format!("missing plugin on {nodes} node{plural}"),
             Self::Constraints => {
                 format!("scheduling constraints not satisfied on {nodes} node{plural}")
+            }
+            Self::RunOptions => format!("run options not supported on {nodes} node{plural}"),
+            Self::Consent => {
+                format!("run options not permitted by --allow on {nodes} node{plural}")
             }
             Self::Affinity => format!("affinity not satisfied on {nodes} node{plural}"),
             Self::Resources => format!("insufficient resources on {nodes} node{plural}"),
@@ -200,12 +212,26 @@ pub(crate) fn check_node(
     if !constraints.constraints.as_ref().is_some_and(hold) {
         return Some(Filter::Constraints);
     }
+    if let Some((filter, _)) = check_run_options(asked, node) {
+        return Some(filter);
+    }
     let hold = |all: &Vec<Affinity>| {
         let mut hard = all.iter().filter(|a| !a.is_soft() && a.is_static());
         hard.all(|a| a.holds(a.finds_image(node)))
     };
     let satisfied = constraints.affinities.as_ref().is_some_and(hold);
     (!satisfied).then_some(Filter::Affinity)
+}
+
+/// The rule about run options that a node fails, and the rest of a sentence that says why.
+pub(crate) fn check_run_options(asked: &Requirements, node: &Node) -> Option<(Filter, String)> {
+    let needs = asked.run.as_ref()?;
+    let silent = NodeDescription::default();
+    let described = node.description.as_deref().unwrap_or(&silent);
+    let lacking = needs
+        .lacking(described)
+        .map(|why| (Filter::RunOptions, why));
+    lacking.or_else(|| needs.refused(described).map(|why| (Filter::Consent, why)))
 }
 
 /// The first rule about what runs on the node that it fails, but for [`Filter::Affinity`], which

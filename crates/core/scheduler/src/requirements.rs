@@ -2,6 +2,7 @@
 //!
 //! Reads a task only; knows nothing of nodes.
 
+use run_options::{Gpus, Needs, RunOptions};
 use types::container::MountKind;
 use types::node::NETWORK_PLUGIN;
 pub(crate) use types::node::normal_arch;
@@ -45,6 +46,8 @@ pub(crate) struct Requirements {
     pub(crate) spread: Vec<Key>,
     /// Mounts a volume of the cluster.
     pub(crate) cluster_volumes: bool,
+    /// What its run options need, if it has any.
+    pub(crate) run: Option<Box<Needs>>,
 }
 
 /// A plugin that an engine must have.
@@ -88,7 +91,27 @@ impl Requirements {
                 .map(|p| (p.os.to_lowercase(), normal_arch(&p.architecture)))
                 .collect();
         }
+        match RunOptions::of(task.spec()) {
+            Ok(None) => {}
+            Ok(Some(options)) => {
+                all.run = Some(Box::new(Needs::from(&options)));
+                if let Some(platform) = options.platform {
+                    all.platforms = platform.nodes();
+                }
+            }
+            Err(invalid) => all.run = Some(Box::new(Needs::from(&invalid))),
+        }
         all
+    }
+
+    /// The GPUs that it takes.
+    pub(crate) fn gpus(&self) -> Option<&Gpus> {
+        self.run.as_ref()?.gpus.as_ref()
+    }
+
+    /// Whether it takes generic resources, of which GPUs are one kind.
+    pub(crate) fn takes_units(&self) -> bool {
+        !self.generic.is_empty() || self.gpus().is_some()
     }
 }
 

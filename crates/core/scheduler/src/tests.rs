@@ -9,6 +9,7 @@ mod properties;
 mod ranking;
 mod rebalancing;
 mod reference;
+mod run_options;
 mod simulating;
 mod strategies;
 mod waiting;

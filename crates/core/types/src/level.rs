@@ -49,6 +49,9 @@ pub const VOLUME_CLAIMS: u32 = 3;
 /// The cluster stores backup targets and operations on volumes.
 pub const BACKUPS: u32 = 3;
 
+/// Every leader places a task with run options only on nodes that read and allow them.
+pub const RUN_OPTIONS: u32 = 3;
+
 /// A task on a node that is down is kept if no other node can replace it.
 pub const KEPT_TASKS: u32 = 3;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use run_options::{GPU_KIND, RunOptions};
 use scheduler::constraint;
 use types::resources::ResourceRequirements;
 use types::task::{Placement, PlacementPreference, RestartPolicy};
@@ -32,8 +33,30 @@ const GENERIC_KIND_LEN_MAX: usize = 64;
 /// What a placement preference may spread over.
 const SPREAD_PREFIXES: [&str; 2] = ["node.labels.", "engine.labels."];
 
+fn check_run_options(check: &mut Check, spec: &TaskSpec) {
+    match RunOptions::of(spec) {
+        Ok(options) => {
+            let mut reserved = spec.reservations().into_iter().flat_map(|r| &r.generic);
+            let has_gpus = options.is_some_and(|options| options.gpus.is_some());
+            check.require(
+                !(has_gpus && reserved.any(|resource| resource.kind() == GPU_KIND)),
+                "task.resources.reservations.generic",
+                "requesting GPUs already reserves them; remove the generic resource gpu",
+            );
+        }
+        Err(invalid) => {
+            let key = invalid.key;
+            check.fail(
+                format_args!("task.container.labels[{key}]"),
+                invalid.problem,
+            );
+        }
+    }
+}
+
 /// Checks a task spec.
 pub(crate) fn check_task(check: &mut Check, spec: &TaskSpec) {
+    check_run_options(check, spec);
     match &spec.runtime {
         Runtime::Container(container) => check_container(check, container),
         Runtime::Attachment { .. } => check.fail(

@@ -1,10 +1,15 @@
 //! What the engine says of its node.
 
 use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
+use run_options::EngineFacts;
 use types::node::{EngineDescription, IMAGES_LABEL, NodeDescription, Platform, PluginDescription};
 use types::{GenericResource, Labels, Resources};
 
+use crate::engine::ApiVersion;
 use crate::files::IdOffset;
+
+/// The first API that lists CDI devices, that of Docker 28.2.
+const API_LISTS_DEVICES: ApiVersion = ApiVersion(1, 50);
 
 /// Billionths of a core in a core.
 const NANOS_PER_CPU: i64 = 1_000_000_000;
@@ -50,6 +55,19 @@ pub(crate) fn description(
             plugins,
         },
         ..NodeDescription::default()
+    }
+}
+
+/// The runtimes and the CDI devices of the engine.
+pub(crate) fn facts(info: &SystemInfo, api: ApiVersion) -> EngineFacts {
+    let runtimes = info.runtimes.iter().flat_map(|runtimes| runtimes.keys());
+    let devices = info.discovered_devices.iter().flatten();
+    let devices = devices.filter(|device| device.source.as_deref() == Some("cdi"));
+    let has_cdi = info.cdi_spec_dirs.as_ref().is_some_and(|it| !it.is_empty());
+    let is_listed = !has_cdi || api >= API_LISTS_DEVICES;
+    EngineFacts {
+        runtimes: runtimes.cloned().collect(),
+        cdi_devices: is_listed.then(|| devices.filter_map(|it| it.id.clone()).collect()),
     }
 }
 

@@ -13,6 +13,7 @@ use bollard::models::{CreateImageInfo, OciPlatform};
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use executor::{ExecError, ResolvedImage};
 use futures_util::StreamExt;
+use run_options::{Pull, RunOptions};
 use tokio::time::timeout_at;
 use types::ContainerSpec;
 use types::container::PullOptions;
@@ -109,6 +110,12 @@ impl Images {
         policy: PullPolicy,
     ) -> Option<String> {
         let is_pinned = spec.image.contains('@');
+        let policy = match options(spec).pull {
+            Some(Pull::Never) => return None,
+            Some(Pull::Missing) => PullPolicy::Missing,
+            Some(Pull::Always) => PullPolicy::Always,
+            None => policy,
+        };
         let is_due = match policy {
             PullPolicy::Missing => !is_pinned && self.is_foreign(engine, &spec.image).await,
             PullPolicy::Always => !is_pinned || !is_present(engine, &spec.image).await,
@@ -152,7 +159,7 @@ impl Images {
         policy: PullPolicy,
     ) -> Result<(), ExecError> {
         let asked = Instant::now();
-        let turn = self.turn(&spec.image);
+        let turn = self.turn(&format!("{} {:?}", spec.image, pull_terms(spec)));
         let mut last = turn.lock().await;
         if let Some(pulled) = &*last
             && pulled.at >= asked
@@ -160,7 +167,9 @@ impl Images {
         {
             return pulled.result.clone();
         }
-        if policy == PullPolicy::Missing && is_present(engine, &spec.image).await {
+        // The image on the node may be for another platform than the one that is asked for.
+        let takes_any = asked_platform(spec).is_empty();
+        if policy == PullPolicy::Missing && takes_any && is_present(engine, &spec.image).await {
             return Ok(());
         }
         let result = Box::pin(self.obtain(engine, spec)).await;
@@ -177,6 +186,30 @@ impl Images {
         pulls.retain(|_, turn| Arc::strong_count(turn) > 1);
         Arc::clone(pulls.entry(image.to_owned()).or_default())
     }
+}
+
+/// The run options of a container. One whose options cannot be read was rejected before.
+fn options(spec: &ContainerSpec) -> RunOptions {
+    RunOptions::read(&spec.labels)
+        .ok()
+        .flatten()
+        .unwrap_or_default()
+}
+
+/// The platform that a container asks for; empty is that of the node.
+pub(crate) fn asked_platform(spec: &ContainerSpec) -> String {
+    options(spec)
+        .platform
+        .map(|it| it.to_string())
+        .unwrap_or_default()
+}
+
+/// What makes pulls of one image differ, so that they cannot share a result.
+fn pull_terms(spec: &ContainerSpec) -> (String, bool) {
+    (
+        asked_platform(spec),
+        options(spec).pull == Some(Pull::Never),
+    )
 }
 
 /// The verdict on an image that is neither here nor to be had.
@@ -199,8 +232,14 @@ async fn is_present(engine: &Engine, image: &str) -> bool {
 }
 
 async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
+    if options(spec).pull == Some(Pull::Never) {
+        return Err(ExecError::rejected(
+            "the pull policy of the service is never",
+        ));
+    }
     let (name, tag) = split_reference(&spec.image);
     let options = CreateImageOptionsBuilder::default()
+        .platform(&asked_platform(spec))
         .from_image(name)
         .tag(tag)
         .build();

@@ -49,6 +49,7 @@ use executor::{
 use futures_util::FutureExt;
 use futures_util::future::{join, try_join};
 use overlay::Attached;
+use run_options::Offer;
 use tokio_util::task::AbortOnDropHandle;
 use types::container::PullOptions;
 use types::node::NodeDescription;
@@ -84,6 +85,8 @@ pub struct DockerConfig {
     pub plugin_dir: PathBuf,
     /// A file like Docker's `config.json` with the node's own registry credentials.
     pub registry_config: Option<PathBuf>,
+    /// The run options that tasks may use, and the GPUs.
+    pub offer: Offer,
 }
 
 impl Default for DockerConfig {
@@ -94,6 +97,7 @@ impl Default for DockerConfig {
             files_dir: PathBuf::from(FILES_DIR_DEFAULT),
             plugin_dir: PathBuf::from(PLUGIN_DIR),
             registry_config: None,
+            offer: Offer::default(),
         }
     }
 }
@@ -123,6 +127,7 @@ impl DockerExecutor {
             engine.clone(),
             config.files_dir,
             config.pull,
+            config.offer,
             networks.clone(),
         ));
         if let Some(file) = config.registry_config {
@@ -158,7 +163,9 @@ impl Executor for DockerExecutor {
             let lists = join(images, self.plugins.drivers(&self.engine)).map(Ok);
             let (info, (images, drivers)) = try_join(self.lifecycle.info(), lists).await?;
             let is_rootless = describe::is_rootless(&info);
+            let facts = describe::facts(&info, self.engine.api());
             let mut description = describe::description(info, images, drivers);
+            self.lifecycle.offer.describe(facts, &mut description);
             self.networks.describe(&mut description.engine, is_rootless);
             description.engine.plugins.push(types::standalone::plugin());
             if self.is_local() && !is_rootless {

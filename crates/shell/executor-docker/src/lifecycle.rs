@@ -25,6 +25,7 @@ use executor::{
 };
 use futures_util::{StreamExt, stream};
 use nix::unistd::geteuid;
+use run_options::Offer;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use types::container::Mount;
@@ -81,6 +82,7 @@ pub(crate) struct Lifecycle {
     pub(crate) images: Images,
     info: Info,
     pull: PullPolicy,
+    pub(crate) offer: Offer,
     files: FileStore,
     places: Places,
     networks: Arc<Networks>,
@@ -103,6 +105,7 @@ impl Lifecycle {
         engine: Engine,
         files_dir: PathBuf,
         pull: PullPolicy,
+        offer: Offer,
         networks: Arc<Networks>,
     ) -> Self {
         Self {
@@ -111,6 +114,7 @@ impl Lifecycle {
             images: Images::default(),
             info: Info::default(),
             pull,
+            offer,
             files: FileStore::new(files_dir),
             places: Places::default(),
             networks,
@@ -178,9 +182,11 @@ impl Lifecycle {
     pub(crate) async fn prepare(self: &Arc<Self>, run: &TaskRun) -> Result<(), ExecError> {
         let mut expanded = executor::expand(run)?;
         expanded.image = types::image::engine_name(&expanded.image);
+        let options = spec::run::allowed(&expanded, &self.offer)?;
         let files = self.files.placed(run);
         let has_selinux = self.has_selinux.load(Ordering::Relaxed);
         let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
+        spec::run::add(&mut body, run, &options)?;
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         self.check_files(run)?;
         let pull_error = self
@@ -233,7 +239,9 @@ impl Lifecycle {
         shielded(async move {
             let _one_at_a_time = turn;
             let _provided = this.networks.provide(&this.engine, &run).await?;
-            let options = CreateContainerOptionsBuilder::default().name(&name).build();
+            let platform = image::asked_platform(run.container()?);
+            let options = CreateContainerOptionsBuilder::default().name(&name);
+            let options = options.platform(&platform).build();
             let docker = this.engine.docker();
             let create = docker.create_container(Some(options), body);
             match this.places.call(create).await {
@@ -362,6 +370,8 @@ impl Lifecycle {
                 Some(Phase::Created) => {}
                 Some(_) => return Ok(false),
             }
+            // The node may have been restarted with less consent.
+            spec::run::allowed(run.container()?, &self.offer)?;
             // A restart of the machine emptied the tmpfs.
             self.check_files(run)?;
         }

@@ -3,6 +3,7 @@
 mod host;
 mod mounts;
 mod network;
+pub(crate) mod run;
 
 use std::collections::HashMap;
 

@@ -141,14 +141,14 @@ fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, 
     #[rustfmt::skip]
     let ContainerSpec {
         mounts, secrets, configs, pids_limit, hostname, healthcheck, tty, open_stdin, read_only,
-        sysctls, capability_add, capability_drop, privileges, dns, hosts, isolation,
+        sysctls, capability_add, capability_drop, privileges, dns, hosts, isolation, labels,
         // In `Launch::of`.
         command: _, args: _, env: _, dir: _, user: _, groups: _, ulimits: _, oom_score_adj: _,
         stop_signal: _, stop_grace_period: _,
         // Always so: the shim reaps orphans, and the command is not process 1.
         init: _,
         // They change nothing about how a command runs.
-        image: _, pull_options: _, labels: _,
+        image: _, pull_options: _,
     } = spec;
     let own_health = healthcheck.as_ref().and_then(|check| check.test.first());
     let is_hardened = privileges.as_ref().is_some_and(|p| {
@@ -158,6 +158,7 @@ fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, 
             || p.apparmor_disabled.is_some()
     });
     [
+        ("run options", run_options::given(labels).next().is_some()),
         ("mounts", !mounts.is_empty()),
         ("secrets", !secrets.is_empty()),
         ("configs", !configs.is_empty()),

@@ -17,6 +17,7 @@ use executor::{
     BoxFuture, Command, ExecError, Executor, Exit, Found, LogOptions, LogStream, RunningCommand,
     Started, TaskRun,
 };
+use run_options::{EngineFacts, Offer};
 use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
 use types::{Labels, NodeId, Resources, TaskId};
 
@@ -44,6 +45,8 @@ pub struct SimConfig {
     pub seed: u64,
     /// What tasks do where their labels say nothing.
     pub script: Script,
+    /// The run options that the node offers; `None` is a node that does not know any.
+    pub offer: Option<Offer>,
 }
 
 impl Default for SimConfig {
@@ -62,6 +65,7 @@ impl Default for SimConfig {
             labels: Labels::new(),
             seed: 0,
             script: Script::default(),
+            offer: None,
         }
     }
 }
@@ -102,7 +106,7 @@ impl Executor for SimExecutor {
 
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
         let config = self.engine.config();
-        let description = NodeDescription {
+        let mut description = NodeDescription {
             hostname: config.hostname.clone(),
             platform: config.platform.clone(),
             resources: config.resources.clone(),
@@ -113,6 +117,13 @@ impl Executor for SimExecutor {
             },
             ..NodeDescription::default()
         };
+        if let Some(offer) = &config.offer {
+            let engine = EngineFacts {
+                runtimes: vec!["runc".to_owned()],
+                cdi_devices: Some(Vec::new()),
+            };
+            offer.describe(engine, &mut description);
+        }
         Box::pin(std::future::ready(Ok(description)))
     }
 

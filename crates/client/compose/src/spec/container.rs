@@ -37,19 +37,6 @@ pub(super) fn setting(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Accepts the values of a key that ask for what every task has anyway.
-pub(super) fn only(
-    b: &mut Builder<'_>,
-    value: &Field<'_>,
-    usual: &[&str],
-    hint: &'static str,
-) -> Result<()> {
-    if !usual.contains(&value.text()?.as_str()) {
-        b.context.refuse(value, hint);
-    }
-    Ok(())
-}
-
 pub(super) fn pull_policy(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     match value.text()?.as_str() {
         "missing" | "if_not_present" => b.pull = Some(Pull::Changed),
@@ -57,10 +44,7 @@ pub(super) fn pull_policy(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> 
         policy if policy.starts_with("every_") => b.pull = Some(Pull::Always),
         "never" => {
             b.pull = Some(Pull::Never);
-            b.context.warn(
-                value,
-                "the tag is not resolved, but nodes may still pull the image",
-            );
+            b.args.run.pull = b.value("pull", value)?;
         }
         "build" if b.field.get("build")?.is_none() => return value.fail("`build` is missing"),
         "build" => {}

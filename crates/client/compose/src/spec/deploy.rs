@@ -7,7 +7,7 @@ use docker_cli::spec::mode;
 use wire::api::Platform;
 
 use super::PLATFORM_LABEL;
-use super::keys::{DEVICE_HINT, REMOVE_HINT};
+use super::keys::REMOVE_HINT;
 use super::service::Builder;
 use crate::error::Result;
 use crate::field::Field;
@@ -188,7 +188,7 @@ pub(super) fn amount(b: &mut Builder<'_>, which: (&str, &str), value: &Field<'_>
             b.args.resources.reserve_memory = b.parsed("reserve-memory", value, scalar::size)?
         }
         ("reserve", "generic_resources") => generic(b, value)?,
-        ("reserve", "devices") => b.context.refuse(value, DEVICE_HINT),
+        ("reserve", "devices") => super::run::requests(b, value)?,
         _ => return value.fail("unknown key"),
     }
     Ok(())
@@ -245,5 +245,5 @@ pub(super) fn platform(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
         architecture: architecture.to_owned(),
     });
     b.add(List::Label, [format!("{PLATFORM_LABEL}={text}")]);
-    Ok(())
+    super::run::setting(b, value)
 }

@@ -5,7 +5,7 @@ use docker_cli::flags::lists::List;
 use docker_cli::parse::scalar;
 
 use super::service::Builder;
-use super::{container, deploy, files, health, mounts, networks, ports, security};
+use super::{container, deploy, files, health, mounts, networks, ports, run, security};
 use crate::error::Result;
 use crate::field::Field;
 
@@ -67,10 +67,9 @@ const LEFT_OUT: Rule = Rule::LeftOut("");
 pub(super) const BUILD_HINT: &str =
     "name the image with `image` and push it, or deploy with the compose command";
 pub(super) const REMOVE_HINT: &str = "remove the key";
-pub(super) const DEVICE_HINT: &str =
-    "run this service as a standalone container on the node that has the device";
 const CPU_HINT: &str = "limit the processor time with `cpus`";
-const NAMESPACE_HINT: &str = "remove the key, or run this service as a standalone container";
+pub(super) const NAMESPACE_HINT: &str =
+    "tasks cannot join each other's namespaces; use `host` in both services, or remove the key";
 const HOOK_HINT: &str = "run the command in the entrypoint, or in a service that others depend on";
 
 #[rustfmt::skip]
@@ -81,9 +80,9 @@ const KEYS: &[Key] = &[
     key("build", Rule::Elsewhere, LEFT_OUT, "built locally and pushed to the cluster"),
     both("cap_add", |b, v| b.texts(List::CapAdd, v), ""),
     both("cap_drop", |b, v| b.texts(List::CapDrop, v), ""),
-    missing("cgroup", NAMESPACE_HINT),
+    compose("cgroup", run::setting, "`host` needs `--allow host-namespaces`"),
     missing("cgroup_parent", REMOVE_HINT),
-    missing("cgroupns_mode", NAMESPACE_HINT),
+    compose("cgroupns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
     both("command", |b, v| v.words().map(|words| b.container.args = words), ""),
     both("configs", files::references, ""),
     key("container_name", Rule::Elsewhere, LEFT_OUT, "becomes a network alias"),
@@ -93,21 +92,21 @@ const KEYS: &[Key] = &[
     missing("cpu_quota", CPU_HINT),
     missing("cpu_rt_period", CPU_HINT),
     missing("cpu_rt_runtime", CPU_HINT),
-    missing("cpu_shares", CPU_HINT),
+    compose("cpu_shares", run::setting, ""),
     key("cpus", Rule::Convert(|b, v| deploy::amount(b, ("limit", "cpus"), v)),
         Rule::LeftOut("deploy.resources.limits.cpus"), ""),
-    missing("cpuset", CPU_HINT),
+    compose("cpuset", run::setting, ""),
     both("credential_spec", security::credentials, "Windows nodes only"),
     both("depends_on", health::depends_on,
         "a service that others wait for to complete becomes a job"),
-    both("deploy", deploy::deploy, "all but `resources.reservations.devices`"),
+    both("deploy", deploy::deploy, "`resources.reservations.devices` works like `gpus`"),
     key("develop", Rule::NoEffect, LEFT_OUT, ""),
-    missing("device_cgroup_rules", DEVICE_HINT),
-    missing("devices", DEVICE_HINT),
+    compose("device_cgroup_rules", |b, v| b.texts(List::DeviceRule, v), "needs `--allow devices`"),
+    compose("devices", run::devices, "needs `--allow devices`"),
     both("dns", |b, v| b.texts(List::Dns, v), ""),
     both("dns_opt", |b, v| b.texts(List::DnsOption, v), ""),
     both("dns_search", |b, v| b.texts(List::DnsSearch, v), ""),
-    missing("domainname", "write the full name in `hostname`"),
+    compose("domainname", run::setting, ""),
     both("entrypoint", container::entrypoint, "an empty value clears it in `compose up` only"),
     both("env_file", container::env_files, ""),
     both("environment", container::environment, ""),
@@ -115,14 +114,13 @@ const KEYS: &[Key] = &[
     loaded("extends", ""),
     missing("external_links", "put both services on an external network"),
     both("extra_hosts", container::hosts, ""),
-    refused("gpus", DEVICE_HINT),
+    both("gpus", run::requests, "needs `--allow devices`; tasks do not share these GPUs"),
     both("group_add", |b, v| b.texts(List::Group, v), ""),
     both("healthcheck", health::health, ""),
     both("hostname", container::setting, "also a network alias in `compose up`"),
     loaded("image", ""),
     both("init", container::setting, ""),
-    compose("ipc", |b, v| container::only(b, v, &["private", "shareable"], NAMESPACE_HINT),
-        "`private` and `shareable` only"),
+    compose("ipc", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
     both("isolation", container::setting, ""),
     key("label_file", Rule::Elsewhere, LEFT_OUT, ""),
     both("labels", |b, v| b.pairs(List::ContainerLabel, v), "labels of the containers"),
@@ -142,26 +140,26 @@ const KEYS: &[Key] = &[
     both("networks", networks::attach_all, "without fixed addresses"),
     missing("oom_kill_disable", "lower `oom_score_adj`"),
     both("oom_score_adj", container::setting, ""),
-    missing("pid", NAMESPACE_HINT),
+    compose("pid", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
     both("pids_limit", deploy::pids, ""),
     compose("platform", deploy::platform, "chooses nodes of that platform; nothing is emulated"),
     both("ports", ports::publish, "on all addresses or on 127.0.0.1, of every node"),
     refused("post_start", HOOK_HINT),
     refused("pre_start", HOOK_HINT),
     refused("pre_stop", HOOK_HINT),
-    missing("privileged", "grant what the service needs with `cap_add`"),
+    compose("privileged", run::privileged, "needs `--allow privileged`"),
     loaded("profiles", ""),
     refused("provider", "run it as a service with an `image`"),
-    compose("pull_policy", container::pull_policy, "says when the tag is resolved again"),
+    compose("pull_policy", container::pull_policy,
+        "says when the tag is resolved again; with `never`, nodes do not pull"),
     missing("pull_refresh_after", "use `pull_policy: always`"),
     both("read_only", container::setting, ""),
     both("restart", deploy::restart, "`stack deploy` leaves `no` out"),
-    both("runtime", |b, v| container::only(b, v, &["runc"], NAMESPACE_HINT), "`runc` only"),
+    both("runtime", run::setting, "chooses nodes that have it"),
     both("scale", |b, v| b.value("replicas", v).map(|n| b.args.replicas = n), ""),
     both("secrets", files::references, ""),
-    compose("security_opt", security::options,
-        "`no-new-privileges`, `seccomp`, `label` and `apparmor=unconfined`"),
-    compose("shm_size", mounts::shared_memory, "becomes a tmpfs at `/dev/shm`"),
+    compose("security_opt", run::security, "most options need `--allow unconfined`"),
+    compose("shm_size", run::setting, ""),
     both("stdin_open", container::setting, ""),
     both("stop_grace_period", |b, v| {
         let period = b.parsed("stop-grace-period", v, scalar::duration);
@@ -175,8 +173,8 @@ const KEYS: &[Key] = &[
     both("ulimits", container::ulimits, ""),
     refused("use_api_socket", "bind `/var/run/docker.sock` with `volumes`"),
     both("user", container::setting, ""),
-    missing("userns_mode", NAMESPACE_HINT),
-    missing("uts", NAMESPACE_HINT),
+    compose("userns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
+    compose("uts", run::setting, "`host` needs `--allow host-namespaces`"),
     both("volumes", mounts::volumes, ""),
     loaded("volumes_from", "the volumes that the other service has in the file"),
     both("working_dir", container::setting, ""),
@@ -201,7 +199,7 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
         Rule::Elsewhere | Rule::NoEffect => {}
         Rule::LeftOut("") => context.ignore(value.path.clone()),
         Rule::LeftOut(instead) => context.ignore(format!("{} (use {instead})", value.path)),
-        // `privileged: false` asks for nothing.
+        // `oom_kill_disable: false` asks for nothing.
         Rule::Refused if value.truth() == Ok(false) => {}
         Rule::Refused => context.refuse(value, key.note),
     }

@@ -301,23 +301,3 @@ pub(super) fn in_memory(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     }
     Ok(())
 }
-
-/// `shm_size`. A mount at the same place takes precedence, as it does in the engine.
-pub(super) fn shared_memory(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    const PATH: &str = "/dev/shm";
-    let mounts = [b.field.items_of("volumes")?, b.field.items_of("tmpfs")?].concat();
-    if mounts.iter().any(|item| target_of(item) == PATH) {
-        return Ok(());
-    }
-    let pairs = [
-        ("type", "tmpfs"),
-        ("target", PATH),
-        ("tmpfs-mode", "1777"),
-        ("tmpfs-size", &value.text()?),
-    ];
-    add(
-        b,
-        value,
-        &pairs.map(|(key, value)| (key, value.to_owned())).to_vec(),
-    )
-}

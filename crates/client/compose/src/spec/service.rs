@@ -32,7 +32,7 @@ pub(super) struct Builder<'a> {
     pub args: SpecArgs,
     pub policies: Policies,
     edits: Edits,
-    /// Arguments, variables, mounts, secrets, configs and privileges.
+    /// Arguments, variables, mounts, secrets and configs.
     pub container: ContainerSpec,
     pub networks: Vec<NetworkAttachmentConfig>,
     pub platform: Option<Platform>,
@@ -212,11 +212,6 @@ impl Builder<'_> {
         container.mounts = own.mounts;
         container.secrets = own.secrets;
         container.configs.extend(own.configs);
-        if let Some(mut privileges) = own.privileges {
-            privileges.credential_spec =
-                container.privileges.take().and_then(|p| p.credential_spec);
-            container.privileges = Some(privileges);
-        }
         Ok(spec)
     }
 }

@@ -26,6 +26,54 @@ fn parts(stack: &Stack, at: usize) -> (TaskSpec, ContainerSpec) {
     (task, container)
 }
 
+fn run_options(container: &ContainerSpec) -> Vec<String> {
+    let given = run_options::given(&container.labels);
+    given.map(|(flag, text)| format!("{flag} {text}")).collect()
+}
+
+#[test]
+fn devices_and_gpus_are_read_in_each_of_their_forms() {
+    let reserved =
+        |request| format!("deploy: {{resources: {{reservations: {{devices: [{request}]}}}}}}");
+    for (keys, expected) in [
+        (
+            "devices: [/dev/fuse, a.com/b=c, {source: /dev/a, target: /dev/b, permissions: r}]"
+                .to_owned(),
+            "device /dev/fuse\na.com/b=c\n/dev/a:/dev/b:r",
+        ),
+        ("gpus: all".to_owned(), "gpus all"),
+        ("gpus: [{count: 2}]".to_owned(), "gpus count=2"),
+        (
+            reserved("{capabilities: [gpu]}"),
+            "gpus capabilities=gpu,count=all",
+        ),
+        (
+            reserved("{driver: nvidia, device_ids: ['0', '3']}"),
+            "gpus device=0,device=3,driver=nvidia",
+        ),
+        (
+            reserved("{driver: cdi, device_ids: [a.com/gpu=all]}"),
+            "device a.com/gpu=all",
+        ),
+        ("privileged: 'true'".to_owned(), "privileged true"),
+        ("userns_mode: host".to_owned(), "userns host"),
+        ("pull_policy: never".to_owned(), "pull never"),
+    ] {
+        assert_eq!(run_options(&converted(&keys).1), [expected], "{keys}");
+    }
+}
+
+#[test]
+fn a_seccomp_profile_travels_with_the_service() {
+    let dir = Dir::with(&[("profile.json", "\u{feff}{\r\n  \"a\": 1\r\n}\r\n")]);
+    let stack = stack(
+        &dir,
+        "  web: {image: a, security_opt: ['seccomp:./profile.json']}",
+    );
+    let (_, container) = parts(&stack.unwrap(), 0);
+    assert_eq!(run_options(&container), [r#"security-opt seccomp={"a":1}"#]);
+}
+
 #[test]
 fn keys_that_a_stack_leaves_out_keep_their_meaning() {
     let (task, container) = converted(
@@ -44,14 +92,14 @@ fn keys_that_a_stack_leaves_out_keep_their_meaning() {
     assert_eq!(resources.swap_bytes, Some(2 << 30));
     assert_eq!(task.placement.unwrap().platforms[0].architecture, "arm64");
     assert_eq!(task.networks[0].aliases, ["web", "shop-web", "www"]);
-    let shm = &container.mounts[0];
     assert_eq!(
-        (&*shm.target, shm.tmpfs_options.as_ref().unwrap().size_bytes),
-        ("/dev/shm", 128 << 20)
+        run_options(&container),
+        [
+            "platform linux/arm64/v8",
+            "security-opt no-new-privileges=true\nseccomp=unconfined\nlabel=type:t",
+            "shm-size 134217728"
+        ]
     );
-    let privileges = container.privileges.unwrap();
-    assert!(privileges.no_new_privileges && privileges.seccomp.is_some());
-    assert_eq!(privileges.selinux_context.unwrap().r#type, "t");
     assert_eq!(container.command, [""]);
     assert_eq!(container.env, [r#"FORMAT={{"{{"}}.Name}}"#]);
     assert_eq!(converted("network_mode: none").0.networks[0].target, "none");
@@ -102,15 +150,13 @@ fn a_link_is_an_alias_and_an_anonymous_volume_stays_with_its_slot() {
 #[test]
 fn all_keys_without_the_same_meaning_are_refused_together_with_line_and_hint() {
     let keys = [
-        ("privileged: true", "privileged"),
-        ("devices: [/dev/fuse]", "devices"),
-        ("pid: host", "pid"),
+        ("cgroup_parent: a", "cgroup_parent"),
+        ("pid: 'container:db'", "pid"),
         ("network_mode: 'container:vpn'", "network_mode"),
-        ("security_opt: ['apparmor:own']", "security_opt[0]"),
         ("ports: ['10.0.0.5:80:80']", "ports[0].host_ip"),
         (
             "deploy: {resources: {reservations: {devices: [{count: 1}]}}}",
-            "deploy.resources.reservations.devices",
+            "deploy.resources.reservations.devices[0]",
         ),
         ("build: {bogus: 1}", "build.bogus"),
     ];

@@ -52,6 +52,12 @@ pub enum List {
     Sysctl,
     /// Ulimits.
     Ulimit,
+    /// Devices.
+    Device,
+    /// Rules of the device cgroup.
+    DeviceRule,
+    /// Security options.
+    Security,
 }
 
 /// How a list appears on the command line.
@@ -96,7 +102,7 @@ const fn both_ways(flag: Flag) -> Flag {
     }
 }
 
-const FLAGS: [Flag; 22] = [
+const FLAGS: [Flag; 25] = [
     short(
         'e',
         flag(
@@ -248,6 +254,27 @@ const FLAGS: [Flag; 22] = [
         "kernel parameter",
     ),
     flag(List::Ulimit, "ulimit", "NAME=SOFT:HARD", "NAME", "ulimit"),
+    flag(
+        List::Device,
+        "device",
+        "DEVICE",
+        "TARGET",
+        "device, as /PATH[:/PATH][:rwm] or a CDI name (nodes need --allow devices)",
+    ),
+    flag(
+        List::DeviceRule,
+        "device-cgroup-rule",
+        "RULE",
+        "RULE",
+        "device cgroup rule, such as \"c 189:* rwm\" (nodes need --allow devices)",
+    ),
+    flag(
+        List::Security,
+        "security-opt",
+        "OPTION",
+        "OPTION",
+        "security option, such as no-new-privileges (for most, nodes need --allow unconfined)",
+    ),
 ];
 
 /// What to add to and to take from each list.

@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::container::{ContainerArgs, HealthArgs};
 use super::options::OptionArgs;
+use super::run::RunArgs;
 use crate::parse::scalar;
 
 /// Limits and reservations.
@@ -77,6 +78,9 @@ pub struct SpecArgs {
     /// How containers are made.
     #[command(flatten)]
     pub container: ContainerArgs,
+    /// What `docker run` has and Docker's services lack.
+    #[command(flatten)]
+    pub run: RunArgs,
     /// Health checks.
     #[command(flatten)]
     pub health: HealthArgs,

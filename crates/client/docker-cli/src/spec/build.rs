@@ -12,7 +12,7 @@ use wire::api::{
 use super::args::{ResourceArgs, RestartArgs, SpecArgs};
 use super::container::ContainerArgs;
 use super::error::{Result, SpecError};
-use super::{container, edit, mode, options};
+use super::{container, edit, mode, options, run};
 use crate::flags::lists::Edits;
 use crate::flags::policy::Policies;
 use crate::parse::keyed;
@@ -106,6 +106,8 @@ pub fn update(spec: &mut ServiceSpec, changes: &Changes<'_>) -> Result<()> {
         container_spec.pids_limit = limit;
     }
     edit::apply(spec, changes.edits, changes.ids)?;
+    let labels = &mut container_mut(spec.task.get_or_insert_default())?.labels;
+    run::apply(labels, &changes.spec.run, changes.edits)?;
     options::apply(spec, &changes.spec.options, changes.edits)
 }
 

@@ -7,5 +7,6 @@ pub mod edit;
 pub mod error;
 pub mod mode;
 pub mod options;
+pub mod run;
 #[cfg(test)]
 mod tests;

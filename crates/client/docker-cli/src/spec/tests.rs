@@ -91,6 +91,45 @@ fn container(spec: &ServiceSpec) -> &ContainerSpec {
     }
 }
 
+#[test]
+fn run_options_are_added_replaced_and_removed() {
+    let given = |spec: &ServiceSpec| {
+        let options = run_options::given(&container(spec).labels);
+        options
+            .map(|(flag, text)| format!("{flag} {text}"))
+            .collect::<Vec<_>>()
+    };
+    let spec = create(
+        "--privileged --shm-size 1k --device /dev/a:/dev/x --device /dev/b \
+         --security-opt label:type:a --security-opt label=user:u --security-opt no-new-privileges",
+    );
+    assert_eq!(update(&spec, "").unwrap(), spec);
+    let flags = "--device-add /dev/c:/dev/x --device-rm /dev/b --security-opt-add label=type:b \
+        --security-opt-rm no-new-privileges:true --pid host";
+    let changed = update(&spec, flags).unwrap();
+    let expected = [
+        "device /dev/c:/dev/x",
+        "pid host",
+        "privileged true",
+        "security-opt label=type:b\nlabel=user:u",
+        "shm-size 1024",
+    ];
+    assert_eq!(given(&changed), expected);
+    let flags = "--privileged=false --shm-size 0 --pid= --device-rm /dev/x --security-opt-rm label";
+    assert_eq!(update(&changed, flags).unwrap(), create(""));
+    for flag in [
+        "--gpus=many",
+        "--device-add=fuse",
+        "--pid=service:db",
+        "--pull=daily",
+    ] {
+        assert!(
+            matches!(update(&spec, flag), Err(SpecError::Flag { .. })),
+            "{flag}"
+        );
+    }
+}
+
 /// A flag of `service create` and whether the spec has what it asks for.
 type Claim = (&'static str, fn(&ServiceSpec) -> bool);
 

@@ -48,7 +48,23 @@ pub fn warnings(state: &State, service: api::Service) -> Vec<String> {
     };
     let mut problems = validate::service_warnings(&spec);
     problems.extend(validate::doubtful(state, Some(id), &spec));
-    problems.iter().map(ToString::to_string).collect()
+    let before = state.services().get(id);
+    let dropped = before.and_then(|before| dropped_options(&before.spec, &spec));
+    let problems = problems.iter().map(ToString::to_string);
+    problems.chain(dropped).collect()
+}
+
+/// A client that builds the whole spec anew knows nothing of run options, and leaves them out.
+fn dropped_options(before: &types::ServiceSpec, after: &types::ServiceSpec) -> Option<String> {
+    let (before, after) = (before.task.container()?, after.task.container()?);
+    let keys = run_options::given(&before.labels).map(|(flag, _)| run_options::label(flag));
+    let dropped: Vec<_> = keys.filter(|key| !after.labels.contains_key(key)).collect();
+    (!dropped.is_empty()).then(|| {
+        format!(
+            "this update removes run options; to keep them, keep the container labels {}",
+            dropped.join(", ")
+        )
+    })
 }
 
 fn revised(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {

@@ -608,8 +608,15 @@ async fn drivers_of_enabled_plugins_are_offered() {
     let own = PluginDescription::of_networks();
     let offered = described.engine.plugins.into_iter();
     let offered: Vec<_> = offered.filter(|plugin| *plugin != own).collect();
+    let feature = PluginDescription {
+        kind: "Feature".into(),
+        name: "run-options".into(),
+    };
     let (standalone, seed) = (types::standalone::plugin(), types::seed::plugin());
-    assert_eq!(offered, [loki, standalone, seed, types::image::plugin()]);
+    assert_eq!(
+        offered,
+        [loki, feature, standalone, seed, types::image::plugin()]
+    );
 }
 
 /// An answer with which a container was created.

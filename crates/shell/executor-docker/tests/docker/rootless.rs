@@ -18,7 +18,12 @@ async fn a_rootless_engine_gets_neither_networks_nor_files_of_root_and_says_why(
     let node = TestNode::new();
     let executor = engine.executor(&node).await;
     let described = executor.describe().await.unwrap().engine;
-    assert_eq!(described.plugins, [types::standalone::plugin()]);
+    let names: Vec<_> = described.plugins.iter().map(|p| &*p.name).collect();
+    let images = types::image::plugin();
+    assert_eq!(
+        names,
+        ["run-options", types::standalone::KIND, &images.name]
+    );
     assert!(described.labels[TROUBLE_LABEL].contains("rootless"));
 
     if nix::unistd::geteuid().is_root() {

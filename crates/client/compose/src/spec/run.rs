@@ -1,0 +1,147 @@
+//! The keys that become run options: devices, GPUs, namespaces and the like.
+
+use docker_cli::flags::lists::List;
+use docker_cli::spec::run;
+
+use super::keys::NAMESPACE_HINT;
+use super::service::Builder;
+use crate::error::Result;
+use crate::field::Field;
+
+const GPU_HINT: &str = "request GPUs once with `capabilities: [gpu]` and without `options`, and \
+    list other devices under `devices`";
+
+/// A key with a single value.
+pub(super) fn setting(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let (args, text) = (&mut b.args.run, value.text()?);
+    let (flag, field) = match value.key() {
+        "pid" => ("pid", &mut args.pid),
+        "ipc" => ("ipc", &mut args.ipc),
+        "uts" => ("uts", &mut args.uts),
+        "userns_mode" => ("userns", &mut args.userns),
+        "cgroup" | "cgroupns_mode" => ("cgroupns", &mut args.cgroupns),
+        "shm_size" => ("shm-size", &mut args.shm_size),
+        "cpu_shares" => ("cpu-shares", &mut args.cpu_shares),
+        "cpuset" => ("cpuset-cpus", &mut args.cpuset_cpus),
+        "domainname" => ("domainname", &mut args.domainname),
+        "runtime" => ("runtime", &mut args.runtime),
+        "platform" => ("platform", &mut args.platform),
+        _ => return value.fail("unknown key"),
+    };
+    if text.starts_with("service:") || text.starts_with("container:") {
+        b.context.refuse(value, NAMESPACE_HINT);
+        return Ok(());
+    }
+    run::value(flag, &text)
+        .or_else(|why| value.fail(format!("invalid value \"{text}\": {why}")))?;
+    *field = Some(text.clone());
+    b.flag(flag, text);
+    Ok(())
+}
+
+pub(super) fn privileged(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    b.args.run.privileged = b.truth("privileged", value)?;
+    Ok(())
+}
+
+pub(super) fn devices(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    for item in value.items().iter().filter(|item| !item.is_empty()) {
+        let text = match item.value.is_object() {
+            true => short_device(item)?,
+            false => item.text()?,
+        };
+        add_device(b, item, text)?;
+    }
+    Ok(())
+}
+
+fn short_device(item: &Field<'_>) -> Result<String> {
+    let (source, target) = (item.text_of("source")?, item.text_of("target")?);
+    // Compose repeats a CDI name as the target.
+    if run_options::is_cdi_name(&source) {
+        return Ok(source);
+    }
+    let parts = [source, target, item.text_of("permissions")?];
+    let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    Ok(parts.join(":"))
+}
+
+fn add_device(b: &mut Builder<'_>, item: &Field<'_>, text: String) -> Result<()> {
+    let device = text.parse::<run_options::Device>();
+    device.or_else(|why| item.fail(format!("invalid device \"{text}\": {why}")))?;
+    b.add(List::Device, [text]);
+    Ok(())
+}
+
+pub(super) fn security(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = b.context;
+    for item in value.items() {
+        let read = |path: &str| {
+            let path = context
+                .project
+                .path(&item, path)
+                .map_err(|why| why.to_string())?;
+            context.host.text(&path).map_err(|why| why.to_string())
+        };
+        let option = run::security(&item.text()?, read).or_else(|why| item.fail(why))?;
+        b.add(List::Security, [option]);
+    }
+    Ok(())
+}
+
+/// `gpus`, and `deploy.resources.reservations.devices`.
+pub(super) fn requests(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    for item in value.items() {
+        if !item.value.is_object() {
+            set_gpus(b, &item, item.text()?)?;
+        } else if item.text_of("driver")? == "cdi" {
+            for id in item.items_of("device_ids")? {
+                add_device(b, &id, id.text()?)?;
+            }
+        } else {
+            match gpu_request(&item, value.key() == "gpus")? {
+                Some(text) => set_gpus(b, &item, text)?,
+                None => b.context.refuse(&item, GPU_HINT),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A request as the value of `--gpus`; `None` if it asks for something else.
+fn gpu_request(item: &Field<'_>, mut is_gpu: bool) -> Result<Option<String>> {
+    let (mut fields, mut has_choice) = (Vec::new(), false);
+    for (key, value) in item.map()?.iter().filter(|(_, value)| !value.is_empty()) {
+        let name = match *key {
+            "count" | "driver" | "capabilities" => *key,
+            "device_ids" => "device",
+            "options" => return Ok(None),
+            _ if key.starts_with("x-") => continue,
+            _ => return value.fail("unknown key"),
+        };
+        has_choice |= matches!(name, "count" | "device");
+        fields.extend(value.texts()?.iter().map(|text| format!("{name}={text}")));
+    }
+    let says = |field: &str| fields.iter().any(|known| known == field);
+    is_gpu |= says("capabilities=gpu") || says("driver=nvidia");
+    if says("count=0") {
+        return Ok(Some("0".to_owned()));
+    }
+    // Unlike `docker run`, Compose takes all GPUs by default.
+    if !has_choice {
+        fields.push("count=all".to_owned());
+    }
+    // The order of keys in the file must not replace tasks.
+    fields.sort();
+    Ok(is_gpu.then(|| fields.join(",")))
+}
+
+fn set_gpus(b: &mut Builder<'_>, item: &Field<'_>, text: String) -> Result<()> {
+    run::value("gpus", &text).or_else(|why| item.fail(why))?;
+    if b.args.run.gpus.is_some() {
+        b.context.refuse(item, GPU_HINT);
+    }
+    b.flag("gpus", &text);
+    b.args.run.gpus = Some(text);
+    Ok(())
+}

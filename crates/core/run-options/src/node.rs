@@ -1,0 +1,216 @@
+//! What a node offers, and what a task needs of it.
+//!
+//! A node reports both its abilities and its consent as plugins of its engine. One that reports
+//! none, such as a stock engine or an older release, therefore gets no task that has options.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+use types::GenericResource;
+use types::node::{NodeDescription, PluginDescription};
+
+use crate::gpus::{self, GPU_KIND, Gpus};
+use crate::options::{InvalidOption, RunOptions};
+
+/// Kinds of plugins.
+const FEATURE: &str = "Feature";
+const ALLOW: &str = "Allow";
+const RUNTIME: &str = "OCIRuntime";
+const DEVICE: &str = "Device";
+
+/// The feature of a node that reads the options.
+const RUN_OPTIONS: &str = "run-options";
+
+/// The device of a node that may have any CDI device: its engine does not list them.
+const ANY_CDI_DEVICE: &str = "cdi";
+
+/// Most CDI devices that a node lists, because managers limit the size of its description.
+const CDI_DEVICES_MAX: usize = 512;
+
+/// Access to a node that its operator must allow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Permission {
+    /// Privileged mode.
+    Privileged,
+    /// Devices and GPUs.
+    Devices,
+    /// Namespaces of the node.
+    HostNamespaces,
+    /// Security options that may weaken isolation.
+    Unconfined,
+}
+
+impl Permission {
+    /// All of them.
+    pub const ALL: [Self; 4] = [
+        Self::Privileged,
+        Self::Devices,
+        Self::HostNamespaces,
+        Self::Unconfined,
+    ];
+
+    /// Its word in `--allow`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Privileged => "privileged",
+            Self::Devices => "devices",
+            Self::HostNamespaces => "host-namespaces",
+            Self::Unconfined => "unconfined",
+        }
+    }
+}
+
+impl FromStr for Permission {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL
+            .into_iter()
+            .find(|known| known.name() == text.trim());
+        found.ok_or_else(|| format!("expected {}", Self::ALL.map(Self::name).join(", ")))
+    }
+}
+
+/// What an engine says that it has.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EngineFacts {
+    /// Names of its OCI runtimes.
+    pub runtimes: Vec<String>,
+    /// Its CDI devices; `None` if it supports CDI and is too old to list them.
+    pub cdi_devices: Option<Vec<String>>,
+}
+
+/// What the operator of a node lets tasks have.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Offer {
+    /// What tasks may do.
+    pub allowed: BTreeSet<Permission>,
+    /// The GPUs, as CDI names or as IDs for the engine's driver; empty takes the engine's.
+    pub gpus: Vec<String>,
+}
+
+impl Offer {
+    /// Adds what the node has and allows to its description.
+    pub fn describe(&self, engine: EngineFacts, node: &mut NodeDescription) {
+        let mut listed = BTreeSet::from([plugin(FEATURE, RUN_OPTIONS)]);
+        listed.extend(self.allowed.iter().map(|it| plugin(ALLOW, it.name())));
+        listed.extend(engine.runtimes.iter().map(|name| plugin(RUNTIME, name)));
+        match &engine.cdi_devices {
+            Some(devices) if devices.len() <= CDI_DEVICES_MAX => {
+                listed.extend(devices.iter().map(|name| plugin(DEVICE, name)));
+            }
+            _ => listed.extend([plugin(DEVICE, ANY_CDI_DEVICE)]),
+        }
+        let resources = &mut node.resources.generic;
+        // GPUs that the engine's configuration declares are not offered a second time.
+        let is_declared = resources.iter().any(|it| it.kind() == GPU_KIND);
+        let gpus = match (self.gpus.is_empty(), is_declared) {
+            (false, _) => self.gpus.clone(),
+            (true, true) => Vec::new(),
+            (true, false) => gpus::discover(&engine.cdi_devices.unwrap_or_default()),
+        };
+        if is_declared || !gpus.is_empty() {
+            listed.insert(plugin(DEVICE, GPU_KIND));
+        }
+        if self.allowed.contains(&Permission::Devices) && !gpus.is_empty() {
+            resources.retain(|it| it.kind() != GPU_KIND);
+            let distinct: BTreeSet<_> = gpus.into_iter().take(CDI_DEVICES_MAX).collect();
+            resources.extend(distinct.into_iter().map(|value| GenericResource::Named {
+                kind: GPU_KIND.to_owned(),
+                value,
+            }));
+        }
+        node.engine.plugins.extend(listed);
+    }
+
+    /// Checks on the node itself that it allows what a container asks for.
+    ///
+    /// # Errors
+    /// A sentence that names the flag.
+    pub fn check(&self, options: &RunOptions) -> Result<(), String> {
+        let needed = options.permissions();
+        match refusal(needed.difference(&self.allowed)) {
+            Some(refusal) => Err(format!("this node {refusal}")),
+            None => Ok(()),
+        }
+    }
+}
+
+fn plugin(kind: &str, name: &str) -> PluginDescription {
+    PluginDescription {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+    }
+}
+
+fn refusal<'a>(missing: impl Iterator<Item = &'a Permission>) -> Option<String> {
+    let names: Vec<_> = missing.map(|permission| permission.name()).collect();
+    (!names.is_empty()).then(|| format!("runs swarmd without --allow {}", names.join(",")))
+}
+
+/// What the options of a task need of its node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Needs {
+    /// The GPUs that it takes.
+    pub gpus: Option<Gpus>,
+    permissions: BTreeSet<Permission>,
+    runtime: Option<String>,
+    cdi_devices: Vec<String>,
+    /// Why the options cannot be read. Managers of earlier releases stored any label.
+    invalid: Option<String>,
+}
+
+impl From<&RunOptions> for Needs {
+    fn from(options: &RunOptions) -> Self {
+        Self {
+            gpus: options.gpus.clone(),
+            permissions: options.permissions(),
+            runtime: options.runtime.clone(),
+            cdi_devices: options.cdi_devices().map(str::to_owned).collect(),
+            invalid: None,
+        }
+    }
+}
+
+impl From<&InvalidOption> for Needs {
+    fn from(invalid: &InvalidOption) -> Self {
+        Self {
+            invalid: Some(invalid.to_string()),
+            ..Self::default()
+        }
+    }
+}
+
+impl Needs {
+    /// The first thing that a node lacks, as the rest of a sentence about it.
+    pub fn lacking(&self, node: &NodeDescription) -> Option<String> {
+        if let Some(why) = &self.invalid {
+            return Some(format!("cannot read the {why}"));
+        }
+        if !lists(node, FEATURE, RUN_OPTIONS) {
+            return Some("does not support run options".to_owned());
+        }
+        // The engine lists no containerd shims, and runs any that is installed.
+        let is_missing = |name: &&String| !lists(node, RUNTIME, name) && !name.contains('.');
+        if let Some(runtime) = self.runtime.as_ref().filter(is_missing) {
+            return Some(format!("has no runtime {runtime}"));
+        }
+        if self.gpus.is_some() && !lists(node, DEVICE, GPU_KIND) {
+            return Some("has no GPU".to_owned());
+        }
+        let is_missing = |name: &&String| !lists(node, DEVICE, name);
+        let device = self.cdi_devices.iter().find(is_missing)?;
+        (!lists(node, DEVICE, ANY_CDI_DEVICE)).then(|| format!("has no CDI device {device}"))
+    }
+
+    /// What a node does not allow, as the rest of a sentence about it.
+    pub fn refused(&self, node: &NodeDescription) -> Option<String> {
+        let needed = self.permissions.iter();
+        refusal(needed.filter(|permission| !lists(node, ALLOW, permission.name())))
+    }
+}
+
+fn lists(node: &NodeDescription, kind: &str, name: &str) -> bool {
+    let mut plugins = node.engine.plugins.iter();
+    plugins.any(|plugin| plugin.kind == kind && plugin.name == name)
+}

@@ -1,0 +1,115 @@
+//! Run options beside nodes, managers and clients that do not know them.
+
+use std::process::Command;
+
+use anyhow::Result;
+use integration::{Binaries, Cluster, Release, Role};
+use serde_json::json;
+
+use crate::advice::advice;
+use crate::commands::{ctl, has};
+use crate::managers::raise_level;
+use crate::support::SOON;
+
+fn wait_explained(cluster: &Cluster, task: &str, text: &str) -> Result<String> {
+    cluster.wait(&format!("{task} to wait with {text:?}"), SOON, |cluster| {
+        let said = ctl(cluster, &format!("task explain {task}"))?.out;
+        Ok(said.contains(text).then_some(said))
+    })
+}
+
+#[test]
+fn a_task_waits_for_consent_and_the_engine_api_never_drops_its_options_silently() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    ctl(
+        &cluster,
+        "service create -d --name vpn --privileged --device /dev/net/tun a",
+    )?
+    .ok()?;
+    wait_explained(
+        &cluster,
+        "vpn.1",
+        "n1 runs swarmd without --allow privileged,devices",
+    )?;
+    cluster.join(0, Role::Worker, &["--allow=devices", "--allow=privileged"])?;
+    assert_eq!(cluster.wait_running(0, "vpn", 1, SOON)?[0].node, "n2");
+    let misspelt = ctl(
+        &cluster,
+        "service update --container-label-add swarmd.run.pids=host vpn",
+    )?;
+    has(misspelt.refused(1)?, "there is no such option");
+
+    let docker = cluster.docker(0);
+    let labels = "/Spec/TaskTemplate/ContainerSpec/Labels";
+    let update = |edit: &dyn Fn(&mut serde_json::Value)| {
+        cluster.wait("the update to be accepted", SOON, |_| {
+            let (_, mut service) = docker.http("GET /services/vpn", "")?;
+            edit(&mut service);
+            let request = format!(
+                "POST /services/vpn/update?version={}",
+                service["Version"]["Index"]
+            );
+            let (status, answer) = docker.http(&request, &service["Spec"].to_string())?;
+            Ok((status == 200).then(|| answer["Warnings"].to_string()))
+        })
+    };
+    let warnings =
+        update(&|service| service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = json!("b"))?;
+    assert_eq!(warnings, "null");
+    let (_, service) = docker.http("GET /services/vpn", "")?;
+    let kept = json!({"swarmd.run.device": "/dev/net/tun", "swarmd.run.privileged": "true"});
+    assert_eq!(service.pointer(labels), Some(&kept));
+    let warnings =
+        update(&|service| service["Spec"]["TaskTemplate"]["ContainerSpec"]["Labels"] = json!({}))?;
+    has(warnings, "swarmd.run.device, swarmd.run.privileged");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: upgrades a manager"]
+fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
+    let (Some(old), new) = (Release::V0_2_0.programs()?, Binaries::built()?) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.install(&old);
+    cluster.form(1, 1)?;
+    cluster.install(&new);
+    let create = "service create -d --name db --shm-size 1g --constraint node.role==worker a";
+    let said = ctl(&cluster, create)?.refused(1)?;
+    let look = advice("level 3; upgrade all managers, and see `swarmctl cluster status`");
+    has(look.heard(&said)?.run(&mut cluster, 0)?, "level 2");
+    cluster.stop(0)?;
+    cluster.resume(0)?;
+    let container = json!({"Image": "a", "Labels": {"swarmd.run.shm-size": "1"}});
+    let spec = json!({"Name": "db", "TaskTemplate": {"ContainerSpec": container}});
+    let (_, answer) = cluster
+        .docker(0)
+        .http("POST /services/create", &spec.to_string())?;
+    has(answer.to_string(), "needs feature level 3");
+
+    raise_level(&cluster, 0)?;
+    ctl(&cluster, create)?.ok()?;
+    wait_explained(&cluster, "db.1", "does not support run options")?;
+    let mut update = Command::new(old.swarmctl());
+    update.args(["service", "update", "-d", "--env-add=A=1", "db", "--socket"]);
+    assert!(
+        update
+            .arg(&cluster.node(0).socket)
+            .output()?
+            .status
+            .success()
+    );
+    has(
+        ctl(
+            &cluster,
+            "service inspect db -f {{.Spec.TaskTemplate.ContainerSpec.Labels}}",
+        )?
+        .ok()?,
+        "swarmd.run.shm-size",
+    );
+    cluster.stop(1)?;
+    cluster.resume(1)?;
+    cluster.wait_running(0, "db", 1, SOON).map(drop)
+}
