@@ -3,11 +3,13 @@
 //! `cargo xtask measure` prints figures about the shape of the code;
 //! `cargo xtask callgrind` counts the instructions of hot paths; `cargo xtask sim` runs whole
 //! clusters in simulated time; `cargo xtask torture` torments real ones;
+//! `cargo xtask package` builds the packages;
 //! `cargo xtask soak` runs every check that is too slow for `.ci/run`.
 
 mod callgrind;
 mod manual;
 mod measure;
+mod package;
 mod proto;
 mod rings;
 mod sim;
@@ -33,6 +35,7 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.first().map(String::as_str) {
         Some("tidy") => tidy::run(),
+        Some("package") => exit_code(package::run(&args[1..])),
         Some("proto") => proto::run(&args[1..]),
         Some("measure") => measure::run(&args[1..]),
         Some("callgrind") => callgrind::run(),
@@ -43,6 +46,7 @@ fn main() -> ExitCode {
             eprintln!(
                 "usage: cargo xtask tidy | proto [--check] | measure [LOG OF .ci/run] | callgrind \
                  | sim [--seeds N] [--seed S] [--show] [--until SECS] [--bug NAME] [--keep-going] \
+                 | package [--programs DIR] [--out DIR] [--format deb|rpm|tar] \
                  | soak [--list] [--only AREA] \
                  | torture [--minutes N] [--seed S] [--ground loopback|hosts] [--faults-secs N]"
             );

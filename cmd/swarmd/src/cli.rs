@@ -9,7 +9,7 @@ use run_options::Permission;
 use types::Subnet;
 
 /// Default place of a node's state.
-const STATE_DIR: &str = "/var/lib/swarmd";
+pub(crate) const STATE_DIR: &str = "/var/lib/swarmd";
 
 /// Default place of the control socket.
 pub(crate) const CONTROL_SOCKET: &str = "/run/swarmd/control.sock";
@@ -215,6 +215,9 @@ pub(crate) struct InitArgs {
     /// Enable autolock and print the unlock key, which managers then need after a restart
     #[arg(long)]
     pub autolock: bool,
+    /// Do not run the node as swarmd.service, even if that unit is enabled
+    #[arg(long)]
+    pub no_systemd: bool,
     #[command(flatten)]
     pub common: Common,
     #[command(flatten)]
@@ -257,6 +260,9 @@ pub(crate) struct JoinArgs {
     /// Address of a manager
     #[arg(value_name = "HOST:PORT", value_parser = host_port, env = "SWARMD_JOIN_ADDR")]
     pub addr: String,
+    /// Do not run the node as swarmd.service, even if that unit is enabled
+    #[arg(long)]
+    pub no_systemd: bool,
     #[command(flatten)]
     pub common: Common,
     #[command(flatten)]

@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use node::NodeError;
 
+use crate::journal;
+
 /// Done.
 pub(crate) const DONE: ExitCode = ExitCode::SUCCESS;
 
@@ -12,7 +14,7 @@ pub(crate) const DONE: ExitCode = ExitCode::SUCCESS;
 pub(crate) const FAILED: ExitCode = ExitCode::FAILURE;
 
 /// The command line has to change; also clap's code.
-const USAGE: u8 = 2;
+pub(crate) const USAGE: u8 = 2;
 
 /// The demo did not converge in time, or the node does not serve.
 pub(crate) const NOT_READY: u8 = 3;
@@ -69,7 +71,11 @@ pub(crate) fn sentence(error: &anyhow::Error) -> String {
 
 /// Says the last sentence. Nobody may be there to read it, which changes nothing.
 pub(crate) fn say(sentence: &str) {
-    let _unread = writeln!(std::io::stderr(), "swarmd: {sentence}");
+    let mut text = format!("swarmd: {sentence}\n").into_bytes();
+    if journal::is_stderr() {
+        text = journal::with_priority(tracing::Level::ERROR, &text);
+    }
+    let _unread = std::io::stderr().write_all(&text);
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::cli::{Common, LogFormat};
+use crate::journal::{self, Prioritized};
 use crate::log_writer::LogWriter;
 
 /// What is left out of the log of a bare level: libraries whose lines say less than ours, or
@@ -81,9 +82,12 @@ pub(crate) fn start(common: &Common) -> anyhow::Result<()> {
             .with_target(false)
     };
     let stderr = LogWriter::start(io::stderr()).context("cannot start logging")?;
-    let ordinary = layer().with_writer(move || stderr.clone());
+    let is_journal = journal::is_stderr();
+    let ordinary = layer().with_writer(Prioritized::new(stderr, is_journal));
     let ordinary = match common.log_format {
         LogFormat::Json => ordinary.json().with_target(true).boxed(),
+        // The journal records the time itself.
+        LogFormat::Text if is_journal => ordinary.with_ansi(false).without_time().boxed(),
         LogFormat::Text => ordinary.with_ansi(false).boxed(),
     };
     let mut layers = vec![ordinary.with_filter(filter).boxed()];

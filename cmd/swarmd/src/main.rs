@@ -8,6 +8,8 @@ mod detach;
 mod dev;
 mod executors;
 mod exit;
+mod journal;
+mod launch;
 mod leave;
 mod log_writer;
 mod logging;
@@ -27,7 +29,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use cli::{Cli, Command};
+use cli::{Cli, Command, Common, NodeArgs};
 use run::Entry;
 
 /// It gives freed memory back to the kernel; its settings are in `.cargo/config.toml`.
@@ -44,10 +46,27 @@ fn main() -> ExitCode {
     match dispatch(cli) {
         Ok(code) => code,
         Err(error) => {
-            exit::say(&exit::sentence(&error));
-            exit::of(&error)
+            let sentence = exit::sentence(&error);
+            exit::say(&sentence);
+            launch::failed(&sentence).unwrap_or_else(|| exit::of(&error))
         }
     }
+}
+
+/// Creates or joins a cluster, in the systemd unit if the machine has it.
+fn enter(
+    common: Common,
+    args: NodeArgs,
+    entry: Entry,
+    no_systemd: bool,
+) -> anyhow::Result<ExitCode> {
+    if !no_systemd
+        && launch::applies(common.detach, &args)
+        && let Some(code) = launch::request(&entry.start)?
+    {
+        return Ok(code);
+    }
+    run::node(common, args, entry)
 }
 
 fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
@@ -59,17 +78,20 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
                 unlock_key: args.autolock.then(seal::Key::generate),
                 ..node::Start::Init.into()
             };
-            run::node(args.common, args.node, entry)
+            enter(args.common, args.node, entry, args.no_systemd)
         }
         Command::Join(args) => {
             let start = node::Start::Join {
                 token: token::take(&args)?,
                 addr: args.addr,
             };
-            run::node(args.common, args.node, start.into())
+            enter(args.common, args.node, start.into(), args.no_systemd)
         }
         Command::Run(args) => {
             token::discard()?;
+            if !launch::answer()? {
+                return Ok(exit::DONE);
+            }
             let start = node::Start::Run {
                 force_new_cluster: args.force_new_cluster,
                 allow_second_cluster: args.allow_second_cluster,

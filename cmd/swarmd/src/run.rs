@@ -14,7 +14,7 @@ use crate::cli::{AvailabilityArg, Common, NodeArgs};
 use crate::executors::Chosen;
 use crate::report::{self, Reporter};
 use crate::stand_in::Absence;
-use crate::{api, detach, exit, logging, open_files, stand_in, standby};
+use crate::{api, detach, exit, launch, logging, open_files, stand_in, standby};
 
 /// Everything must have ended by then; SIGTERM promises ten seconds.
 const STOP_MAX: Duration = Duration::from_secs(9);
@@ -45,7 +45,7 @@ impl From<Start> for Entry {
 
 /// Runs a node until it is told to stop or cannot go on.
 pub(crate) fn node(common: Common, args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
-    if common.detach && !detach::is_child() {
+    if common.detach && !detach::is_child() && !launch::is_launched() {
         return detach::detach(&args.state_dir, &entry);
     }
     logging::start(&common)?;
@@ -210,7 +210,7 @@ fn waits(status: &Status, resumes: bool) {
         report::notify("READY=1");
     }
     if let Some(reason) = &status.waiting_for
-        && detach::is_child()
+        && (detach::is_child() || launch::is_launched())
     {
         report::say(format_args!("{}{reason}", detach::WAITS));
     }
