@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, FromArgMatches, Parser, Subcommand};
+use provision::context::{self, Selection};
 
-use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::payload::Kind;
 use crate::{
@@ -45,6 +45,12 @@ pub(crate) struct Cli {
     /// (default: SWARMCTL_HOST)
     #[arg(short = 'H', long, value_name = "URL")]
     pub host: Option<ssh::Remote>,
+    /// Context to use; must precede the command (default: SWARMCTL_CONTEXT, or the current one)
+    #[arg(long, value_name = "NAME", conflicts_with = "host")]
+    pub context: Option<String>,
+    /// Whether a flag or a variable names the socket.
+    #[arg(skip)]
+    names_socket: bool,
     #[command(subcommand)]
     pub command: Command,
 }
@@ -58,6 +64,12 @@ pub(crate) enum Command {
     /// Manage nodes
     #[command(subcommand)]
     Node(node::Command),
+    /// Set up, upgrade and remove machines over SSH
+    #[command(subcommand)]
+    Machine(provision::Command),
+    /// Manage contexts, which remember how to reach clusters
+    #[command(subcommand)]
+    Context(context::Command),
     /// Inspect and troubleshoot tasks
     #[command(subcommand)]
     Task(task::Command),
@@ -175,9 +187,8 @@ impl Cli {
         let read = |command: clap::Command| {
             let matches = command.try_get_matches_from(line)?;
             let mut cli = Self::from_arg_matches(&matches)?;
-            let names_socket = matches.value_source("socket") == Some(ValueSource::CommandLine);
-            let host = remote(cli.host.take(), names_socket);
-            cli.host = host.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, why + "\n"))?;
+            let chosen = cli.choose_cluster(matches.value_source("socket"));
+            chosen.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, why + "\n"))?;
             Ok::<_, clap::Error>(cli)
         };
         let command = with_dashed_values(help::command());
@@ -190,6 +201,31 @@ impl Cli {
         }
     }
 
+    /// Flags take precedence over variables, and a host or a socket over a context.
+    fn choose_cluster(&mut self, socket: Option<ValueSource>) -> Result<(), String> {
+        let has_socket_flag = socket == Some(ValueSource::CommandLine);
+        self.names_socket = socket != Some(ValueSource::DefaultValue);
+        if self.context.is_some() {
+            let conflict = || "--context cannot be used with --socket".to_owned();
+            return (!has_socket_flag).then_some(()).ok_or_else(conflict);
+        }
+        self.host = remote(self.host.take(), has_socket_flag)?;
+        if self.host.is_none() && !self.names_socket {
+            let variable = std::env::var("SWARMCTL_CONTEXT").ok();
+            self.context = variable.filter(|name| !name.is_empty());
+        }
+        Ok(())
+    }
+
+    fn selection(&self) -> Selection {
+        Selection {
+            socket: self.socket.clone(),
+            names_socket: self.names_socket,
+            host: self.host.clone(),
+            context: self.context.clone(),
+        }
+    }
+
     /// Does what the command line says.
     ///
     /// # Errors
@@ -198,13 +234,13 @@ impl Cli {
         if let Command::Service(command) = &self.command {
             command.check()?;
         }
-        let connect = async || match &self.host {
-            Some(remote) => Client::connect_over_ssh(remote.clone()).await,
-            None => Client::connect(&self.socket).await,
-        };
+        let selection = self.selection();
+        let connect = async || selection.connect().await;
         match self.command {
+            Command::Machine(command) => return provision::run(&selection, command).await,
+            Command::Context(command) => return context::run(&selection, command),
             Command::DialStdio => return ssh::serve(&self.socket).await,
-            Command::Leave(_) if self.host.is_some() => {
+            Command::Leave(_) if selection.is_remote()? => {
                 let text = "a node leaves on its own machine: run `swarmctl leave` there";
                 return Err(CliError::Usage(text.into()));
             }
@@ -247,6 +283,8 @@ impl Cli {
             | Command::Compose(_)
             | Command::Man { .. }
             | Command::Leave(_)
+            | Command::Machine(_)
+            | Command::Context(_)
             | Command::DialStdio => Ok(()),
         }
     }

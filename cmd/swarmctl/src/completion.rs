@@ -71,7 +71,7 @@ pub(crate) async fn names(client: &Client, words: &[String]) -> Result<()> {
     };
     let names = match kind_after(words).unwrap_or_default().as_str() {
         "service" | "task" | "logs" | "exec" => of(&list::services(client, <_>::default()).await?),
-        "node" => of(&list::nodes(client, Vec::new()).await?),
+        "node" | "machine" => of(&list::nodes(client, Vec::new()).await?),
         "network" => of(&list::networks(client, <_>::default()).await?),
         "volume" => {
             let all = crate::volume::list(client, <_>::default()).await?;
@@ -113,7 +113,7 @@ fn kind_after(words: &[String]) -> Option<String> {
     command
         .get_positionals()
         .next()
-        .filter(|_| command.get_name() != "create")?;
+        .filter(|_| !["create", "init", "add"].contains(&command.get_name()))?;
     Some(path.split(' ').next()?.to_owned())
 }
 

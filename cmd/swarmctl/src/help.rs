@@ -21,6 +21,12 @@ exec -it web sh
 task explain web
 node drain w1
 node update --availability active --label-add disk=ssd w1
+machine init root@m1
+machine add --manager root@m2 root@m3
+machine add --label disk=ssd ubuntu@w1
+machine ssh w1 df -h
+machine upgrade --all --from ./new
+context create prod ssh://root@m1
 compose up -d
 compose up -d --build
 compose up --dry-run --remove-orphans

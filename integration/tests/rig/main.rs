@@ -19,6 +19,7 @@ mod machines;
 mod network;
 mod overlay;
 mod power;
+mod provision;
 mod restarts;
 mod restore;
 mod run_anywhere;

@@ -23,6 +23,7 @@ pub struct Remote {
     /// Without the socket, as `ssh` takes it.
     pub(crate) url: String,
     socket: Option<String>,
+    sudo: bool,
 }
 
 impl FromStr for Remote {
@@ -43,15 +44,29 @@ impl FromStr for Remote {
         Ok(Self {
             url: format!("ssh://{host}"),
             socket: (socket.len() > 1).then(|| socket.to_owned()),
+            sudo: false,
         })
     }
 }
 
 impl Remote {
+    /// The same manager, reached through `sudo` if that is asked for.
+    #[must_use]
+    pub fn with_sudo(self, sudo: bool) -> Self {
+        Self { sudo, ..self }
+    }
+
+    /// The machine, without the socket.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
     /// Logs in. `ssh` asks and complains on the terminal, and ends when its input is closed.
     pub(crate) async fn dial(self) -> io::Result<Join<BufReader<ChildStdout>, ChildStdin>> {
         let mut ssh = Command::new("ssh")
-            .args(["-T", "-o", "ConnectTimeout=30", "--", &self.url, "swarmctl"])
+            .args(["-T", "-o", "ConnectTimeout=30", "--", &self.url])
+            .args(self.sudo.then_some(["sudo", "-n"]).into_iter().flatten())
+            .arg("swarmctl")
             .args(self.socket.map(|path| format!("--socket={path}")))
             .arg("dial-stdio")
             .stdin(Stdio::piped())

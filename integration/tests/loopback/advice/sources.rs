@@ -112,7 +112,8 @@ fn every_command_that_a_sentence_proposes_is_run_by_a_test() -> Result<()> {
         sentences.extend(collect(&root.join(folder))?);
     }
     sentences.retain(|sentence| !commands_in(&sentence.text).is_empty());
-    let tests = collect(&root.join("integration/tests/loopback"))?;
+    let mut tests = collect(&root.join("integration/tests/loopback"))?;
+    tests.extend(collect(&root.join("integration/tests/rig"))?);
     let quotes = tests.iter().filter(|literal| literal.is_quote);
     let quotes: Vec<_> = quotes.map(|quote| quote.text.as_str()).collect();
     let wrong = findings(&sentences, &quotes).join("\n");

@@ -1,0 +1,144 @@
+//! Carries out the steps of a plan.
+
+use manager_client::error::{CliError, Result};
+use manager_client::out;
+
+use crate::facts::Facts;
+use crate::failed;
+use crate::login::Login;
+use crate::plan::{self, Goal, Refusal, Step};
+use crate::session::Session;
+use crate::source::{Blob, Source, checksum};
+
+/// A machine that has been inspected.
+pub(crate) struct Machine {
+    pub login: Login,
+    pub session: Session,
+    pub facts: Facts,
+}
+
+/// The values that steps need. Those that a command does not use are empty.
+#[derive(Default)]
+pub(crate) struct Values<'a> {
+    pub advertise_addr: &'a str,
+    pub manager_addr: &'a str,
+    pub token: &'a str,
+    pub unlock_key: &'a str,
+    pub keeps_newer_version: bool,
+}
+
+/// A node that is ready.
+pub(crate) struct Ready {
+    pub node: String,
+    pub version: String,
+}
+
+fn flag(value: bool) -> &'static str {
+    if value { "yes" } else { "no" }
+}
+
+impl Machine {
+    /// Logs in and reads the facts.
+    pub(crate) async fn inspect(login: &Login) -> Result<Self> {
+        let session = Session::open(login).await?;
+        Ok(Self {
+            login: login.clone(),
+            facts: Facts::read(&session).await?,
+            session,
+        })
+    }
+
+    /// The steps that it needs.
+    pub(crate) fn plan<'a>(&self, source: &'a Source, goal: Goal<'_>) -> Result<Vec<Step<'a>>> {
+        plan::plan(&self.facts, source, goal).map_err(|refusal| self.refused(&refusal))
+    }
+
+    /// The error for a refusal.
+    pub(crate) fn refused(&self, refusal: &Refusal) -> CliError {
+        failed(format!("{}: {}", self.login, refusal.cause), refusal.hint)
+    }
+
+    /// Reports progress. A closed output must not stop the work halfway.
+    pub(crate) fn say(&self, text: impl std::fmt::Display) {
+        let _unread = out::print(&format!("{}: {text}", self.login));
+    }
+
+    /// Prints the steps of a dry run.
+    pub(crate) fn preview(&self, steps: &[Step<'_>]) {
+        if steps.is_empty() {
+            self.say("nothing to do");
+        }
+        for step in steps {
+            self.say(format_args!("would {step}"));
+        }
+    }
+
+    /// Announces a step and carries it out. The caller checks the ports.
+    pub(crate) async fn apply(&self, step: &Step<'_>, values: &Values<'_>) -> Result<()> {
+        let attempt = step.to_string();
+        self.say(&attempt);
+        let run = async |words: &[&str]| self.session.run(&attempt, words).await.map(drop);
+        let downgrade = flag(!values.keeps_newer_version);
+        match step {
+            Step::InstallPackages(names) => run(&["packages", &names.join(" ")]).await,
+            Step::StartDocker => run(&["docker"]).await,
+            Step::CopyPrograms { swarmd, swarmctl } => {
+                self.copy(&attempt, "/usr/bin/.swarmd.new", swarmd).await?;
+                self.copy(&attempt, "/usr/bin/.swarmctl.new", swarmctl)
+                    .await?;
+                run(&["programs", downgrade]).await
+            }
+            Step::InstallPackage(package) => {
+                let words = ["deb", &package.checksum, downgrade];
+                let sent = self.session.send(&attempt, &words, &package.content);
+                sent.await.map(drop)
+            }
+            Step::InstallFile(file) => {
+                let content = file.content.as_bytes();
+                let words = ["file", file.path, "644", &checksum(content)];
+                self.session.send(&attempt, &words, content).await.map(drop)
+            }
+            Step::InstallRestic(own) => self.install_restic(&attempt, *own).await,
+            Step::Init | Step::Join => {
+                let (own, manager) = (values.advertise_addr, values.manager_addr);
+                run(&["enter", own, manager, values.token]).await
+            }
+            Step::Start | Step::Restart => {
+                run(&["start", flag(*step == Step::Restart), values.unlock_key]).await
+            }
+            Step::CheckPorts => Ok(()),
+        }
+    }
+
+    async fn copy(&self, attempt: &str, path: &str, program: &Blob) -> Result<()> {
+        let words = ["file", path, "755", &program.checksum];
+        let sent = self.session.send(attempt, &words, &program.content);
+        sent.await.map(drop)
+    }
+
+    async fn install_restic(&self, attempt: &str, own: Option<&Blob>) -> Result<()> {
+        if self.session.run(attempt, &["restic"]).await?.has("restic") {
+            return Ok(());
+        }
+        if let Some(program) = own {
+            return self.copy(attempt, "/usr/local/bin/restic", program).await;
+        }
+        out::note_with_hints(&format!(
+            "warning: {}: the distribution has no restic 0.17 or newer, which volume backups \
+             need\nhint: put restic into the directory that --from names, and upgrade the machine",
+            self.login
+        ));
+        Ok(())
+    }
+
+    /// Waits until the daemon is ready.
+    pub(crate) async fn wait(&self, values: &Values<'_>) -> Result<Ready> {
+        let words = ["start", flag(false), values.unlock_key];
+        let reply = self.session.run("wait for the daemon", &words).await?;
+        let unknown = || CliError::Failed(format!("{}: the daemon reports no node", self.login));
+        Ok(Ready {
+            node: reply.get("node").ok_or_else(unknown)?,
+            version: reply.get("version").unwrap_or_default(),
+        })
+    }
+}

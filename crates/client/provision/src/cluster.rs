@@ -1,0 +1,138 @@
+//! The calls to a manager that the commands share.
+
+use std::time::Duration;
+
+use manager_client::client::{Client, afresh, call};
+use manager_client::error::{CliError, Result};
+use manager_client::resolve::{self, Named};
+use tokio::time::{Instant, sleep};
+use wire::api::node_status::State;
+use wire::api::{self, Node, NodeSpec};
+use wire::swarm::v1::member::Reachability;
+use wire::swarm::v1::{Member, StatusRequest, StatusResponse};
+
+use crate::config::{Access, Config};
+use crate::failed;
+
+/// How long the cluster may take to show a change that a machine has made.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(200);
+
+/// The status, as the connected manager sees it.
+pub(crate) async fn status(client: &Client) -> Result<StatusResponse> {
+    let mut cluster = client.cluster();
+    call("read the cluster status", cluster.status(StatusRequest {})).await
+}
+
+/// Whether the connected manager reaches a manager.
+pub(crate) fn is_up(member: &Member) -> bool {
+    member.reachability() == Reachability::Reachable
+}
+
+/// The state of a node.
+pub(crate) fn state(node: &Node) -> State {
+    let state = node.status.as_ref().map(api::NodeStatus::state);
+    state.unwrap_or_default()
+}
+
+/// The version of swarmd on a node; `None` for a stock Docker Engine.
+pub(crate) fn version(node: &Node) -> Option<&String> {
+    let engine = node.description.as_ref()?.engine.as_ref()?;
+    engine.labels.get(types::node::OWN_AGENT_LABEL)
+}
+
+/// The login that was used to add a node.
+pub(crate) fn access(config: &Config, node: &Node) -> Result<Access> {
+    config.machines.get(&node.id).cloned().ok_or_else(|| {
+        failed(
+            format!("the SSH login of node {} is unknown", node.name()),
+            "`swarmctl machine add USER@HOST` records the login of an existing node",
+        )
+    })
+}
+
+/// The nodes with these names, each once. A mistyped name fails before anything is changed.
+pub(crate) async fn named(client: &Client, names: &[String]) -> Result<Vec<Node>> {
+    let mut nodes: Vec<Node> = Vec::new();
+    for name in names {
+        let node = resolve::node(client, name).await?;
+        if nodes.iter().all(|other| other.id != node.id) {
+            nodes.push(node);
+        }
+    }
+    Ok(nodes)
+}
+
+/// Polls until there is a result. Managers restart and elect leaders meanwhile.
+pub(crate) async fn until<T>(what: &str, look: impl AsyncFn() -> Result<Option<T>>) -> Result<T> {
+    let deadline = Instant::now() + SETTLE_TIME_MAX;
+    loop {
+        let last = match look().await {
+            Ok(Some(found)) => return Ok(found),
+            Ok(None) => String::new(),
+            Err(error) if error.is_passing() => format!(": {error}"),
+            Err(error) => return Err(error),
+        };
+        if Instant::now() > deadline {
+            let text = format!("timed out waiting for {what}{last}");
+            return Err(CliError::NotConverged(text));
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Waits until a node is as wanted.
+pub(crate) async fn until_node(
+    client: &Client,
+    id: &str,
+    what: &str,
+    is_wanted: impl Fn(&Node) -> bool,
+) -> Result<Node> {
+    let look = async || Ok(Some(resolve::node(client, id).await?).filter(&is_wanted));
+    until(&format!("node {id} to be {what}"), look).await
+}
+
+/// Waits until a node takes tasks and, if it is a manager, counts toward the quorum.
+pub(crate) async fn until_ready(client: &Client, id: &str) -> Result<Node> {
+    let is_ready = |node: &Node| {
+        let reachable = api::raft_member_status::Reachability::Reachable;
+        let manager = node.manager_status.as_ref();
+        state(node) == State::Ready && manager.is_none_or(|m| m.reachability() == reachable)
+    };
+    until_node(client, id, "ready", is_ready).await
+}
+
+/// Changes the spec of a node. `verb` names the change in errors.
+pub(crate) async fn change(
+    client: &Client,
+    id: &str,
+    verb: &str,
+    edit: impl Fn(&mut NodeSpec),
+) -> Result<()> {
+    afresh(async || {
+        let node = resolve::node(client, id).await?;
+        let mut spec = node.spec.clone().unwrap_or_default();
+        edit(&mut spec);
+        if node.spec.as_ref() == Some(&spec) {
+            return Ok(());
+        }
+        let request = api::UpdateNodeRequest {
+            node_id: node.id.clone(),
+            node_version: node.meta.as_ref().and_then(|meta| meta.version),
+            spec: Some(spec),
+        };
+        let (attempt, mut control) = (format!("{verb} node {}", node.name()), client.control());
+        call(&attempt, control.update_node(request)).await.map(drop)
+    })
+    .await
+}
+
+/// The key that a manager needs after a restart; empty without autolock.
+pub(crate) async fn unlock_key(client: &Client) -> Result<String> {
+    let (mut ca, request) = (client.ca(), api::GetUnlockKeyRequest {});
+    let key = match call("read the unlock key", ca.get_unlock_key(request)).await {
+        Err(error) if error.is_unimplemented() => None,
+        answer => seal::Key::from_slice(&answer?.unlock_key),
+    };
+    Ok(key.map(|key| key.expose_text()).unwrap_or_default())
+}

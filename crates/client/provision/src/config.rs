@@ -1,0 +1,159 @@
+//! The file in which contexts and the logins of nodes are remembered.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use docker_cli::parse::text::{decode, read_bounded};
+use manager_client::error::{CliError, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::failed;
+use crate::login::Login;
+
+const FILE: &str = "contexts.json";
+
+/// Everything that is remembered.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Config {
+    /// The name of the current context.
+    pub current: Option<String>,
+    /// Whether the user selected it, so that it takes precedence over a local daemon.
+    pub selected: bool,
+    pub contexts: BTreeMap<String, Context>,
+    /// By node ID.
+    pub machines: BTreeMap<String, Access>,
+}
+
+/// The manager through which a cluster is reached.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Context {
+    /// As for `--host`.
+    pub host: String,
+    #[serde(default)]
+    pub sudo: bool,
+}
+
+/// How to become root on a node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Access {
+    pub login: Login,
+    #[serde(default)]
+    pub sudo: bool,
+}
+
+impl Access {
+    /// The context for the manager on this node.
+    pub(crate) fn context(&self) -> Context {
+        Context {
+            host: self.login.url(),
+            sudo: self.sudo,
+        }
+    }
+}
+
+fn dir() -> Option<PathBuf> {
+    let var = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let below = |name, path| var(name).map(|dir| PathBuf::from(dir).join(path));
+    let own = var("SWARMCTL_CONFIG").map(PathBuf::from);
+    own.or_else(|| below("XDG_CONFIG_HOME", "swarmctl"))
+        .or_else(|| below("HOME", ".config/swarmctl"))
+}
+
+impl Config {
+    /// Reads the user's file. A user without one has no contexts.
+    pub(crate) fn load() -> Result<Self> {
+        dir().map_or_else(|| Ok(Self::default()), |dir| Self::load_from(&dir))
+    }
+
+    fn load_from(dir: &Path) -> Result<Self> {
+        let path = dir.join(FILE);
+        // The home directory may be another user's, after a change of the user ID.
+        if !path.exists() {
+            return Ok(Self::default());
+        }
+        let read = || -> io::Result<Self> {
+            let text = decode(&read_bounded(std::fs::File::open(&path)?)?);
+            match text.map_err(io::Error::other)?.trim() {
+                "" => Ok(Self::default()),
+                text => Ok(serde_json::from_str(text)?),
+            }
+        };
+        read().map_err(|error| {
+            let cause = format!("cannot read {}: {error}", path.display());
+            failed(cause, "correct or delete the file")
+        })
+    }
+
+    /// Changes the user's file. Other commands may do so at the same time.
+    pub(crate) fn update(change: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let unknown = || failed("cannot save contexts", "set HOME or SWARMCTL_CONFIG");
+        Self::update_in(&dir().ok_or_else(unknown)?, change)
+    }
+
+    fn update_in(dir: &Path, change: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let cannot = |error: io::Error| -> CliError {
+            let cause = format!("cannot write to {}: {error}", dir.display());
+            let hint = match error.kind() {
+                ErrorKind::StorageFull => "free up space on that disk",
+                _ => "set SWARMCTL_CONFIG to a directory that you can write to",
+            };
+            failed(cause, hint)
+        };
+        std::fs::create_dir_all(dir).map_err(cannot)?;
+        let lock = std::fs::File::create(dir.join("lock")).map_err(cannot)?;
+        lock.lock().map_err(cannot)?;
+        let mut config = Self::load_from(dir)?;
+        change(&mut config)?;
+        config.write(dir).map_err(cannot)
+    }
+
+    fn write(&self, dir: &Path) -> io::Result<()> {
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
+        writeln!(file, "{}", serde_json::to_string_pretty(self)?)?;
+        file.as_file().sync_all()?;
+        file.persist(dir.join(FILE))?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_at_the_same_time_are_all_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let add = |name: usize| {
+            Config::update_in(dir.path(), |config| {
+                let (host, sudo) = ("ssh://m1".into(), false);
+                config
+                    .contexts
+                    .insert(name.to_string(), Context { host, sudo });
+                Ok(())
+            })
+        };
+        std::thread::scope(|scope| {
+            for name in 0..8 {
+                scope.spawn(move || add(name).unwrap());
+            }
+        });
+        assert_eq!(Config::load_from(dir.path()).unwrap().contexts.len(), 8);
+    }
+
+    #[test]
+    fn an_edited_file_is_read_and_a_damaged_one_is_named_and_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(FILE);
+        std::fs::write(&path, "\u{feff}{\"current\": \"a\"}\r\n").unwrap();
+        let config = Config::load_from(dir.path()).unwrap();
+        assert_eq!(config.current.as_deref(), Some("a"));
+        for damaged in ["{", r#"{"machines": {"n1": {"login": "-v"}}}"#] {
+            std::fs::write(&path, damaged).unwrap();
+            let error = Config::update_in(dir.path(), |_| Ok(())).unwrap_err();
+            assert!(error.to_string().contains(FILE), "{error}");
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), damaged);
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Contexts: names for clusters, and the choice of the cluster that a command talks to.
+
+use std::path::PathBuf;
+
+use docker_cli::parse::filter::Filters;
+use manager_client::client::Client;
+use manager_client::error::{CliError, Result};
+use manager_client::out;
+use manager_client::out::listing::{ListArgs, Listing, Row};
+use manager_client::ssh::Remote;
+
+use crate::config::{Config, Context};
+use crate::failed;
+use crate::login::is_plain;
+
+/// The context of the local control socket.
+const DEFAULT: &str = "default";
+
+/// What the command line and the environment say about the cluster.
+#[derive(Debug, Default)]
+pub struct Selection {
+    /// The local control socket.
+    pub socket: PathBuf,
+    /// Whether the user named the socket.
+    pub names_socket: bool,
+    /// The remote manager that the user named.
+    pub host: Option<Remote>,
+    /// The context that the user named.
+    pub context: Option<String>,
+}
+
+/// Where a manager is reached.
+pub(crate) enum Endpoint {
+    Local(PathBuf),
+    Remote(Remote),
+}
+
+impl Endpoint {
+    pub(crate) async fn connect(&self) -> Result<Client> {
+        match self {
+            Self::Local(socket) => Client::connect(socket).await,
+            Self::Remote(remote) => Client::connect_over_ssh(remote.clone()).await,
+        }
+    }
+}
+
+impl Selection {
+    /// Connects to the selected manager.
+    ///
+    /// # Errors
+    /// If the context is unknown, or the manager cannot be reached.
+    pub async fn connect(&self) -> Result<Client> {
+        self.endpoint()?.connect().await
+    }
+
+    /// Whether the selected manager is on another machine.
+    ///
+    /// # Errors
+    /// If the context is unknown.
+    pub fn is_remote(&self) -> Result<bool> {
+        Ok(matches!(self.endpoint()?, Endpoint::Remote(_)))
+    }
+
+    pub(crate) fn endpoint(&self) -> Result<Endpoint> {
+        let local = || Ok(Endpoint::Local(self.socket.clone()));
+        match (&self.context, &self.host) {
+            (None, Some(remote)) => return Ok(Endpoint::Remote(remote.clone())),
+            (None, None) if self.names_socket => return local(),
+            _ => {}
+        }
+        let config = Config::load()?;
+        let name = self.name(&config);
+        if name == DEFAULT {
+            return local();
+        }
+        let context = config.contexts.get(name).ok_or_else(|| unknown(name))?;
+        let remote = context.host.parse::<Remote>();
+        let remote = remote.map_err(|why| CliError::Failed(format!("context {name}: {why}")))?;
+        Ok(Endpoint::Remote(remote.with_sudo(context.sudo)))
+    }
+
+    /// The context in effect. With a named host or socket it is the default one, as in Docker.
+    pub(crate) fn name<'a>(&'a self, config: &'a Config) -> &'a str {
+        let is_overridden = self.host.is_some() || self.names_socket;
+        let yields = !config.selected && self.socket.exists();
+        let current = config.current.as_deref();
+        let current = current.filter(|_| !is_overridden && !yields);
+        self.context.as_deref().or(current).unwrap_or(DEFAULT)
+    }
+}
+
+fn unknown(name: &str) -> CliError {
+    let hint = "`swarmctl context ls` lists the contexts";
+    failed(format!("no such context: {name}"), hint)
+}
+
+/// Reads the name of a new context.
+pub(crate) fn new_name(text: &str) -> Result<String, &'static str> {
+    match text {
+        DEFAULT => Err("this name is reserved for the local control socket"),
+        _ if is_plain(text) => Ok(text.to_owned()),
+        _ => Err("expected only letters, digits, dots, hyphens and underscores"),
+    }
+}
+
+fn host(text: &str) -> Result<String, &'static str> {
+    text.parse::<Remote>().map(|_| text.to_owned())
+}
+
+/// Commands for contexts.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Create a context for an existing cluster
+    Create {
+        /// Connect through sudo, which must not ask for a password
+        #[arg(long)]
+        sudo: bool,
+        /// Name of the context
+        #[arg(value_parser = new_name)]
+        name: String,
+        /// A manager of the cluster: ssh://[USER@]HOST[:PORT][/SOCKET]
+        #[arg(value_parser = host)]
+        url: String,
+    },
+    /// List contexts
+    #[command(alias = "list")]
+    Ls(ListArgs),
+    /// Print the name of the context in effect
+    Show,
+    /// Select the context for later commands
+    Use {
+        /// Name of the context, or "default" for the local control socket
+        name: String,
+    },
+    /// Remove contexts; their clusters are not changed
+    #[command(alias = "remove")]
+    Rm {
+        /// Names of the contexts
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+/// Runs one of the commands.
+///
+/// # Errors
+/// If a name is unknown or taken, or the file of contexts cannot be used.
+pub fn run(selection: &Selection, command: Command) -> Result<()> {
+    match command {
+        Command::Create { sudo, name, url } => {
+            let context = Context { host: url, sudo };
+            Config::update(|config| add(config, &name, context))?;
+            out::print(&name)
+        }
+        Command::Ls(args) => ls(selection, &args),
+        Command::Show => out::print(selection.name(&Config::load()?)),
+        Command::Use { name } => {
+            Config::update(|config| select(config, &name))?;
+            if selection.name(&Config::load()?) != name {
+                out::note("warning: a flag or an environment variable overrides this context");
+            }
+            out::print(&name)
+        }
+        Command::Rm { names } => {
+            Config::update(|config| names.iter().try_for_each(|name| remove(config, name)))?;
+            out::print(&names.join("\n"))
+        }
+    }
+}
+
+/// Fails if the name belongs to another manager.
+pub(crate) fn check_free(config: &Config, name: &str, host: &str) -> Result<()> {
+    match config.contexts.get(name).filter(|old| old.host != host) {
+        None => Ok(()),
+        Some(old) => Err(failed(
+            format!("context {name} already exists for {}", old.host),
+            "choose another name, or remove that context first",
+        )),
+    }
+}
+
+/// Adds a context, unless its name belongs to another manager.
+pub(crate) fn add(config: &mut Config, name: &str, context: Context) -> Result<()> {
+    check_free(config, name, &context.host)?;
+    config.contexts.insert(name.to_owned(), context);
+    Ok(())
+}
+
+fn select(config: &mut Config, name: &str) -> Result<()> {
+    if name != DEFAULT && !config.contexts.contains_key(name) {
+        return Err(unknown(name));
+    }
+    config.selected = name != DEFAULT;
+    config.current = config.selected.then(|| name.to_owned());
+    Ok(())
+}
+
+fn remove(config: &mut Config, name: &str) -> Result<()> {
+    config.contexts.remove(name).ok_or_else(|| unknown(name))?;
+    match config.current.as_deref() == Some(name) {
+        true => select(config, DEFAULT),
+        false => Ok(()),
+    }
+}
+
+fn ls(selection: &Selection, args: &ListArgs) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["name"])?;
+    let wanted = filters.get("name");
+    let config = Config::load()?;
+    let current = selection.name(&config);
+    let local = (DEFAULT, selection.socket.display().to_string(), false);
+    let others = config.contexts.iter();
+    let others = others.map(|(name, c)| (name.as_str(), c.host.clone(), c.sudo));
+    let row = |(name, endpoint, sudo): (&str, String, bool)| {
+        let is_wanted = wanted.is_empty() || wanted.iter().any(|w| name.starts_with(w.as_str()));
+        is_wanted.then(|| {
+            Row::from_iter([
+                ("ID".to_owned(), name.into()),
+                ("Name".to_owned(), name.into()),
+                ("Current".to_owned(), (name == current).into()),
+                ("Endpoint".to_owned(), endpoint.into()),
+                ("Sudo".to_owned(), sudo.into()),
+            ])
+        })
+    };
+    let listing = Listing {
+        columns: &[("Name", "NAME"), ("Endpoint", "ENDPOINT")],
+        extra: &[("ID", "ID"), ("Current", "CURRENT"), ("Sudo", "SUDO")],
+        table: Some("{{.Name}}{{if eq .Current true}} *{{end}}\t{{.Endpoint}}"),
+        rows: [local].into_iter().chain(others).filter_map(row).collect(),
+    };
+    out::list(&listing, args)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_daemon_takes_precedence_until_the_user_selects_a_context() {
+        let socket = tempfile::NamedTempFile::new().unwrap();
+        let mut config = Config::default();
+        let (host, sudo) = ("ssh://m1".into(), false);
+        add(&mut config, "prod", Context { host, sudo }).unwrap();
+        config.current = Some("prod".into());
+        let mut selection = Selection::default();
+        assert_eq!(selection.name(&config), "prod");
+        selection.socket = socket.path().to_owned();
+        assert_eq!(selection.name(&config), DEFAULT);
+        select(&mut config, "prod").unwrap();
+        assert_eq!(selection.name(&config), "prod");
+
+        selection.names_socket = true;
+        assert_eq!(selection.name(&config), DEFAULT);
+        selection.names_socket = false;
+        selection.host = "ssh://m2".parse().ok();
+        assert_eq!(selection.name(&config), DEFAULT);
+        selection.host = None;
+        remove(&mut config, "prod").unwrap();
+        assert_eq!(selection.name(&config), DEFAULT);
+    }
+}

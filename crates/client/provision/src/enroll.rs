@@ -1,0 +1,280 @@
+//! `machine init` and `machine add`.
+
+use docker_cli::parse::keyed;
+use manager_client::client::Client;
+use manager_client::error::{CliError, Result};
+use manager_client::resolve::{self, Named};
+use manager_client::{list, out};
+use wire::api::{Node, NodeRole, NodeSpec};
+use wire::swarm::v1::StatusResponse;
+
+use crate::apply::{Machine, Values};
+use crate::config::{Access, Config};
+use crate::context::{self, Endpoint, Selection};
+use crate::facts::Facts;
+use crate::login::{Login, split_address};
+use crate::plan::{Goal, Step};
+use crate::ports::{self, Seed};
+use crate::session::Session;
+use crate::source::SourceArgs;
+use crate::{address, cluster, failed};
+
+/// The port of a cluster that does not name one.
+const VXLAN_PORT: u32 = 4789;
+
+/// Flags of `machine init`.
+#[derive(Debug, clap::Args)]
+pub struct InitArgs {
+    /// Name of the context for the new cluster (default: the host name)
+    #[arg(long, value_parser = context::new_name)]
+    name: Option<String>,
+    #[command(flatten)]
+    common: Common,
+    /// SSH login of the machine: root, or a user who can run sudo without a password
+    #[arg(value_name = "USER@HOST")]
+    login: Login,
+}
+
+/// Flags of `machine add`.
+#[derive(Debug, clap::Args)]
+pub struct AddArgs {
+    /// Join as managers instead of workers
+    #[arg(long)]
+    manager: bool,
+    #[command(flatten)]
+    common: Common,
+    /// SSH logins of the machines: root, or a user who can run sudo without a password
+    #[arg(required = true, value_name = "USER@HOST")]
+    logins: Vec<Login>,
+}
+
+#[derive(Debug, clap::Args)]
+struct Common {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Address or network interface at which other nodes reach a manager (default: a private
+    /// address)
+    #[arg(long, value_name = "HOST|INTERFACE", value_parser = advertise_addr)]
+    advertise_addr: Option<String>,
+    /// Add a node label; repeatable
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = keyed::label)]
+    labels: Vec<(String, String)>,
+    /// Check the machines and print the steps, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn advertise_addr(text: &str) -> Result<String, &'static str> {
+    match split_address(text) {
+        Some((_, None)) => Ok(text.to_owned()),
+        _ => Err("expected an IP address, a host name or a network interface, without a port"),
+    }
+}
+
+/// Sets up the first machine of a cluster, and makes that cluster the current context.
+pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
+    let source = args.common.source.load()?;
+    let of_host = || context::new_name(&args.login.host().replace(':', "_"));
+    let name = args.name.clone().map_or_else(of_host, Ok);
+    let name = name.map_err(|why| failed(format!("invalid context name: {why}"), "use --name"))?;
+    context::check_free(&Config::load()?, &name, &args.login.url())?;
+    let mut machine = Machine::inspect(&args.login).await?;
+    let steps = machine.plan(&source, Goal::Init)?;
+    if args.common.dry_run {
+        machine.preview(&steps);
+        return Ok(());
+    }
+    // A cluster must not be created if it cannot be remembered.
+    Config::update(|_| Ok(()))?;
+    if let Some(id) = &machine.facts.cluster {
+        machine.say(format_args!("is already in cluster {id}"));
+    }
+    for step in &steps {
+        let advertise_addr = match (step, &args.common.advertise_addr) {
+            (Step::Init, Some(given)) => given.clone(),
+            (Step::Init, None) => choose_address(&mut machine).await?,
+            _ => String::new(),
+        };
+        let values = Values {
+            advertise_addr: &advertise_addr,
+            ..Values::default()
+        };
+        machine.apply(step, &values).await?;
+    }
+    let id = machine.wait(&Values::default()).await?.node;
+    let access = access(&machine);
+    let client = Client::connect_over_ssh(access.login.remote(access.sudo)?).await?;
+    finish(&client, &machine, &id, &args.common).await?;
+    Config::update(|config| {
+        config.current = Some(name.clone());
+        context::add(config, &name, access.context())
+    })?;
+    match selection.name(&Config::load()?) == name {
+        true => out::print(&format!("The current context is now {name}.")),
+        false => out::print(&format!(
+            "Saved context {name}, but a local daemon or an environment variable takes precedence. \
+             To reach this cluster, add --context {name}."
+        )),
+    }
+}
+
+/// The value of `--advertise-addr`; empty to let the daemon follow its default route.
+async fn choose_address(machine: &mut Machine) -> Result<String> {
+    if !machine.facts.has("ip") {
+        machine.facts = Facts::read(&machine.session).await?;
+    }
+    let Some(choice) = address::choose(&machine.facts) else {
+        let cause = format!("{}: the machine has no IPv4 address", machine.login);
+        return Err(failed(cause, "name its address with --advertise-addr"));
+    };
+    machine.say(format_args!(
+        "advertise {} ({})",
+        choice.ip, choice.interface
+    ));
+    ports::warn_if_public(machine, choice.ip, VXLAN_PORT);
+    Ok(match choice.is_default {
+        true => String::new(),
+        false => choice.ip.to_string(),
+    })
+}
+
+fn access(machine: &Machine) -> Access {
+    Access {
+        login: machine.login.clone(),
+        sudo: machine.facts.uses_sudo,
+    }
+}
+
+/// Remembers and labels a node that has joined.
+async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> Result<Node> {
+    Config::update(|config| {
+        config.machines.insert(id.to_owned(), access(machine));
+        Ok(())
+    })?;
+    let node = cluster::until_ready(client, id).await?;
+    if !args.labels.is_empty() {
+        let add = |spec: &mut NodeSpec| {
+            let labels = &mut spec.annotations.get_or_insert_default().labels;
+            labels.extend(args.labels.iter().cloned());
+        };
+        cluster::change(client, id, "label", add).await?;
+    }
+    let role = docker_cli::show::node::role(node.role());
+    machine.say(format_args!("node {} is ready as a {role}", node.name()));
+    Ok(node)
+}
+
+/// Joins machines to the selected cluster. All are checked before the first is changed.
+pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
+    let source = args.common.source.load()?;
+    let endpoint = selection.endpoint()?;
+    let client = endpoint.connect().await?;
+    let status = cluster::status(&client).await?;
+    let settings = resolve::the_cluster(&client).await?;
+    let seed = seed(&endpoint, &status, settings.vxlanudp_port).await?;
+    let machines = inspect_all(args).await?;
+    let nodes = list::nodes(&client, Vec::new()).await?;
+    let nodes: Vec<_> = nodes.into_iter().map(|node| node.id).collect();
+    let manager = seed.machine.as_ref();
+    let goal = Goal::Join {
+        cluster: &status.cluster_id,
+        nodes: &nodes,
+        clock_offset: manager.map_or(0, |(_, facts)| facts.clock_offset),
+    };
+    let plans = machines.iter().map(|machine| machine.plan(&source, goal));
+    let plans = plans.collect::<Result<Vec<_>>>()?;
+    if args.common.dry_run {
+        let all = machines.iter().zip(&plans);
+        all.for_each(|(machine, steps)| machine.preview(steps));
+        return Ok(());
+    }
+    Config::update(|_| Ok(()))?;
+    let tokens = settings.root_ca.and_then(|root| root.join_tokens);
+    let tokens = tokens.unwrap_or_default();
+    let values = Values {
+        advertise_addr: args.common.advertise_addr.as_deref().unwrap_or_default(),
+        manager_addr: &seed.addr,
+        token: if args.manager {
+            &tokens.manager
+        } else {
+            &tokens.worker
+        },
+        ..Values::default()
+    };
+    for (machine, steps) in machines.iter().zip(&plans) {
+        for step in steps {
+            machine.apply(step, &values).await?;
+            if *step == Step::CheckPorts {
+                Box::pin(ports::check(machine, &seed, args.manager)).await?;
+            }
+        }
+        let id = machine.wait(&values).await?.node;
+        let node = finish(&client, machine, &id, &args.common).await?;
+        if args.manager && node.role() != NodeRole::Manager {
+            let name = node.name();
+            out::note(&format!(
+                "warning: node {name} was already a worker and was not promoted"
+            ));
+        }
+    }
+    if args.manager {
+        warn_if_two_managers(&client).await;
+    }
+    Ok(())
+}
+
+async fn inspect_all(args: &AddArgs) -> Result<Vec<Machine>> {
+    let given = args.common.advertise_addr.as_deref().unwrap_or_default();
+    if args.logins.len() > 1 && given.contains(['.', ':']) {
+        let text = "several machines cannot advertise one address; name a network interface";
+        return Err(CliError::Usage(text.into()));
+    }
+    let mut machines: Vec<Machine> = Vec::new();
+    for login in &args.logins {
+        if machines.iter().all(|other| other.login != *login) {
+            machines.push(Machine::inspect(login).await?);
+        }
+    }
+    Ok(machines)
+}
+
+/// The connected manager, with a session on its machine if the user can have one.
+async fn seed(endpoint: &Endpoint, status: &StatusResponse, vxlan_port: u32) -> Result<Seed> {
+    let members = status.members.iter().filter(|m| cluster::is_up(m));
+    let others = members.filter(|member| member.node_id != status.node_id);
+    let own = status.members.iter().find(|m| m.node_id == status.node_id);
+    let own = own.ok_or_else(|| failed("the manager is not ready", "try again shortly"))?;
+    let session = match endpoint {
+        Endpoint::Local(_) => Some(Session::local()),
+        Endpoint::Remote(remote) => match remote.url().parse() {
+            Ok(login) => Some(Session::open(&login).await?),
+            Err(_) => None,
+        },
+    };
+    let mut machine = None;
+    if let Some(session) = session {
+        let facts = Facts::read(&session).await.ok();
+        machine = facts
+            .filter(|facts| facts.has("nft"))
+            .map(|facts| (session, facts));
+    }
+    Ok(Seed {
+        addr: own.addr.clone(),
+        others: others.map(|member| member.addr.clone()).collect(),
+        vxlan_port: if vxlan_port == 0 {
+            VXLAN_PORT
+        } else {
+            vxlan_port
+        },
+        machine,
+    })
+}
+
+/// Warns that two managers are less available than one.
+pub(crate) async fn warn_if_two_managers(client: &Client) {
+    let status = cluster::status(client).await;
+    if status.is_ok_and(|status| status.members.len() == 2) {
+        out::note("warning: the cluster has two managers and loses its quorum if either fails");
+        out::note("hint: add a third manager");
+    }
+}

@@ -1,0 +1,86 @@
+//! `machine ls` and `machine ssh`.
+
+use std::os::unix::process::CommandExt;
+
+use docker_cli::parse::filter::Filters;
+use manager_client::error::Result;
+use manager_client::out::listing::{ListArgs, Listing, Row};
+use manager_client::resolve::{self, Named};
+use manager_client::{list, out};
+use wire::api::Node;
+use wire::api::node_status::State;
+
+use crate::config::Config;
+use crate::context::Selection;
+use crate::{cluster, failed};
+
+/// Arguments of `machine ssh`.
+#[derive(Debug, clap::Args)]
+pub struct SshArgs {
+    /// Allocate a terminal for the command
+    #[arg(short, long)]
+    tty: bool,
+    /// Host name or ID
+    node: String,
+    /// Command to run; the machine's shell interprets it, as with ssh
+    #[arg(trailing_var_arg = true)]
+    command: Vec<String>,
+}
+
+/// Lists the nodes.
+pub(crate) async fn ls(selection: &Selection, args: &ListArgs) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["name"])?;
+    let wanted = filters.get("name");
+    let mut nodes = list::nodes(&selection.connect().await?, Vec::new()).await?;
+    nodes.retain(|n| wanted.is_empty() || wanted.iter().any(|w| n.name().starts_with(w.as_str())));
+    nodes.sort_by(|a, b| (a.name(), &a.id).cmp(&(b.name(), &b.id)));
+    let config = Config::load()?;
+    let listing = Listing {
+        columns: &[
+            ("Hostname", "HOSTNAME"),
+            ("Role", "ROLE"),
+            ("Status", "STATUS"),
+            ("Addr", "ADDRESS"),
+            ("Version", "VERSION"),
+            ("Login", "LOGIN"),
+        ],
+        extra: &[("ID", "ID")],
+        table: None,
+        rows: nodes.iter().map(|node| row(node, &config)).collect(),
+    };
+    out::list(&listing, args)
+}
+
+fn row(node: &Node, config: &Config) -> Row {
+    let login = config.machines.get(&node.id);
+    let login = login.map(|access| access.login.to_string());
+    let status = match cluster::state(node) {
+        State::Ready => "Ready",
+        State::Down => "Down",
+        State::Disconnected => "Disconnected",
+        State::Unknown => "Unknown",
+    };
+    let fields = [
+        ("ID", node.id.as_str()),
+        ("Hostname", node.name()),
+        ("Role", &docker_cli::show::node::role(node.role())),
+        ("Status", status),
+        ("Addr", node.status.as_ref().map_or("", |s| &s.addr)),
+        ("Version", cluster::version(node).map_or("", |v| v)),
+        ("Login", login.as_deref().unwrap_or_default()),
+    ];
+    Row::from_iter(fields.map(|(key, value)| (key.to_owned(), value.into())))
+}
+
+/// Replaces this process with `ssh`.
+pub(crate) async fn ssh(selection: &Selection, args: &SshArgs) -> Result<()> {
+    let node = resolve::node(&selection.connect().await?, &args.node).await?;
+    let login = cluster::access(&Config::load()?, &node)?.login;
+    let mut ssh = std::process::Command::new("ssh");
+    ssh.args(args.tty.then_some("-t")).args(login.arguments());
+    let error = ssh.args(&args.command).exec();
+    Err(failed(
+        format!("cannot run ssh: {error}"),
+        "install an OpenSSH client",
+    ))
+}

@@ -1,0 +1,298 @@
+//! Turns the facts of a machine into the steps that it still needs, or into a refusal.
+
+use std::fmt;
+
+use crate::facts::Facts;
+use crate::files::{FILES, File, SWARMCTL, SWARMD};
+use crate::source::{Blob, FROM_HINT, Source};
+
+/// Free space for the state of a new node, its first images and missing packages.
+const FREE_BYTES_MIN: u64 = 512 << 20;
+
+/// The largest difference between two clocks, in seconds.
+const CLOCK_SKEW_MAX: u64 = 60;
+
+/// Commands that a node needs, with their packages in Debian and Ubuntu.
+const PACKAGES: [(&str, &str); 3] = [
+    ("dockerd", "docker.io"),
+    ("ip", "iproute2"),
+    ("nft", "nftables"),
+];
+
+/// What a machine is to become.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Goal<'a> {
+    /// The first manager of a cluster.
+    Init,
+    /// A node of a cluster that has these nodes, and whose manager has this clock.
+    Join {
+        cluster: &'a str,
+        nodes: &'a [String],
+        clock_offset: i64,
+    },
+    /// The same node, with other programs.
+    Upgrade { node: &'a str },
+}
+
+/// One change to a machine.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Step<'a> {
+    InstallPackages(Vec<&'static str>),
+    StartDocker,
+    CopyPrograms {
+        swarmd: &'a Blob,
+        swarmctl: &'a Blob,
+    },
+    InstallPackage(&'a Blob),
+    InstallFile(&'static File),
+    /// With the program to copy if the distribution's is too old.
+    InstallRestic(Option<&'a Blob>),
+    Init,
+    CheckPorts,
+    Join,
+    Start,
+    Restart,
+}
+
+/// Why a machine is left as it is.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub cause: String,
+    pub hint: &'static str,
+}
+
+fn refuse<T>(cause: impl Into<String>, hint: &'static str) -> Result<T, Refusal> {
+    let cause = cause.into();
+    Err(Refusal { cause, hint })
+}
+
+/// The steps that take a machine to a goal; none if it is there.
+pub(crate) fn plan<'a>(
+    facts: &Facts,
+    source: &'a Source,
+    goal: Goal<'_>,
+) -> Result<Vec<Step<'a>>, Refusal> {
+    if facts.system != "Linux" {
+        let cause = format!("the machine runs {}", facts.system);
+        return refuse(cause, "use a machine that runs Linux");
+    }
+    let (clock_offset, last) = match goal {
+        Goal::Upgrade { node } => return upgrade(facts, source, node),
+        _ if facts.cluster.is_some() => return member(facts, goal),
+        Goal::Init => (0, vec![Step::Init]),
+        Goal::Join { clock_offset, .. } => (clock_offset, vec![Step::CheckPorts, Step::Join]),
+    };
+    check_newcomer(facts, clock_offset)?;
+    let mut steps = dependencies(facts)?;
+    let has_programs = [SWARMD, SWARMCTL].map(|path| facts.checksums.contains_key(path));
+    match source {
+        Source::Package(package) => steps.push(install_package(facts, package)?),
+        _ if facts.is_packaged => {}
+        Source::Missing if has_programs == [true; 2] => steps.extend(files(facts)),
+        _ => steps.extend(programs(facts, source)?),
+    }
+    steps.extend(restic(facts, source)?);
+    steps.extend(last);
+    Ok(steps)
+}
+
+fn member(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, Refusal> {
+    const LEAVE: &str = "to give up that membership and stop its tasks, run `swarmd stop` and \
+                         `swarmd leave --force` on the machine; on a manager, this deletes its \
+                         copy of the cluster state";
+    let own = facts.cluster.as_deref().unwrap_or_default();
+    match goal {
+        Goal::Init if facts.is_worker => {
+            refuse(format!("the machine is a worker of cluster {own}"), LEAVE)
+        }
+        Goal::Join { cluster, .. } if cluster != own => {
+            refuse(format!("the machine is in another cluster, {own}"), LEAVE)
+        }
+        Goal::Join { nodes, .. } if facts.node.as_ref().is_some_and(|id| !nodes.contains(id)) => {
+            refuse("the machine was removed from this cluster", LEAVE)
+        }
+        _ if facts.daemon.is_some() => Ok(Vec::new()),
+        _ => Ok(vec![Step::Start]),
+    }
+}
+
+fn check_newcomer(facts: &Facts, clock_offset: i64) -> Result<(), Refusal> {
+    if facts.daemon.is_some() {
+        let hint = "stop the daemon, or use the docker CLI on the machine to create or join a \
+                    cluster";
+        return refuse("the daemon is already running without a cluster", hint);
+    }
+    if facts.is_in_swarm {
+        let hint =
+            "take it out of the swarm first; see \"Migrate from Docker Swarm\" in the manual";
+        return refuse("the machine is in a Docker swarm", hint);
+    }
+    let skew = facts.clock_offset.abs_diff(clock_offset);
+    if skew > CLOCK_SKEW_MAX {
+        let hint = "synchronize the clocks with NTP, for example with `timedatectl set-ntp true`";
+        return refuse(
+            format!("the machine's clock differs by {skew} seconds"),
+            hint,
+        );
+    }
+    check_space("/var/lib/swarmd", facts.free_state_bytes, FREE_BYTES_MIN)
+}
+
+fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), Refusal> {
+    if free >= needed {
+        return Ok(());
+    }
+    let (free, needed) = (free >> 20, needed.div_ceil(1 << 20));
+    let cause = format!("the disk of {dir} has {free} MiB free and needs {needed} MiB");
+    refuse(cause, "free up space on that disk")
+}
+
+fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, Refusal> {
+    let exists = |command| facts.has(command) || (command == "dockerd" && facts.docker_responds);
+    let missing = PACKAGES.iter().filter(|(command, _)| !exists(*command));
+    let (commands, packages): (Vec<&str>, Vec<&str>) = missing.copied().unzip();
+    let mut steps = Vec::new();
+    if !packages.is_empty() {
+        if !facts.has("apt-get") {
+            let hint = "install Docker Engine, iproute2 and nftables; only Debian and Ubuntu get \
+                        them automatically";
+            return refuse(format!("the machine lacks {}", commands.join(", ")), hint);
+        }
+        steps.push(Step::InstallPackages(packages));
+    }
+    match (facts.docker_responds, facts.has_systemd) {
+        (true, _) => {}
+        (false, true) => steps.push(Step::StartDocker),
+        (false, false) => {
+            let hint = "install and start Docker Engine; the machine has no systemd to start it";
+            return refuse("Docker Engine does not respond", hint);
+        }
+    }
+    Ok(steps)
+}
+
+fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), Refusal> {
+    let own = &facts.architecture;
+    match program.architecture() {
+        Some(built) if built == own => Ok(()),
+        Some(built) => {
+            let cause = format!("the machine is {own}, but {name} was built for {built}");
+            refuse(cause, FROM_HINT)
+        }
+        None => refuse(format!("{name} is not a Linux program"), FROM_HINT),
+    }
+}
+
+fn programs<'a>(facts: &Facts, source: &'a Source) -> Result<Vec<Step<'a>>, Refusal> {
+    let Source::Programs {
+        swarmd, swarmctl, ..
+    } = source
+    else {
+        return refuse(
+            "the daemon to install is not beside this program",
+            FROM_HINT,
+        );
+    };
+    check_architecture(facts, "swarmd", swarmd)?;
+    check_architecture(facts, "swarmctl", swarmctl)?;
+    let is_installed = |path: &str, new: &Blob| facts.checksums.get(path) == Some(&new.checksum);
+    let mut steps = Vec::new();
+    if !is_installed(SWARMD, swarmd) || !is_installed(SWARMCTL, swarmctl) {
+        let size = swarmd.content.len() + swarmctl.content.len();
+        check_space("/usr/bin", facts.free_program_bytes, size as u64)?;
+        steps.push(Step::CopyPrograms { swarmd, swarmctl });
+    }
+    steps.extend(files(facts));
+    Ok(steps)
+}
+
+fn files<'a>(facts: &Facts) -> Vec<Step<'a>> {
+    let needed = FILES.iter().filter(|file| file.is_needed(facts));
+    needed.map(Step::InstallFile).collect()
+}
+
+fn install_package<'a>(facts: &Facts, package: &'a Blob) -> Result<Step<'a>, Refusal> {
+    match facts.has("apt-get") {
+        true => Ok(Step::InstallPackage(package)),
+        false => refuse(
+            "the machine cannot install a .deb package",
+            "install the package of its distribution, or use --from with a directory",
+        ),
+    }
+}
+
+fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, Refusal> {
+    if facts.has("restic") {
+        return Ok(None);
+    }
+    let Source::Programs {
+        restic: Some(own), ..
+    } = source
+    else {
+        return Ok(Some(Step::InstallRestic(None)));
+    };
+    check_architecture(facts, "restic", own)?;
+    Ok(Some(Step::InstallRestic(Some(own))))
+}
+
+fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step<'a>>, Refusal> {
+    check_identity(facts, node)?;
+    if let Some(path) = facts.daemon.as_ref().filter(|p| !p.starts_with(SWARMD)) {
+        let cause = format!("the daemon runs from {path}, not from {SWARMD}");
+        return refuse(cause, "upgrade this machine the way it was installed");
+    }
+    if !facts.unsaved_flags.is_empty() {
+        let flags = facts.unsaved_flags.join(", ");
+        let cause = format!("the daemon was started with {flags}, which a restart would lose");
+        return refuse(
+            cause,
+            "add these flags to SWARMD_FLAGS in /etc/default/swarmd",
+        );
+    }
+    let mut steps = match source {
+        Source::Package(package) => vec![install_package(facts, package)?],
+        _ if facts.is_packaged => {
+            let hint = "use --from to name the new .deb package, or upgrade the package on the \
+                        machine";
+            return refuse("the programs belong to a package", hint);
+        }
+        _ => programs(facts, source)?,
+    };
+    let restarts = !steps.is_empty() || facts.is_outdated || facts.daemon.is_none();
+    let restic = restic(facts, source)?;
+    steps.extend(restic.filter(|step| restarts || *step != Step::InstallRestic(None)));
+    steps.extend(restarts.then_some(Step::Restart));
+    Ok(steps)
+}
+
+/// Refuses a machine that is not this node, as after a host name was given to another machine.
+pub(crate) fn check_identity(facts: &Facts, node: &str) -> Result<(), Refusal> {
+    match facts.node.as_deref() == Some(node) {
+        true => Ok(()),
+        false => refuse(
+            format!("the machine with this login is not node {node}"),
+            "add the node's machine again with its current login",
+        ),
+    }
+}
+
+impl fmt::Display for Step<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::InstallPackages(names) => write!(f, "install {}", names.join(", ")),
+            Self::StartDocker => f.write_str("start Docker Engine"),
+            Self::CopyPrograms { .. } => f.write_str("copy the programs to /usr/bin"),
+            Self::InstallPackage(_) => f.write_str("install the package"),
+            Self::InstallFile(file) => write!(f, "install {}", file.path),
+            Self::InstallRestic(_) => f.write_str("install restic"),
+            Self::Init => f.write_str("create the cluster"),
+            Self::CheckPorts => f.write_str("check the ports"),
+            Self::Join => f.write_str("join the cluster"),
+            Self::Start => f.write_str("start the daemon"),
+            Self::Restart => f.write_str("restart the daemon"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,179 @@
+//! Plans for machines in every state that a run can find or leave.
+
+use super::*;
+use crate::source::checksum;
+
+const JOIN: Goal<'static> = Goal::Join {
+    cluster: "ours",
+    nodes: &[],
+    clock_offset: 1000,
+};
+const UPGRADE: Goal<'static> = Goal::Upgrade { node: "n1" };
+
+fn program(machine: u8, version: u8) -> Blob {
+    let mut content = b"\x7fELF".to_vec();
+    content.extend([version; 14].into_iter().chain([machine, 0]));
+    Blob::new(content)
+}
+
+fn source(version: u8) -> Source {
+    Source::Programs {
+        swarmd: program(62, version),
+        swarmctl: program(62, version + 100),
+        restic: Some(program(62, 0)),
+    }
+}
+
+fn bare() -> Facts {
+    Facts {
+        system: "Linux".into(),
+        architecture: "x86_64".into(),
+        has_systemd: true,
+        commands: ["apt-get".into(), "ip".into(), "ufw".into()].into(),
+        free_state_bytes: 1 << 30,
+        free_program_bytes: 1 << 30,
+        clock_offset: 1030,
+        ..Facts::default()
+    }
+}
+
+/// What a step does to a machine.
+fn apply(facts: &mut Facts, step: &Step<'_>) {
+    match step {
+        Step::InstallPackages(_) => facts.commands.extend(PACKAGES.map(|p| p.0.to_owned())),
+        Step::StartDocker => facts.docker_responds = true,
+        Step::CopyPrograms { swarmd, swarmctl } => {
+            facts
+                .checksums
+                .insert(SWARMD.into(), swarmd.checksum.clone());
+            facts
+                .checksums
+                .insert(SWARMCTL.into(), swarmctl.checksum.clone());
+            facts.is_outdated = facts.daemon.is_some();
+        }
+        Step::InstallPackage(_) => facts.is_packaged = true,
+        Step::InstallFile(file) => {
+            let sum = checksum(file.content.as_bytes());
+            facts.checksums.insert(file.path.into(), sum);
+        }
+        Step::InstallRestic(_) => facts.commands.extend(["restic".to_owned()]),
+        Step::CheckPorts => {}
+        Step::Init | Step::Join | Step::Start | Step::Restart => {
+            facts.cluster = Some("ours".into());
+            facts.daemon = Some(SWARMD.into());
+            facts.is_outdated = false;
+        }
+    }
+}
+
+fn node() -> Facts {
+    let mut facts = bare();
+    for step in plan(&bare(), &source(1), JOIN).unwrap() {
+        apply(&mut facts, &step);
+    }
+    facts.node = Some("n1".into());
+    facts
+}
+
+fn described(facts: &Facts, source: &Source, goal: Goal<'_>) -> Vec<String> {
+    let steps = plan(facts, source, goal).unwrap();
+    steps.iter().map(Step::to_string).collect()
+}
+
+#[test]
+fn a_bare_machine_gets_everything_before_it_joins() {
+    let expected = [
+        "install docker.io, nftables",
+        "start Docker Engine",
+        "copy the programs to /usr/bin",
+        "install /usr/lib/systemd/system/swarmd-driver.socket",
+        "install /usr/lib/systemd/system/swarmd-driver@.service",
+        "install /usr/lib/systemd/system/swarmd.service",
+        "install /etc/default/swarmd",
+        "install /etc/ufw/applications.d/swarmd",
+        "install restic",
+        "check the ports",
+        "join the cluster",
+    ];
+    assert_eq!(described(&bare(), &source(1), JOIN), expected);
+}
+
+#[test]
+fn after_an_interruption_only_the_remaining_steps_are_planned() {
+    for (mut facts, source, goal) in [(bare(), source(1), JOIN), (node(), source(2), UPGRADE)] {
+        let steps = plan(&facts, &source, goal).unwrap();
+        assert!(steps.len() > 1);
+        for (done, step) in steps.iter().enumerate() {
+            apply(&mut facts, step);
+            // A check leaves nothing behind, so it is repeated.
+            let next = done + usize::from(*step != Step::CheckPorts);
+            assert_eq!(plan(&facts, &source, goal).unwrap(), steps[next..]);
+        }
+    }
+}
+
+#[test]
+fn the_files_of_a_package_and_edited_settings_are_never_overwritten() {
+    let mut facts = bare();
+    facts.is_packaged = true;
+    let steps = described(&facts, &source(1), JOIN).join("\n");
+    assert!(!steps.contains("/usr/") && !steps.contains("/etc/"));
+
+    let mut facts = node();
+    facts
+        .checksums
+        .insert("/etc/default/swarmd".into(), "edited".into());
+    assert!(described(&facts, &source(1), UPGRADE).is_empty());
+}
+
+#[test]
+fn a_node_that_is_added_again_is_started_but_not_upgraded() {
+    let mut facts = node();
+    facts.node = None;
+    assert!(described(&facts, &source(2), JOIN).is_empty());
+    facts.daemon = None;
+    assert_eq!(described(&facts, &source(2), JOIN), ["start the daemon"]);
+}
+
+type Change = fn(&mut Facts);
+
+fn assert_refused(machine: &Facts, goal: Goal<'_>, cases: &[(Change, &str)]) {
+    for (change, expected) in cases {
+        let mut facts = machine.clone();
+        change(&mut facts);
+        let cause = plan(&facts, &source(2), goal).unwrap_err().cause;
+        assert!(cause.contains(expected), "{cause}");
+    }
+}
+
+#[test]
+fn a_machine_that_cannot_join_is_refused() {
+    let cases: [(Change, &str); 10] = [
+        (|f| f.system = "Darwin".into(), "runs Darwin"),
+        (|f| f.architecture = "aarch64".into(), "built for x86_64"),
+        (|f| f.cluster = Some("theirs".into()), "another cluster"),
+        (|f| f.is_in_swarm = true, "Docker swarm"),
+        (|f| f.clock_offset = 0, "by 1000 seconds"),
+        (|f| f.free_state_bytes = 0, "/var/lib/swarmd has 0 MiB"),
+        (|f| f.free_program_bytes = 0, "/usr/bin has 0 MiB"),
+        (|f| f.commands.clear(), "lacks dockerd, ip, nft"),
+        (|f| f.has_systemd = false, "does not respond"),
+        (|f| f.daemon = Some(SWARMD.into()), "without a cluster"),
+    ];
+    assert_refused(&bare(), JOIN, &cases);
+    assert_refused(&node(), JOIN, &[(|_| (), "was removed")]);
+    assert_refused(&node(), Goal::Init, &[(|f| f.is_worker = true, "a worker")]);
+    let cause = plan(&bare(), &Source::Missing, JOIN).unwrap_err().cause;
+    assert!(cause.contains("not beside this program"));
+}
+
+#[test]
+fn an_upgrade_that_would_lose_something_is_refused() {
+    let cases: [(Change, &str); 4] = [
+        (|f| f.node = Some("n2".into()), "is not node n1"),
+        (|f| f.is_packaged = true, "belong to a package"),
+        (|f| f.unsaved_flags = vec!["--label".into()], "--label"),
+        (|f| f.daemon = Some("/opt/swarmd".into()), "/opt/swarmd"),
+    ];
+    assert_refused(&node(), UPGRADE, &cases);
+}

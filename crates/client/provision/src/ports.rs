@@ -1,0 +1,156 @@
+//! Checks the cluster's ports between a new machine and the managers, before it joins.
+
+use std::net::Ipv4Addr;
+
+use manager_client::error::{CliError, Result};
+use manager_client::out;
+
+use crate::address::is_private;
+use crate::apply::Machine;
+use crate::facts::Facts;
+use crate::failed;
+use crate::login::split_address;
+use crate::session::Session;
+
+const ATTEMPT: &str = "check the ports";
+
+/// The manager through which a machine joins.
+pub(crate) struct Seed {
+    /// Its advertised address.
+    pub addr: String,
+    /// The addresses of the other managers that are up.
+    pub others: Vec<String>,
+    pub vxlan_port: u32,
+    /// `None` if the user cannot run commands as root there.
+    pub machine: Option<(Session, Facts)>,
+}
+
+/// One end of a probe.
+#[derive(Clone, Copy)]
+struct End<'a> {
+    session: &'a Session,
+    facts: &'a Facts,
+    ip: Ipv4Addr,
+}
+
+/// Fails if a port is blocked in a direction that the cluster needs.
+pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> Result<()> {
+    let seed_facts = seed.machine.as_ref().map(|(_, facts)| facts);
+    let route = connect(machine, &seed.addr, seed_facts).await?;
+    for addr in &seed.others {
+        connect(machine, addr, None).await?;
+    }
+    if let Some((own, _)) = route {
+        machine.say(format_args!("reaches the managers from {own}"));
+        warn_if_public(machine, own, seed.vxlan_port);
+    }
+    let (Some((own, peer)), Some((session, facts))) = (route, &seed.machine) else {
+        out::note(&format!(
+            "warning: {}: port {}/udp was not checked, which needs IPv4 and root on the manager",
+            machine.login, seed.vxlan_port
+        ));
+        return Ok(());
+    };
+    let new = End {
+        session: &machine.session,
+        facts: &machine.facts,
+        ip: own,
+    };
+    let old = End {
+        session,
+        facts,
+        ip: peer,
+    };
+    probe(new, old, "udp", seed.vxlan_port).await?;
+    probe(old, new, "udp", seed.vxlan_port).await?;
+    if is_manager {
+        probe(old, new, "tcp", types::defaults::LISTEN_PORT.into()).await?;
+    }
+    Ok(())
+}
+
+/// Connects to a manager. Returns the IPv4 addresses of the machine and of the manager.
+async fn connect(
+    machine: &Machine,
+    addr: &str,
+    manager: Option<&Facts>,
+) -> Result<Option<(Ipv4Addr, Ipv4Addr)>> {
+    let Some((host, Some(port))) = split_address(addr) else {
+        let text = format!("a manager has the invalid address {addr:?}");
+        return Err(CliError::Failed(text));
+    };
+    let words = ["connect", host, &port.to_string()];
+    let reply = machine.session.run(ATTEMPT, &words).await?;
+    let ip = |key| reply.get(key)?.parse::<Ipv4Addr>().ok();
+    if reply.has("connected") {
+        return Ok(ip("own").zip(ip("peer")));
+    }
+    let cause = format!("{}: cannot connect to the manager at {addr}", machine.login);
+    let hint = match ip("own") {
+        Some(own) => open_port(host, manager, own, "tcp", port.into()),
+        None => format!("the machine needs a route to {host}"),
+    };
+    Err(failed(cause, hint))
+}
+
+async fn probe(from: End<'_>, to: End<'_>, protocol: &str, port: u32) -> Result<()> {
+    let (number, host) = (port.to_string(), to.ip.to_string());
+    let expect = ["expect", protocol, &number];
+    let send = async {
+        loop {
+            let words = ["probe", protocol, &number, &host];
+            if let Err(error) = from.session.run(ATTEMPT, &words).await {
+                break error;
+            }
+        }
+    };
+    let reply = tokio::select! {
+        reply = to.session.run(ATTEMPT, &expect) => reply?,
+        error = send => return Err(error),
+    };
+    if reply.has("arrived") {
+        return Ok(());
+    }
+    let cause = format!(
+        "port {port}/{protocol} is blocked from {} to {host}",
+        from.ip
+    );
+    let hint = open_port(&host, Some(to.facts), from.ip, protocol, port);
+    Err(failed(cause, hint))
+}
+
+/// How to open a port on a host.
+fn open_port(
+    host: &str,
+    facts: Option<&Facts>,
+    from: Ipv4Addr,
+    protocol: &str,
+    port: u32,
+) -> String {
+    let has = |command| facts.is_some_and(|facts| facts.has(command));
+    let mut hint = format!(
+        "allow {port}/{protocol} from {from} in the firewall of {host} and in that of your provider"
+    );
+    if has("ufw") {
+        hint += &format!("\nhint: ufw allow from {from} to any port {port} proto {protocol}");
+    }
+    if has("firewall-cmd") {
+        hint += &format!(
+            "\nhint: firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source \
+             address={from} port port={port} protocol={protocol} accept' && firewall-cmd --reload"
+        );
+    }
+    hint
+}
+
+/// Warns that tasks talk over the internet.
+pub(crate) fn warn_if_public(machine: &Machine, ip: Ipv4Addr, vxlan_port: u32) {
+    if !is_private(ip) {
+        out::note_with_hints(&format!(
+            "warning: {}: {ip} is a public address, and traffic between tasks is not encrypted\n\
+             hint: allow {vxlan_port}/udp only from your nodes, for example with `ufw allow from \
+             NODE_IP to any app swarmd` for each of them; see \"Firewalls\" in the manual",
+            machine.login
+        ));
+    }
+}

@@ -1,0 +1,251 @@
+//! `machine rm`.
+
+use std::time::Duration;
+
+use docker_cli::parse::scalar;
+use manager_client::client::{Client, call};
+use manager_client::error::{CliError, Result};
+use manager_client::out;
+use manager_client::resolve::Named;
+use manager_client::wait::WaitArgs;
+use manager_client::wait::removed::{self, Tasks};
+use wire::api::node_spec::Availability;
+use wire::api::{Node, NodeRole, NodeSpec, RemoveNodeRequest};
+use wire::swarm::v1::volume_location::Status;
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, VolumeLocation};
+
+use crate::apply::Machine;
+use crate::config::Config;
+use crate::context::Selection;
+use crate::{cluster, enroll, failed, plan};
+
+/// Flags of `machine rm`.
+#[derive(Debug, clap::Args)]
+pub struct RmArgs {
+    /// Remove a node even if its machine cannot be reached over SSH
+    #[arg(short, long)]
+    force: bool,
+    /// Remove a node even if it holds the only copy of a volume; the data stays on the machine
+    #[arg(long)]
+    abandon_volumes: bool,
+    /// Stop waiting for a node's tasks after this long, with exit code 3
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration, default_value = "10m")]
+    timeout: Duration,
+    /// Host names or IDs
+    #[arg(required = true, value_name = "NODE")]
+    nodes: Vec<String>,
+}
+
+/// Removes nodes one at a time. All are checked before the first is changed.
+pub(crate) async fn run(selection: &Selection, args: &RmArgs) -> Result<()> {
+    let client = selection.connect().await?;
+    let nodes = cluster::named(&client, &args.nodes).await?;
+    let ids: Vec<_> = nodes.iter().map(|node| node.id.clone()).collect();
+    let config = Config::load()?;
+    let mut machines = Vec::new();
+    for node in &nodes {
+        check_volumes(&client, node, &ids, args).await?;
+        machines.push(reach(&config, node, args.force).await?);
+    }
+    let client = Box::pin(staying_manager(client, &config, &ids)).await?;
+    for (node, machine) in nodes.iter().zip(&machines) {
+        Box::pin(remove(&client, node, machine.as_ref(), &ids, args)).await?;
+    }
+    if nodes.iter().any(|node| node.role() == NodeRole::Manager) {
+        enroll::warn_if_two_managers(&client).await;
+    }
+    Ok(())
+}
+
+/// The machine of a node; `None` if it is out of reach and that is allowed.
+async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machine>> {
+    let reached = async {
+        let machine = Machine::inspect(&cluster::access(config, node)?.login).await?;
+        // A machine without a cluster has left in a run that was interrupted.
+        if machine.facts.cluster.is_some() {
+            let checked = plan::check_identity(&machine.facts, &node.id);
+            checked.map_err(|refusal| machine.refused(&refusal))?;
+        }
+        Ok::<_, CliError>(machine)
+    };
+    match reached.await {
+        Ok(machine) => Ok(Some(machine)),
+        Err(_) if force => {
+            let name = node.name();
+            out::note(&format!(
+                "warning: the machine of node {name} is not cleaned up"
+            ));
+            Ok(None)
+        }
+        Err(error) => Err(failed(error, "if the machine is gone, add --force")),
+    }
+}
+
+/// A connection to a manager that is not removed. Contexts are moved to it.
+async fn staying_manager(client: Client, config: &Config, leaving: &[String]) -> Result<Client> {
+    let status = cluster::status(&client).await?;
+    let members = status.members.iter();
+    let staying: Vec<_> = members.filter(|m| !leaving.contains(&m.node_id)).collect();
+    if staying.is_empty() {
+        let hint = "promote another node first; to delete the cluster, see \"Uninstall\" in the \
+                    manual";
+        return Err(failed("cannot remove the last manager", hint));
+    }
+    let mut up = staying.iter().filter(|member| cluster::is_up(member));
+    let next = up.find_map(|member| config.machines.get(&member.node_id));
+    let client = match next {
+        _ if !leaving.contains(&status.node_id) => client,
+        Some(next) => Client::connect_over_ssh(next.login.remote(next.sudo)?).await?,
+        None => {
+            let cause = "cannot remove the manager that this command is connected to";
+            return Err(failed(cause, "connect to another manager with --host"));
+        }
+    };
+    let old = leaving.iter().filter_map(|id| config.machines.get(id));
+    let old: Vec<_> = old.map(|access| access.login.url()).collect();
+    if let Some(next) = next {
+        Config::update(|config| {
+            let contexts = config.contexts.iter_mut();
+            for (name, context) in contexts.filter(|(_, context)| old.contains(&context.host)) {
+                *context = next.context();
+                out::note(&format!("Context {name} now connects to {}.", next.login));
+            }
+            Ok(())
+        })?;
+    }
+    Ok(client)
+}
+
+async fn remove(
+    client: &Client,
+    node: &Node,
+    machine: Option<&Machine>,
+    leaving: &[String],
+    args: &RmArgs,
+) -> Result<()> {
+    let (id, name) = (node.id.as_str(), node.name());
+    // A closed output must not stop the work halfway.
+    let say = |text: &str| drop(out::print(&format!("{name}: {text}")));
+    say("drain");
+    let drain = |spec: &mut NodeSpec| spec.set_availability(Availability::Drain);
+    cluster::change(client, id, "drain", drain).await?;
+    let wait = WaitArgs {
+        timeout: Some(args.timeout),
+        ..WaitArgs::default()
+    };
+    removed::gone(client, &Tasks::OnNodes(vec![id.to_owned()]), name, &wait).await?;
+    // A task may have created a volume since the first check.
+    check_volumes(client, node, leaving, args).await?;
+    if node.role() == NodeRole::Manager || node.manager_status.is_some() {
+        say("demote");
+    }
+    let demote = |spec: &mut NodeSpec| spec.set_desired_role(NodeRole::Worker);
+    cluster::change(client, id, "demote", demote).await?;
+    let is_worker = |node: &Node| node.role() == NodeRole::Worker && node.manager_status.is_none();
+    cluster::until_node(client, id, "a worker", is_worker).await?;
+    if let Some(machine) = machine {
+        say("leave the cluster");
+        machine.session.run("leave the cluster", &["leave"]).await?;
+    }
+    let request = RemoveNodeRequest {
+        node_id: id.to_owned(),
+        force: true,
+    };
+    let (attempt, mut control) = (format!("remove node {name}"), client.control());
+    call(&attempt, control.remove_node(request)).await?;
+    say("removed");
+    Config::update(|config| {
+        config.machines.remove(id);
+        Ok(())
+    })
+}
+
+async fn check_volumes(
+    client: &Client,
+    node: &Node,
+    leaving: &[String],
+    args: &RmArgs,
+) -> Result<()> {
+    const NAMED_MAX: usize = 10;
+    if args.abandon_volumes {
+        return Ok(());
+    }
+    let list = async {
+        let request = ListLocalVolumesRequest::default();
+        let mut stream = client.volumes().list(request).await?.into_inner();
+        let mut names = Vec::new();
+        while let Some(volume) = stream.message().await? {
+            if is_only_copy(&volume, &node.id, leaving) {
+                names.push(volume.name);
+            }
+        }
+        Ok(tonic::Response::new(names))
+    };
+    let mut names: Vec<String> = match call("list volumes", list).await {
+        Err(error) if error.is_unimplemented() => {
+            let hint = "check the node's volumes yourself, then add --abandon-volumes";
+            return Err(failed("the managers are too old to list volumes", hint));
+        }
+        listed => listed?,
+    };
+    if names.is_empty() {
+        return Ok(());
+    }
+    let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
+    names.truncate(NAMED_MAX);
+    let (name, names) = (node.name(), names.join(", "));
+    Err(failed(
+        format!("cannot remove node {name}: it holds the only copy of volumes: {names}{more}"),
+        "move or remove these volumes first, or add --abandon-volumes",
+    ))
+}
+
+/// Whether the cluster loses data with a node. A volume of the same name elsewhere does not count
+/// if tasks depend on this copy, or if its node is down or leaves too.
+fn is_only_copy(volume: &LocalVolume, node: &str, leaving: &[String]) -> bool {
+    let stays = |at: &VolumeLocation| {
+        at.node_is_up && at.status() != Status::Missing && !leaving.contains(&at.node_id)
+    };
+    let mut here = volume.locations.iter().filter(|at| at.node_id == node);
+    here.any(|at| match at.status() {
+        Status::Missing | Status::Shared => false,
+        Status::Unclaimed | Status::Preferred => !volume.locations.iter().any(stays),
+        Status::Pinned | Status::Unprotected | Status::Unspecified => true,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_is_the_only_one_unless_an_equivalent_one_stays() {
+        use Status::{Missing, Pinned, Preferred, Shared, Unclaimed, Unprotected};
+        let cases: [(&[(&str, Status)], bool); 10] = [
+            (&[("a", Unclaimed)], true),
+            (&[("a", Pinned), ("c", Unclaimed)], true),
+            (&[("a", Unprotected), ("c", Unclaimed)], true),
+            (&[("a", Preferred), ("b", Preferred)], true),
+            (&[("a", Unclaimed), ("c", Missing)], true),
+            (&[("a", Unclaimed), ("down", Pinned)], true),
+            (&[("a", Unclaimed), ("c", Pinned)], false),
+            (&[("a", Preferred), ("c", Preferred)], false),
+            (&[("a", Shared)], false),
+            (&[("c", Pinned)], false),
+        ];
+        for (copies, expected) in cases {
+            let location = |&(node, status): &(&str, Status)| VolumeLocation {
+                node_id: node.into(),
+                node_is_up: node != "down",
+                status: status.into(),
+                ..VolumeLocation::default()
+            };
+            let volume = LocalVolume {
+                locations: copies.iter().map(location).collect(),
+                ..LocalVolume::default()
+            };
+            let leaving = ["a".to_owned(), "b".to_owned()];
+            assert_eq!(is_only_copy(&volume, "a", &leaving), expected, "{copies:?}");
+        }
+    }
+}

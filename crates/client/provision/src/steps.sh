@@ -1,0 +1,295 @@
+#!/bin/bash
+# The steps that swarmctl runs on a machine, as root. Standard input holds the name of one step,
+# then its values, one on each line, and then the content of a file, if any. No value is ever part
+# of this text. Every step can be interrupted and repeated. This file must remain ASCII.
+set -u
+export LC_ALL=C DEBIAN_FRONTEND=noninteractive
+PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
+# The unit runs this one, even if there is another earlier in the path.
+[ ! -x /usr/bin/swarmd ] || hash -p /usr/bin/swarmd swarmd
+state=/var/lib/swarmd
+settings=/etc/default/swarmd
+umask 022
+cd / || exit 1
+
+# Login scripts may print anything, so results are marked.
+say() { printf '\nswarmd-machine:%s=%s\n' "$1" "${2-yes}"; }
+die() { printf '%s\n' "$@" >&2; exit 1; }
+has() { command -v "$1" >/dev/null; }
+has_systemd() { [ -d /run/systemd/system ]; }
+take() { local name; for name; do IFS= read -r "${name?}" || die "the connection was lost"; done; }
+
+# Runs a command without a pipe to the connection, so that it finishes if the connection is lost.
+quietly() {
+    local output
+    output=$("$@" 2>&1 9>&-) || die "$(grep -v SWMTKN <<<"$output" | tail -n 5)"
+}
+
+# Waits for a step that an interrupted run left behind.
+lock() {
+    has flock && exec 9>/run/swarmd-machine.lock || return 0
+    flock -w 600 9 || die "another command is still changing this machine"
+}
+
+daemon_pid() {
+    local pid file
+    pid=$(cat $state/lock 2>/dev/null)
+    for file in /proc/"${pid:-none}"/fd/*; do
+        if [ "$file" -ef $state/lock ]; then echo "$pid"; return; fi
+    done
+    return 1
+}
+
+is_in_unit() { has_systemd && [ "$(systemctl show -p MainPID --value swarmd)" = "$1" ]; }
+checksum() { sha256sum <"$1" | cut -d ' ' -f 1; }
+version_of() { "$1" --version | cut -d ' ' -f 2; }
+is_older() { [ "$1" != "$2" ] && printf '%s\n' "$1" "$2" | sort -VC; }
+has_restic() { has restic && ! is_older "$(restic version | cut -d ' ' -f 2)" 0.17; }
+apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$@" </dev/null; }
+
+free_bytes() {
+    local dir=$1
+    while [ ! -d "$dir" ]; do dir=$(dirname "$dir"); done
+    echo $(($(stat -f -c '%a * %S' "$dir")))
+}
+
+# Runs swarmd with the settings that its unit would give it.
+with_settings() (
+    set -a +u
+    # shellcheck source=/dev/null
+    [ ! -f $settings ] || . $settings
+    # shellcheck disable=SC2086 # The unit splits it into words too.
+    if [ "$1" = run ] || ! has_systemd; then exec swarmd "$@" $SWARMD_FLAGS; fi
+    exec swarmd "$@"
+)
+
+node_facts() {
+    local pid flag cluster
+    # The file begins with a version and a checksum.
+    if cluster=$(tail -c +6 $state/cluster 2>/dev/null); then
+        say cluster "$cluster"
+        if grep -qsx "Cluster: *$cluster" $state/status; then
+            say node "$(sed -n 's/^Node: *//p' $state/status)"
+            say role "$(sed -n 's/^Role: *//p' $state/status)"
+        fi
+    fi
+    pid=$(daemon_pid) || return 0
+    say daemon "$(readlink "/proc/$pid/exe")"
+    [ "/proc/$pid/exe" -ef /usr/bin/swarmd ] || say outdated
+    is_in_unit "$pid" && return
+    while IFS= read -r -d '' flag; do
+        case ${flag%%=*} in
+        --api | --audit-log | --control-socket | --hostname | --label | --labels | --log-* | \
+            --max-absence | --metrics-addr | --standby | --unlock-key-file)
+            grep -qs -e "^[^#]*${flag%%=*}" $settings || say unsaved "${flag%%=*}"
+            ;;
+        esac
+    done <"/proc/$pid/cmdline"
+}
+
+docker_facts() {
+    local swarm
+    if has docker; then
+        swarm=$(timeout 60 docker -H unix:///var/run/docker.sock info -f '{{.ServerVersion}} {{.Swarm.LocalNodeState}}' 2>/dev/null)
+        [[ $swarm != [0-9]* ]] || say docker
+        [[ ${swarm#* } != @(active|pending|locked|error) ]] || say swarm
+    elif [ -S /var/run/docker.sock ]; then
+        say docker
+        [ ! -e /var/lib/docker/swarm/docker-state.json ] || say swarm
+    fi
+}
+
+step_facts() {
+    local name path
+    lock
+    say system "$(uname -s)"
+    say architecture "$(uname -m)"
+    [ "${SUDO_UID:-0}" = 0 ] || say sudo
+    ! has_systemd || say systemd
+    for name in apt-get dockerd firewall-cmd ip nft ufw; do ! has $name || say command $name; done
+    ! has_restic || say command restic
+    if dpkg-query -W -f '${Status}' swarmd 2>/dev/null | grep -q ' installed$' ||
+        { has rpm && [ -d /var/lib/rpm ] && rpm -q --quiet swarmd 2>/dev/null; }; then
+        say packaged
+    fi
+    while IFS= read -r path; do [ ! -f "$path" ] || say file "$path $(checksum "$path")"; done
+    say free_state "$(free_bytes $state)"
+    say free_programs "$(free_bytes /usr/bin)"
+    if has ip; then
+        ip -o -4 address show up scope global | while read -r _ name _ address _; do
+            say address "$name ${address%/*}"
+        done
+        say default_interface "$(ip -4 route show default | sed -n '1s/.* dev \([^ ]*\).*/\1/p')"
+    fi
+    docker_facts
+    node_facts
+    say time "$(date +%s)"
+}
+
+step_packages() {
+    local names
+    read -r -a names || die "the connection was lost"
+    lock
+    # One broken source must not prevent an installation from the others.
+    apt_get update >/dev/null 2>&1 9>&-
+    quietly apt_get install "${names[@]}"
+}
+
+step_docker() { quietly systemctl enable --now docker; }
+
+# Succeeds without the result "restic" if the distribution's version is too old.
+step_restic() {
+    candidate() { apt-cache policy restic 2>/dev/null | sed -n 's/^ *Candidate: \([0-9]\)/\1/p'; }
+    has apt-get || return 0
+    lock
+    # A machine without a route to its mirror must not wait minutes for an optional program.
+    [ "$(candidate)" ] || timeout 60 apt-get -q update </dev/null >/dev/null 2>&1 9>&-
+    if ! is_older "$(candidate)" 0.17 && timeout 60 apt-get -qyd install --no-install-recommends restic; then
+        apt_get install --no-install-recommends restic
+    fi </dev/null >/dev/null 2>&1 9>&-
+    ! has_restic || say restic
+}
+
+# Writes standard input to a new file in a directory, and sets "part" to its name.
+receive() {
+    local dir=$1 expected=$2
+    mkdir -p "$dir" && part=$(mktemp "$dir/.swarmd-XXXXXX${3-}") || exit 1
+    trap 'rm -f "$part"' EXIT
+    find "$dir" -maxdepth 1 -name '.swarmd-??????*' -mmin +60 -delete
+    cat >"$part" && sync "$part" || exit 1
+    [ "$(checksum "$part")" = "$expected" ] || die "the copy is incomplete"
+}
+
+step_file() {
+    local path mode sum
+    take path mode sum
+    receive "$(dirname "$path")" "$sum"
+    chmod "$mode" "$part" && mv -f "$part" "$path" || exit 1
+    ! has restorecon || restorecon "$path"
+    if [[ $path == */systemd/* ]] && has_systemd; then systemctl daemon-reload; fi
+}
+
+# Replaces the programs with the copies beside them, unless those do not run here.
+step_programs() {
+    local downgrade name old new
+    take downgrade
+    trap 'rm -f /usr/bin/.swarmd.new /usr/bin/.swarmctl.new' EXIT
+    for name in swarmd swarmctl; do quietly /usr/bin/.$name.new --version; done
+    new=$(version_of /usr/bin/.swarmd.new)
+    if [ "$downgrade" != yes ] && old=$(version_of /usr/bin/swarmd 2>/dev/null) && is_older "$new" "$old"; then
+        die "version $new is older than the installed version $old" "hint: to downgrade, add --allow-downgrade"
+    fi
+    for name in swarmctl swarmd; do
+        mv -f /usr/bin/.$name.new /usr/bin/$name || exit 1
+        ! has restorecon || restorecon /usr/bin/$name
+    done
+}
+
+step_deb() {
+    local sum downgrade
+    take sum downgrade
+    receive /var/tmp "$sum" .deb
+    chmod 644 "$part"
+    [ "$(dpkg-deb -f "$part" Package)" = swarmd ] || die "the file is not the package swarmd"
+    lock
+    if ! has ip || ! has nft; then apt_get update >/dev/null 2>&1 9>&-; fi
+    local flags=(--no-install-recommends)
+    [ "$downgrade" != yes ] || flags+=(--allow-downgrades)
+    quietly apt_get install "${flags[@]}" "$part"
+}
+
+# Connects to a TCP port, and reports the IPv4 addresses of both ends.
+step_connect() {
+    local host port peer
+    take host port
+    # shellcheck disable=SC2016 # The inner shell expands them.
+    ! timeout 10 bash -c ': <>"/dev/tcp/$0/$1"' "$host" "$port" 2>/dev/null || say connected
+    peer=$host
+    [[ $host != *[!0-9.]* ]] || read -r peer _ < <(getent ahostsv4 "$host") || return 0
+    say peer "$peer"
+    say own "$(ip -4 route get "$peer" 2>/dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p')"
+}
+
+# Waits for a probe that has passed the firewall. A counter also works where the port is in use.
+step_expect() {
+    local protocol port match table=swarmd_probe_$$
+    take protocol port
+    match='tcp flags syn'
+    [ "$protocol" = tcp ] || match='@th,64,64 0x70726f62652d7377'
+    # shellcheck disable=SC2064 # The name is local.
+    trap "nft delete table ip $table" EXIT
+    nft -f - <<<"table ip $table {
+        chain input {
+            type filter hook input priority 1000;
+            $protocol dport $port $match counter
+        }
+    }" || exit 1
+    SECONDS=0
+    while ((SECONDS < 15)); do
+        if nft list table ip "$table" | grep -q 'packets [1-9]'; then say arrived; return; fi
+        sleep 0.1
+    done
+}
+
+step_probe() {
+    local protocol port host
+    take protocol port host
+    for _ in 1 2 3; do
+        # shellcheck disable=SC2016 # The inner shell expands it.
+        timeout 1 bash -c 'printf probe-sw >"$0"' "/dev/$protocol/$host/$port" 2>/dev/null
+        sleep 0.2
+    done
+}
+
+# Creates a cluster, or joins the one with this manager.
+step_enter() {
+    local advertise manager token flags=(--detach)
+    take advertise manager token
+    lock
+    [ ! -e $state/cluster ] || return 0
+    [ -z "$advertise" ] || flags+=("--advertise-addr=$advertise")
+    ! has_systemd || quietly systemctl enable swarmd
+    # The daemon must not choose host processes because the engine is not ready.
+    export SWARMD_EXECUTOR=docker
+    if [ -z "$manager" ]; then
+        quietly with_settings init "${flags[@]}" </dev/null
+    else
+        quietly with_settings join "${flags[@]}" --token-file - "$manager" < <(echo "$token")
+    fi
+}
+
+# Starts the daemon if it is not running, and waits until it is ready.
+step_start() {
+    local restart key pid status
+    take restart key
+    lock
+    if pid=$(daemon_pid) && [ "$restart" = yes ] && [ ! "/proc/$pid/exe" -ef /usr/bin/swarmd ]; then
+        if is_in_unit "$pid"; then quietly systemctl restart swarmd; else quietly swarmd stop; fi
+    fi
+    if ! daemon_pid >/dev/null && has_systemd; then
+        quietly systemctl enable --now swarmd
+    elif ! daemon_pid >/dev/null; then
+        quietly with_settings run --detach </dev/null
+    fi
+    SECONDS=0
+    until status=$(swarmd status 2>&1); do
+        if [[ $key && $status == *locked* ]]; then echo "$key" | swarmctl cluster unlock >/dev/null 2>&1; fi
+        ((SECONDS < 180)) || die "$(head -n 1 <<<"$status" | sed 's/^State: */the node is /')"
+        sleep 0.2
+    done
+    node_facts
+    say version "$(version_of /usr/bin/swarmd)"
+}
+
+step_leave() {
+    lock
+    [ -e $state/cluster ] || return 0
+    quietly swarmd stop
+    # A manager that was just demoted may still have a manager's certificate.
+    quietly swarmd leave --force
+}
+
+take step
+say begun
+# shellcheck disable=SC2154 # take sets it.
+"step_$step"

@@ -1,0 +1,176 @@
+//! `machine upgrade`.
+
+use std::time::Duration;
+
+use manager_client::client::Client;
+use manager_client::error::Result;
+use manager_client::resolve::Named;
+use manager_client::{list, out};
+use wire::api::{Node, NodeRole};
+use wire::swarm::v1::Member;
+
+use crate::apply::{Machine, Values};
+use crate::config::Config;
+use crate::context::Selection;
+use crate::plan::{Goal, Step};
+use crate::source::SourceArgs;
+use crate::{cluster, failed};
+
+/// Flags of `machine upgrade`.
+#[derive(Debug, clap::Args)]
+pub struct UpgradeArgs {
+    /// Upgrade all nodes, managers first
+    #[arg(long, conflicts_with = "nodes")]
+    all: bool,
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Allow a version that is older than the installed one
+    #[arg(long)]
+    allow_downgrade: bool,
+    /// Check the machines and print the steps, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Host names or IDs
+    #[arg(required_unless_present = "all", value_name = "NODE")]
+    nodes: Vec<String>,
+}
+
+/// Upgrades nodes one at a time. All are checked before the first is changed.
+pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()> {
+    let source = args.source.load()?;
+    let client = selection.connect().await?;
+    let config = Config::load()?;
+    let mut work = Vec::new();
+    for node in nodes(&client, args).await? {
+        let machine = Machine::inspect(&cluster::access(&config, &node)?.login).await?;
+        let steps = machine.plan(&source, Goal::Upgrade { node: &node.id })?;
+        work.push((node, machine, steps));
+    }
+    for (index, (node, machine, steps)) in work.iter().enumerate() {
+        if args.dry_run {
+            machine.preview(steps);
+            continue;
+        }
+        let upgraded = Box::pin(upgrade(&client, node, machine, steps, args)).await;
+        let rest: Vec<_> = work[index + 1..].iter().map(|(n, ..)| n.name()).collect();
+        if upgraded.is_err() && !rest.is_empty() {
+            out::note(&format!(
+                "These nodes were not changed: {}",
+                rest.join(", ")
+            ));
+        }
+        upgraded?;
+    }
+    Ok(())
+}
+
+/// Followers, then the leader, so that leadership moves once; then workers.
+async fn nodes(client: &Client, args: &UpgradeArgs) -> Result<Vec<Node>> {
+    let mut nodes = match args.all {
+        true => list::nodes(client, Vec::new()).await?,
+        false => cluster::named(client, &args.nodes).await?,
+    };
+    let is_stock = |node: &mut Node| args.all && cluster::version(node).is_none();
+    for node in nodes.extract_if(.., is_stock) {
+        out::note(&format!(
+            "Skipping node {}, which does not run swarmd.",
+            node.name()
+        ));
+    }
+    nodes.sort_by_key(|node| {
+        let leads = node.manager_status.as_ref().is_some_and(|m| m.leader);
+        (
+            node.role() != NodeRole::Manager,
+            leads,
+            node.name().to_owned(),
+        )
+    });
+    Ok(nodes)
+}
+
+async fn upgrade(
+    client: &Client,
+    node: &Node,
+    machine: &Machine,
+    steps: &[Step<'_>],
+    args: &UpgradeArgs,
+) -> Result<()> {
+    let mut unlock_key = String::new();
+    if node.role() == NodeRole::Manager {
+        if steps.contains(&Step::Restart) {
+            check_quorum(client, node).await?;
+        }
+        let read = async || cluster::unlock_key(client).await.map(Some);
+        unlock_key = cluster::until("a leader", read).await?;
+    }
+    let values = Values {
+        unlock_key: &unlock_key,
+        keeps_newer_version: !args.allow_downgrade,
+        ..Values::default()
+    };
+    for step in steps {
+        machine.apply(step, &values).await?;
+    }
+    let version = machine.wait(&values).await?.version;
+    cluster::until_ready(client, &node.id).await?;
+    machine.say(format_args!(
+        "node {} is ready with version {version}",
+        node.name()
+    ));
+    Ok(())
+}
+
+/// A manager that has just restarted needs a moment to hear from the others.
+async fn check_quorum(client: &Client, node: &Node) -> Result<()> {
+    const TIME_MAX: Duration = Duration::from_secs(15);
+    let look = async || {
+        let members = cluster::status(client).await?.members;
+        Ok(can_restart(&members, &node.id).then_some(()))
+    };
+    let waited = tokio::time::timeout(TIME_MAX, cluster::until("the managers", look)).await;
+    waited.unwrap_or_else(|_| {
+        Err(failed(
+            format!("restarting manager {} would lose the quorum", node.name()),
+            "start or demote the managers that are unreachable first",
+        ))
+    })
+}
+
+/// Whether the other managers keep the quorum. Fewer than three never do, which is accepted.
+fn can_restart(members: &[Member], node: &str) -> bool {
+    let others = members.iter().filter(|member| member.node_id != node);
+    let up = others.filter(|member| cluster::is_up(member)).count();
+    up > members.len() / 2 || up + 1 == members.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::swarm::v1::member::Reachability;
+
+    use super::*;
+
+    #[test]
+    fn a_manager_is_not_restarted_if_another_one_is_needed_for_the_quorum() {
+        let cases = [
+            ("+", true),
+            ("++", true),
+            ("+++", true),
+            ("++-", false),
+            ("-++", true),
+            ("+++-", false),
+            ("++++-", true),
+        ];
+        for (managers, expected) in cases {
+            let member = |(id, sign): (usize, char)| Member {
+                node_id: id.to_string(),
+                reachability: match sign {
+                    '+' => Reachability::Reachable.into(),
+                    _ => Reachability::Unreachable.into(),
+                },
+                ..Member::default()
+            };
+            let members: Vec<_> = managers.chars().enumerate().map(member).collect();
+            assert_eq!(can_restart(&members, "0"), expected, "{managers}");
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! `swarmctl machine` and `swarmctl context` against hosts with a real SSH server.
+
+use std::io::Write;
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use integration::{Binaries, Rig, rig_or_skip, wait_for};
+use tempfile::TempDir;
+
+use crate::support::SOON;
+
+const SSHD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rig/sshd.sh");
+const PACKAGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/build");
+
+const INIT: &str = "machine init --name lab root@198.18.0.1";
+const ADD: &str = "machine add root@198.18.0.2";
+const CREATE: &str = "service create -q --timeout=3m --no-resolve-image --stop-signal=KILL";
+
+/// Hosts without swarmd, and a user's machine beside them.
+struct Lab {
+    rig: Rig,
+    dir: TempDir,
+    swarmctl: String,
+}
+
+impl Lab {
+    fn up(hosts: usize) -> Result<Option<Self>> {
+        let Some(rig) = rig_or_skip(hosts)? else {
+            return Ok(None);
+        };
+        let lab = Self {
+            rig,
+            dir: tempfile::tempdir()?,
+            swarmctl: Binaries::built()?.swarmctl().display().to_string(),
+        };
+        lab.rig.client(&[SSHD, "keys", &lab.path("")])?;
+        for host in 1..=hosts {
+            lab.rig.on(host, &[SSHD, "serve", &lab.path("")])?;
+        }
+        Ok(Some(lab))
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    /// Runs a line of shell that ends with a command of `swarmctl`. Returns its code and output.
+    fn run(&self, variables: &str, line: &str) -> Result<(i32, String)> {
+        let script = format!("{variables} timeout 600 \"$0\" {line} 2>&1; printf '\\n%s' $?");
+        let dir = self.path("");
+        let words = [SSHD, "client", &dir, "sh", "-c", &script, &self.swarmctl];
+        let began = Instant::now();
+        let said = self.rig.client(&words)?;
+        let (said, code) = said.rsplit_once('\n').context("no exit code")?;
+        eprintln!("$ swarmctl {line}  # {:.0?}\n{said}", began.elapsed());
+        Ok((code.parse()?, said.to_owned()))
+    }
+
+    fn ok(&self, line: &str) -> Result<String> {
+        let (code, said) = self.run("", line)?;
+        ensure!(code == 0, "{line}: exit code {code}: {said}");
+        Ok(said)
+    }
+
+    /// Runs a command that must fail with this cause and a hint.
+    fn refused(&self, line: &str, cause: &str) -> Result<String> {
+        let (code, said) = self.run("", line)?;
+        let is_explained = said.contains(cause) && said.contains("\nhint: ");
+        ensure!(
+            code == 1 && is_explained,
+            "{line}: exit code {code}: {said}"
+        );
+        Ok(said)
+    }
+
+    fn sh(&self, host: usize, script: &str) -> Result<String> {
+        Ok(self.rig.on(host, &["sh", "-c", script])?.trim().to_owned())
+    }
+
+    fn name(&self, host: usize) -> Result<String> {
+        self.sh(host, "hostname")
+    }
+
+    /// One answer for each of these hosts.
+    fn each(&self, hosts: usize, script: &str) -> Result<Vec<String>> {
+        (1..=hosts).map(|host| self.sh(host, script)).collect()
+    }
+
+    /// A directory with programs that have other checksums.
+    fn other_programs(&self) -> Result<String> {
+        let dir = self.path("new programs");
+        std::fs::create_dir(&dir)?;
+        for name in ["swarmd", "swarmctl"] {
+            let copy = Path::new(&dir).join(name);
+            std::fs::copy(Binaries::built()?.dir().join(name), &copy)?;
+            std::fs::File::options()
+                .append(true)
+                .open(copy)?
+                .write_all(b"\0")?;
+        }
+        Ok(dir)
+    }
+}
+
+/// The commands in a piece of a message, once the product has said it.
+fn advice(quote: &'static str, said: &str) -> Vec<&'static str> {
+    assert!(said.contains(quote), "{said}");
+    quote.split('`').skip(1).step_by(2).collect()
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn two_commands_make_a_cluster_that_is_upgraded_without_restarting_a_task() -> Result<()> {
+    let Some(lab) = Lab::up(3)? else {
+        return Ok(());
+    };
+    lab.ok("machine init --name lab deploy@198.18.0.1")?;
+    let label = r#"--label "note=\$(touch /run/owned); 'a b'""#;
+    lab.ok(&format!(
+        "machine add --manager {label} root@198.18.0.2 deploy@198.18.0.3"
+    ))?;
+    let (second, third) = (lab.name(2)?, lab.name(3)?);
+    let labels = lab.ok(&format!(
+        "node inspect --format '{{{{.Spec.Labels.note}}}}' {third}"
+    ))?;
+    assert_eq!(labels.trim(), "$(touch /run/owned); 'a b'");
+    let rows = lab.ok("machine ls --format '{{.Role}} {{.Status}} {{.Login}}'")?;
+    assert_eq!(rows.matches("manager Ready ").count(), 3);
+    assert!(rows.contains("deploy@198.18.0.3"));
+    assert_eq!(
+        lab.ok(&format!("machine ssh {third} id -un"))?.trim(),
+        "deploy"
+    );
+    assert_eq!(lab.run("", &format!("machine ssh {second} exit 7"))?.0, 7);
+
+    lab.ok("cluster update --dispatcher-heartbeat 10s --autolock")?;
+    let server = "busybox:latest httpd -f -h /etc";
+    lab.ok(&format!(
+        "{CREATE} --name web --replicas 3 -p 8080:80 {server}"
+    ))?;
+    wait_for("the published port", SOON, || {
+        let url = "http://198.18.0.3:8080/passwd";
+        Ok(lab
+            .rig
+            .client(&["curl", "-fsm5", "--noproxy", "*", url])
+            .ok())
+    })?;
+    let containers = lab.each(3, "docker ps -q")?;
+    let daemons = lab.each(3, "cat /var/lib/swarmd/lock")?;
+    let upgrade = format!("machine upgrade --all --from '{}'", lab.other_programs()?);
+    assert!(
+        lab.ok(&format!("{upgrade} --dry-run"))?
+            .contains("would restart")
+    );
+    assert_eq!(lab.each(3, "cat /var/lib/swarmd/lock")?, daemons);
+    lab.ok(&upgrade)?;
+    let restarted = lab.each(3, "cat /var/lib/swarmd/lock")?;
+    assert!(daemons.iter().zip(&restarted).all(|(old, new)| old != new));
+    assert_eq!(lab.each(3, "docker ps -q")?, containers);
+    assert!(!lab.ok(&upgrade)?.contains("restart"));
+
+    // The context follows when its manager is removed.
+    let said = lab.ok(&format!("machine rm {}", lab.name(1)?))?;
+    assert!(said.contains("Context lab now connects to") && said.contains("two managers"));
+    assert_eq!(lab.ok("machine ls -q")?.lines().count(), 2);
+    lab.sh(
+        1,
+        "test ! -e /var/lib/swarmd/cluster && test -z \"$(docker ps -q)\"",
+    )?;
+    lab.refused(&format!("machine rm {second} {third}"), "the last manager")?;
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_machine_that_cannot_join_is_left_as_it_was() -> Result<()> {
+    let Some(lab) = Lab::up(2)? else {
+        return Ok(());
+    };
+    lab.ok(INIT)?;
+    let untouched = || lab.sh(2, "! ls -A /usr/bin /etc/default | grep swarmd");
+    for login in [
+        "'root@198.18.0.2;touch /run/owned'",
+        "-- -v",
+        "'$(id)@198.18.0.2'",
+    ] {
+        assert_eq!(lab.run("", &format!("machine add {login}"))?.0, 2);
+    }
+    lab.refused(&format!("{ADD} root@198.18.0.2:23"), "cannot log in")?;
+    lab.refused("machine add guest@198.18.0.2", "a password is required")?;
+    lab.sh(2, "mv /usr/bin/sudo /usr/bin/sudo.off")?;
+    lab.refused(
+        "machine add deploy@198.18.0.2",
+        "cannot run commands as root",
+    )?;
+    lab.refused(&format!("{ADD} --from /etc/passwd"), "not a directory or")?;
+    lab.sh(
+        2,
+        "mkdir /var/lib/swarmd && mount -t tmpfs -o size=1m none /var/lib/swarmd",
+    )?;
+    lab.refused(ADD, "has 1 MiB free")?;
+    lab.sh(2, "umount /var/lib/swarmd && docker swarm init")?;
+    lab.refused(ADD, "in a Docker swarm")?;
+    lab.sh(2, "docker swarm leave --force")?;
+    assert!(
+        lab.run("SSH_FAULT=cut", ADD)?
+            .1
+            .contains("copy is incomplete")
+    );
+    assert!(lab.ok(&format!("{ADD} --dry-run"))?.contains("would join"));
+    untouched()?;
+    lab.ok(ADD)?;
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_blocked_port_or_another_cluster_is_named_and_the_fix_lets_the_machine_join() -> Result<()> {
+    let Some(lab) = Lab::up(2)? else {
+        return Ok(());
+    };
+    lab.ok(INIT)?;
+    for (host, rule, cause) in [
+        (1, "tcp dport 2377 reject", "cannot connect to the manager"),
+        (
+            1,
+            "udp dport 4789 drop",
+            "4789/udp is blocked from 198.18.0.2",
+        ),
+        (
+            2,
+            "udp dport 4789 drop",
+            "4789/udp is blocked from 198.18.0.1",
+        ),
+        (
+            2,
+            "tcp dport 2377 drop",
+            "2377/tcp is blocked from 198.18.0.1",
+        ),
+    ] {
+        let chain = format!("chain c {{ type filter hook input priority 0; iif eth0 {rule}; }}");
+        lab.sh(host, &format!("nft 'table inet wall {{ {chain}; }}'"))?;
+        lab.refused(&format!("{ADD} --manager"), cause)?;
+        lab.sh(
+            host,
+            "nft delete table inet wall && ! nft list tables | grep probe",
+        )?;
+    }
+
+    lab.ok("machine init --name other root@198.18.0.2")?;
+    lab.refused(
+        "machine init --name other root@198.18.0.1",
+        "already exists",
+    )?;
+    let said = lab.refused("context use lba", "no such context")?;
+    let list = advice("`swarmctl context ls` lists the contexts", &said)[0];
+    assert!(lab.ok(&list.replace("swarmctl ", ""))?.contains("other *"));
+    lab.ok("context use lab")?;
+    let said = lab.refused(ADD, "in another cluster")?;
+    let leave = advice(
+        "run `swarmd stop` and `swarmd leave --force` on the machine",
+        &said,
+    );
+    lab.sh(2, &leave.join(" && "))?;
+    lab.ok(ADD)?;
+    assert_eq!(lab.ok("node ls -q")?.lines().count(), 2);
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_command_whose_connection_is_lost_after_each_step_finishes_when_it_is_repeated() -> Result<()> {
+    let Some(lab) = Lab::up(2)? else {
+        return Ok(());
+    };
+    let repeat = |line: &str| {
+        for interruptions in 0..30 {
+            match lab.run("SSH_FAULT=lost", line)? {
+                (0, _) => return Ok(interruptions),
+                (_, said) => ensure!(said.contains("the connection was lost"), "{said}"),
+            }
+        }
+        anyhow::bail!("{line} makes no progress")
+    };
+    assert!(repeat(INIT)? >= 7);
+    assert!(repeat(ADD)? >= 9);
+    assert_eq!(lab.ok("node ls -q")?.lines().count(), 2);
+    let (name, before) = (lab.name(2)?, lab.sh(2, "cat /var/lib/swarmd/lock")?);
+    assert!(
+        repeat(&format!(
+            "machine upgrade --from '{}' {name}",
+            lab.other_programs()?
+        ))? >= 3
+    );
+    assert_ne!(lab.sh(2, "cat /var/lib/swarmd/lock")?, before);
+    assert!(repeat(&format!("machine rm {name}"))? >= 1);
+    assert_eq!(lab.ok("node ls -q")?.lines().count(), 1);
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_node_is_not_removed_with_the_only_copy_of_a_volume_or_without_its_machine() -> Result<()> {
+    let Some(lab) = Lab::up(2)? else {
+        return Ok(());
+    };
+    lab.ok(INIT)?;
+    lab.ok(ADD)?;
+    let mount = "--constraint node.role==worker --mount source=data,target=/data";
+    lab.ok(&format!(
+        "{CREATE} --name db {mount} busybox:latest sleep 900"
+    ))?;
+    let name = lab.name(2)?;
+    let remove = format!("machine rm {name}");
+    lab.refused(
+        &format!("{remove} --force"),
+        "the only copy of volumes: data",
+    )?;
+    assert!(!lab.ok("node ls")?.contains("Drain"));
+
+    // A colleague has the cluster, but not the logins.
+    std::fs::remove_dir_all(lab.path("contexts"))?;
+    lab.ok("context create lab ssh://root@198.18.0.1")?;
+    lab.ok("context use lab")?;
+    let remove = format!("{remove} --abandon-volumes");
+    let said = lab.refused(&remove, "login of node")?;
+    let add = advice("`swarmctl machine add USER@HOST` records the login", &said)[0];
+    let add = add.replace("USER@HOST", "root@198.18.0.2");
+    lab.ok(&add.replace("swarmctl ", ""))?;
+    lab.ok(&remove)?;
+    assert_eq!(lab.sh(2, "docker volume ls -q")?, "data");
+
+    lab.ok(ADD)?;
+    lab.sh(2, "kill $(cat /run/sshd.pid)")?;
+    lab.refused(&remove, "cannot log in")?;
+    lab.ok(&format!("{remove} --force"))?;
+    assert_eq!(lab.ok("node ls -q")?.lines().count(), 1);
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() -> Result<()> {
+    let (Some(released), Some(lab)) = (Binaries::released()?, Lab::up(1)?) else {
+        return Ok(());
+    };
+    let (old, new) = (released.dir().display(), Binaries::built()?);
+    lab.ok(&format!("{INIT} --from {old}"))?;
+    let (programs, out) = (new.dir().display().to_string(), lab.path("packages"));
+    let built = lab.rig.client(&[PACKAGER, &programs, &out])?;
+    lab.sh(1, &format!("cd {out} && sha256sum --check SHA256SUMS"))?;
+    let file = |part: &str| {
+        built
+            .lines()
+            .find(|file| file.contains(part))
+            .context("no file")
+    };
+
+    lab.sh(1, &format!("tar -C {out} -xf {}", file(".tar.gz")?))?;
+    let unpacked = file(".tar.gz")?.trim_end_matches(".tar.gz");
+    lab.ok(&format!("machine upgrade --all --from {unpacked}"))?;
+    let downgrade = format!("machine upgrade --all --from {old}");
+    lab.refused(&downgrade, "is older than the installed version")?;
+    lab.ok(&format!("{downgrade} --allow-downgrade"))?;
+
+    lab.ok(&format!(
+        "machine upgrade --all --from {}",
+        file("/swarmd_")?
+    ))?;
+    let version = lab.ok("machine ls --format '{{.Version}}'")?;
+    assert_eq!(version.trim(), env!("CARGO_PKG_VERSION"));
+    lab.refused("machine upgrade --all", "belong to a package")?;
+    lab.sh(1, "dpkg --purge swarmd && test -e /var/lib/swarmd/cluster")?;
+    lab.sh(
+        1,
+        &format!("rpm -i --nodeps {out}/swarmd-[0-9]*.rpm && swarmd status"),
+    )?;
+    lab.sh(
+        1,
+        "rpm -e swarmd && test ! -e /usr/bin/swarmd -a -e /var/lib/swarmd/cluster",
+    )?;
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() -> Result<()> {
+    let Some(lab) = Lab::up(2)? else {
+        return Ok(());
+    };
+    let dir = lab.path("");
+    for (host, version) in [(1, "0.18.0"), (2, "0.14.0")] {
+        let script = format!(
+            "cd /run && mv /usr/sbin/nft . && \
+             printf '#!/bin/sh\\necho restic {version}' >restic && \
+             {SSHD} offer {dir} nftables 99 nft && {SSHD} offer {dir} restic {version} restic"
+        );
+        lab.sh(host, &script)?;
+    }
+    let from = lab.other_programs()?;
+    std::fs::copy("/bin/true", Path::new(&from).join("restic"))?;
+    let said = lab.ok(&format!("{INIT} --from '{from}'"))?;
+    assert!(said.contains("install nftables"));
+    assert_eq!(lab.sh(1, "command -v restic")?, "/usr/bin/restic");
+
+    // On a manager, the command uses the local socket and checks the ports from there.
+    let environment = format!("PATH={dir}/bin:$PATH SWARMCTL_CONFIG=/run/contexts");
+    let add = format!("{environment} swarmctl {ADD} --from '{from}' 2>&1");
+    let said = lab.sh(1, &add)?;
+    assert!(!said.contains("warning"), "{said}");
+    lab.sh(2, "nft -v && cmp /bin/true /usr/local/bin/restic")?;
+    Ok(())
+}
