@@ -44,9 +44,11 @@ const RUN_FLAGS: [(&str, bool); 5] = [
 ];
 
 /// Flags that the state directory does not keep.
-const UNSAVED_FLAGS: [&str; 9] = [
+const UNSAVED_FLAGS: [&str; 11] = [
+    "--allow",
     "--api",
     "--audit-log",
+    "--gpus",
     "--hostname",
     "--label",
     "--labels",
@@ -227,7 +229,8 @@ fn merged(mut words: Vec<OsString>, mut flags: impl Iterator<Item = OsString>) -
     while let Some(flag) = flags.next() {
         let flag_name = name(&flag);
         let of_run = RUN_FLAGS.iter().find(|(known, _)| *known == flag_name);
-        let is_repeatable = ["--api", "--label", "--labels"].contains(&flag_name.as_str());
+        let is_repeatable =
+            ["--allow", "--api", "--gpus", "--label", "--labels"].contains(&flag_name.as_str());
         let is_overridden =
             flag_name.starts_with("--") && !is_repeatable && own.contains(&flag_name);
         if of_run.is_none() && !is_overridden {

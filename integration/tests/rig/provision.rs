@@ -410,5 +410,12 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
     let said = lab.sh(1, &add)?;
     assert!(!said.contains("warning"), "{said}");
     lab.sh(2, "nft -v && cmp /bin/true /usr/local/bin/restic")?;
+
+    lab.sh(
+        1,
+        "swarmd stop && SWARMD_LABELS=a=b swarmd run -d --max-absence 9",
+    )?;
+    let upgrade = format!("machine upgrade {}", lab.name(1)?);
+    lab.refused(&upgrade, "started with --max-absence, SWARMD_LABELS, which")?;
     Ok(())
 }

@@ -246,7 +246,7 @@ fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step
         let cause = format!("the daemon was started with {flags}, which a restart would lose");
         return refuse(
             cause,
-            "add these flags to SWARMD_FLAGS in /etc/default/swarmd",
+            "add these settings to /etc/default/swarmd; flags belong in SWARMD_FLAGS",
         );
     }
     let mut steps = match source {

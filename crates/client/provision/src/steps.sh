@@ -3,6 +3,7 @@
 # then its values, one on each line, and then the content of a file, if any. No value is ever part
 # of this text. Every step can be interrupted and repeated. This file must remain ASCII.
 set -u
+shopt -s extglob
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 # The unit runs this one, even if there is another earlier in the path.
@@ -79,12 +80,13 @@ node_facts() {
     is_in_unit "$pid" && return
     while IFS= read -r -d '' flag; do
         case ${flag%%=*} in
-        --api | --audit-log | --control-socket | --hostname | --label | --labels | --log-* | \
-            --max-absence | --metrics-addr | --standby | --unlock-key-file)
+        --allow | --api | --audit-log | --control-socket | --gpus | --hostname | --label | --labels | \
+            --log-* | --max-absence | --metrics-addr | --standby | --unlock-key-file | \
+            SWARMD_@(ALLOW|API|AUDIT_LOG|GPUS|HOSTNAME|LABELS|LOG_*|MAX_ABSENCE|METRICS_ADDR|UNLOCK_KEY_FILE))
             grep -qs -e "^[^#]*${flag%%=*}" $settings || say unsaved "${flag%%=*}"
             ;;
         esac
-    done <"/proc/$pid/cmdline"
+    done < <(cat "/proc/$pid/cmdline" "/proc/$pid/environ")
 }
 
 docker_facts() {
