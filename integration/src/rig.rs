@@ -279,6 +279,16 @@ impl Rig {
         Ok(())
     }
 
+    /// Starts a host's Docker 28 again so that it refuses older versions of the API than this.
+    ///
+    /// # Errors
+    /// If it does not answer.
+    pub fn start_engine_with_min_api(&self, host: usize, version: &str) -> anyhow::Result<()> {
+        let mut script = self.script();
+        script.env("DOCKER_MIN_API_VERSION", version);
+        run(script, &["startd", &host.to_string()]).map(drop)
+    }
+
     /// The data directory of a host's Docker Engine.
     ///
     /// # Errors

@@ -80,6 +80,11 @@ pub(crate) enum Command {
     /// Manage the cluster: status, settings, backups and autolock
     #[command(subcommand)]
     Cluster(cluster::Command),
+    /// Check ports, MTU, clocks, certificates, disks, engines and the quorum, and suggest fixes
+    ///
+    /// On a manager with a quorum, this examines all nodes. On a worker or without a quorum, it
+    /// examines the local node. It exits with 1 if a check reports an error.
+    Doctor(crate::doctor::DoctorArgs),
     /// Show the join command, or rotate the join token
     JoinToken(join_token::JoinTokenArgs),
     /// Leave the cluster, stopping the local daemon and its tasks
@@ -247,6 +252,10 @@ impl Cli {
             Command::Leave(args) => return leave::run(&self.socket, &args).await,
             Command::Completion { shell } => return completion::print(shell),
             Command::Man { dir } => return completion::manual(&dir),
+            Command::Doctor(args) => {
+                let is_local = self.host.is_none();
+                return Box::pin(crate::doctor::run(connect().await, is_local, &args)).await;
+            }
             Command::Version(args) => return version::run(connect().await, &args).await,
             Command::Compose(args) => return Box::pin(compose::run(connect, args)).await,
             Command::Stack(stack::Command::Deploy(args)) if args.is_rehearsal() => {
@@ -280,6 +289,7 @@ impl Cli {
             Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
             Command::Version(_)
             | Command::Completion { .. }
+            | Command::Doctor(_)
             | Command::Compose(_)
             | Command::Man { .. }
             | Command::Leave(_)

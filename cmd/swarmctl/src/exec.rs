@@ -108,7 +108,7 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
             Some(Output::Failure(why)) => {
                 break Err(CliError::Failed(format!("cannot {attempt}: {why}")));
             }
-            Some(Output::OfferId(_) | Output::Answer(_)) | None => {
+            Some(Output::OfferId(_) | Output::Answer(_) | Output::Examination(_)) | None => {
                 let text = format!("cannot {attempt}: the node said no more");
                 break Err(CliError::Failed(text));
             }

@@ -19,6 +19,7 @@ service logs --follow --tail 10 web
 logs --since 10m web.2
 exec -it web sh
 task explain web
+doctor --bundle report.tar.gz
 node drain w1
 node update --availability active --label-add disk=ssd w1
 machine init root@m1

@@ -6,6 +6,7 @@ mod cli;
 mod cluster;
 mod completion;
 mod compose;
+mod doctor;
 mod exec;
 mod help;
 mod hints;

@@ -325,6 +325,7 @@ pub(crate) async fn worker(stage: Arc<Stage>, number: usize) -> Ended {
         connect: Arc::new(SimulatedConnect(Dialer::member(credentials))),
         managers: stage.managers().map(peer).collect(),
         amend: Arc::new(|_| {}),
+        examiner: None,
     })?;
     std::future::pending::<()>().await;
     drop(agent);

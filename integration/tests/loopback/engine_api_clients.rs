@@ -31,7 +31,7 @@ const BAD: &str = r#"
 400 | invalid filters | GET /nodes?filters=x |
 400 | one stream | GET /services/web/logs |
 400 | invalid since | GET /events?since=yesterday |
-400 | version is 1.47 | GET /v1.99/services |
+400 | version is 1.55 | GET /v1.99/services |
 404 | page not found | PUT /services/web |
 400 | Data: expected base64 | POST /secrets/create | {"Name":"a","Data":"%"}
 413 | 4 MiB | POST /configs/create | {"Name":"a","Data":"HUGE"}

@@ -27,21 +27,23 @@ pub(super) enum Step {
 }
 
 /// Modules of the rig's tests that are in `rig-networks`.
-const NETWORK_MODULES: [&str; 6] = [
+const NETWORK_MODULES: [&str; 7] = [
     "addresses",
     "attachable",
     "connections",
+    "doctor",
     "hosts",
     "network",
     "overlay",
 ];
 
 /// Modules of the rig's tests that are in `rig-docker`.
-const DOCKER_MODULES: [&str; 6] = [
+const DOCKER_MODULES: [&str; 7] = [
     "cluster_view",
     "engine_api",
     "exec",
     "import",
+    "mixed_engines",
     "run_anywhere",
     "stock_engine",
 ];

@@ -101,7 +101,7 @@ fn text(s: &StatusResponse) -> String {
 }
 
 /// How many more managers may fail before writes stop; a follower of 0.1.0 cannot tell.
-fn can_lose(s: &StatusResponse) -> Option<usize> {
+pub(crate) fn can_lose(s: &StatusResponse) -> Option<usize> {
     let is_silent = |m: &Member| m.version.is_empty();
     if s.has_quorum && s.leader_node_id != s.node_id && s.members.iter().all(is_silent) {
         return None;

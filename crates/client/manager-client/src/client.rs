@@ -16,6 +16,7 @@ use wire::api::logs_client::LogsClient;
 use wire::swarm::v1::authority_client::AuthorityClient;
 use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::cluster_client::ClusterClient;
+use wire::swarm::v1::doctor_client::DoctorClient;
 use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::image_store_client::ImageStoreClient;
 use wire::swarm::v1::images_client::ImagesClient;
@@ -119,6 +120,11 @@ impl Client {
     /// Backup targets, and operations on volumes.
     pub fn backups(&self) -> BackupsClient<Channel> {
         BackupsClient::new(self.channel.clone())
+    }
+
+    /// Measurements of the daemon's machine.
+    pub fn doctor(&self) -> DoctorClient<Channel> {
+        DoctorClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// What registries say, as the manager's machine hears it.

@@ -133,6 +133,9 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
 
 /// Refuses what an older manager would carry out as something else, should it lead.
 fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
+    if let Some(what) = validate::lenient_part(spec) {
+        crud::require_level(state, types::level::LENIENT_SPECS, what)?;
+    }
     let affinities = spec.options.affinities.iter();
     let mut affinities = affinities.filter_map(|text| affinity::parse(text).ok());
     if affinities.any(|affinity| matches!(affinity.key(), affinity::Key::ContainerLabel(_))) {

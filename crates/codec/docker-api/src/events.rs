@@ -103,7 +103,7 @@ impl Selection {
         let mut nodes = match self.wants_past() {
             // Also of containers that are gone.
             true => standalone::engines(state).map(|node| node.id).collect(),
-            false => standalone::nodes_with(state, &self.filters.labels("label")),
+            false => standalone::nodes(state),
         };
         nodes.retain(|node| Some(*node) != tasks.except_on);
         nodes

@@ -32,6 +32,8 @@ pub(crate) fn cluster(state: &State) -> Result<&Arc<Cluster>> {
 
 fn one<'a, T: Record>(wanted: &str, found: impl Iterator<Item = &'a Arc<T>>) -> Result<&'a Arc<T>> {
     let mut found: Vec<_> = found.map(|row| (row.id().to_string(), row)).collect();
+    // The index of names ignores case, and dockerd does not.
+    found.retain(|(id, row)| row.name() == wanted || id.starts_with(wanted));
     found.sort_by_key(|(_, row)| row.id());
     found.dedup_by_key(|(_, row)| row.id());
     let kind = T::KIND.to_string();

@@ -10,6 +10,22 @@ use types::node::normal_arch;
 /// The lists of an image that grow with each node that has it.
 const NAMES: [&str; 2] = ["RepoTags", "RepoDigests"];
 
+/// What an image says of its containers, in every version of the API.
+const CONFIG_KEYS: [&str; 12] = [
+    "Cmd",
+    "Entrypoint",
+    "Env",
+    "ExposedPorts",
+    "Healthcheck",
+    "Labels",
+    "OnBuild",
+    "Shell",
+    "StopSignal",
+    "User",
+    "Volumes",
+    "WorkingDir",
+];
+
 fn texts(list: &Value) -> impl Iterator<Item = &str> {
     let items = list.as_array().into_iter().flatten();
     items.filter_map(Value::as_str)
@@ -18,12 +34,16 @@ fn texts(list: &Value) -> impl Iterator<Item = &str> {
 /// One row for each image, with the names that it has on any node; the newest first.
 pub fn merged(lists: impl IntoIterator<Item = Value>) -> Value {
     let mut by_id = BTreeMap::<String, Value>::new();
+    let mut listed_as = BTreeMap::<String, String>::new();
     for list in lists {
         let rows = list.as_array().into_iter().flatten();
         for row in rows.filter(|row| row.is_object()) {
-            let known = by_id
-                .entry(row["Id"].to_string())
-                .or_insert_with(|| row.clone());
+            let id = row["Id"].to_string();
+            let id = listed_as.entry(id.clone()).or_insert_with(|| {
+                let twin = by_id.iter().find(|(_, known)| are_twins(known, row));
+                twin.map_or(id, |(twin, _)| twin.clone())
+            });
+            let known = by_id.entry(id.clone()).or_insert_with(|| row.clone());
             for key in NAMES {
                 let mut names: Vec<_> = texts(&known[key]).chain(texts(&row[key])).collect();
                 names.sort_unstable();
@@ -55,7 +75,39 @@ pub fn supersedes(image: &Value, own: Option<&Value>, node: &Node) -> bool {
     let arch = normal_arch(image["Architecture"].as_str().unwrap_or_default());
     let described = node.description.as_ref();
     let runs = described.is_some_and(|d| normal_arch(&d.platform.architecture) == arch);
-    runs && own.is_none_or(|own| own["Id"] != image["Id"])
+    runs && own.is_none_or(|own| !is_same(own, image))
+}
+
+/// Whether two inspections show one image. The classic image store and containerd's give it
+/// different ids, and omit different empty fields.
+fn is_same(one: &Value, other: &Value) -> bool {
+    let is_empty =
+        |value: &Value| value.is_null() || [json!(""), json!([]), json!({})].contains(value);
+    let agree = |a: &Value, b: &Value| a == b || (is_empty(a) && is_empty(b));
+    let layers = |image: &Value| image["RootFS"]["Layers"].clone();
+    one["Id"] == other["Id"]
+        || (!is_empty(&layers(one))
+            && layers(one) == layers(other)
+            && ["Created", "Architecture"]
+                .iter()
+                .all(|key| agree(&one[key], &other[key]))
+            && CONFIG_KEYS
+                .iter()
+                .all(|key| agree(&one["Config"][key], &other["Config"][key])))
+}
+
+/// Whether two rows are one image in different stores. A list has no layers, so they are known by
+/// their time, their labels and a common tag. Only containerd's store has the id as a digest.
+fn are_twins(one: &Value, other: &Value) -> bool {
+    let is_of_containerd = |row: &Value| {
+        let id = row["Id"].as_str().unwrap_or_default();
+        texts(&row["RepoDigests"]).any(|digest| digest.ends_with(id))
+    };
+    let labels = |row: &Value| row["Labels"].as_object().cloned().unwrap_or_default();
+    one["Created"] == other["Created"]
+        && texts(&one["RepoTags"]).any(|tag| texts(&other["RepoTags"]).any(|t| t == tag))
+        && is_of_containerd(one) != is_of_containerd(other)
+        && labels(one) == labels(other)
 }
 
 /// The name under which an engine gives out this image alone: without a tag it would give all.
@@ -122,6 +174,19 @@ mod tests {
         assert_eq!(all[0]["RepoTags"], json!(["y:1"]));
         assert_eq!(all[1]["RepoTags"], json!(["x:1", "x:2"]));
         assert!(all[2].is_null());
+    }
+
+    #[test]
+    fn an_image_is_the_same_in_both_stores_unless_its_settings_differ() {
+        let classic = json!({"Id": "sha256:1", "RepoTags": ["x:1"], "RootFS": {"Layers": ["l"]},
+            "Config": {"Cmd": ["sh"], "Labels": null, "User": "", "Tty": false}});
+        let mut containerd = json!({"Id": "sha256:2", "RepoTags": ["x:1"],
+            "RepoDigests": ["x@sha256:2"], "RootFS": {"Layers": ["l"]}, "Config": {"Cmd": ["sh"]}});
+        assert!(is_same(&classic, &containerd));
+        let lists = [&classic, &containerd, &containerd].map(|row| json!([row]));
+        assert_eq!(merged(lists).as_array().unwrap().len(), 1);
+        containerd["Config"]["Cmd"] = json!(["true"]);
+        assert!(!is_same(&classic, &containerd));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use docker_json::show::{Fields, each, texts};
 use serde_json::{Map, Value, json};
 use store::{Draft, Record, State};
 use types::naming::task_name;
-use types::network::{IpamConfig, NODE_NETWORKS, OVERLAY, plain_address};
+use types::network::{IpamConfig, MTU_OPTION, NODE_NETWORKS, OVERLAY, plain_address};
 use types::{Attachment, Network, NetworkId, NodeId, Service, Task, TaskState};
 use wire::api;
 
@@ -26,6 +26,24 @@ pub fn is_cluster_only(query: &Query) -> bool {
 /// # Errors
 /// If a filter makes no sense.
 pub fn list(state: &State, query: &Query) -> Result<Vec<Value>> {
+    select(state.networks().iter(), query, |network| {
+        is_unused(state, network)
+    })
+}
+
+/// The same on a worker, which knows only the networks that its containers are on.
+///
+/// # Errors
+/// If a filter makes no sense.
+pub fn list_of_worker(known: &[Arc<Network>], query: &Query) -> Result<Vec<Value>> {
+    select(known.iter(), query, |_| false)
+}
+
+fn select<'a>(
+    networks: impl Iterator<Item = &'a Arc<Network>>,
+    query: &Query,
+    is_unused: impl Fn(&Network) -> bool,
+) -> Result<Vec<Value>> {
     let filters = Filters::of(query)?.only("dangling driver id label name scope type")?;
     let (names, ids) = (filters.patterns("name")?, filters.patterns("id")?);
     let labels = filters.labels("label");
@@ -40,9 +58,9 @@ pub fn list(state: &State, query: &Query) -> Result<Vec<Value>> {
             && any(&names, |name| name.is_match(network.name()))
             && any(&ids, |id| id.is_match(&network.id.to_string()))
             && has_labels(&network.spec.annotations.labels, &labels)
-            && any(&dangling, |wanted| *wanted == is_unused(state, network))
+            && any(&dangling, |wanted| *wanted == is_unused(network))
     };
-    let found = state.networks().iter().filter(passes);
+    let found = networks.filter(passes);
     Ok(found.map(|network| summary(network).done()).collect())
 }
 
@@ -133,9 +151,42 @@ pub fn to_create(body: &Value) -> Result<Option<api::NetworkSpec>> {
     Ok(Some(api::NetworkSpec::from_json(&json)?))
 }
 
-/// A network as a worker knows it, with what its engine has for it.
-pub fn of_worker(network: &Network, local: Option<&Value>) -> Value {
-    let containers = local.map_or_else(|| json!({}), |local| local["Containers"].clone());
+/// Removes the options of Docker's own drivers that have no effect here, and returns a warning
+/// about them. dockerd ignores those that it does not know.
+pub fn drop_foreign_options(spec: &mut api::NetworkSpec) -> String {
+    let Some(driver) = &mut spec.driver_config else {
+        return String::new();
+    };
+    let is_foreign = |key: &String| key.starts_with("com.docker.network.") && key != MTU_OPTION;
+    let foreign: Vec<_> = driver
+        .options
+        .keys()
+        .filter(|key| is_foreign(key))
+        .cloned()
+        .collect();
+    driver.options.retain(|key, _| !is_foreign(key));
+    match foreign.is_empty() {
+        true => String::new(),
+        false => format!("These options are ignored: {}", foreign.join(", ")),
+    }
+}
+
+/// The one of a worker's networks that a name, an id or the beginning of an id means.
+pub fn find_on_worker<'a>(known: &'a [Arc<Network>], wanted: &str) -> Option<&'a Arc<Network>> {
+    let mut by_id = known
+        .iter()
+        .filter(|n| n.id.to_string().starts_with(wanted));
+    let by_id = by_id.next().filter(|_| by_id.next().is_none());
+    known
+        .iter()
+        .find(|network| network.name() == wanted)
+        .or(by_id)
+}
+
+/// A network as a worker knows it, with the containers on the networks that its engine has for it.
+pub fn of_worker(network: &Network, local: &[Value]) -> Value {
+    let containers = local.iter().filter_map(|n| n["Containers"].as_object());
+    let containers: Map<_, _> = containers.flat_map(Map::clone).collect();
     summary(network).with("Containers", containers).done()
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use control::filter::Common;
 use control::service::{Counts, runtime_name};
 use control::task::TaskFilter;
+use docker_json::object::printed;
 use docker_json::show::{self, Fields, payload};
 use serde_json::{Value, json};
 use store::{Record, State, Table};
@@ -198,9 +199,52 @@ fn service(mut service: api::Service) -> Fields {
         .get_or_insert_default();
     for spec in service.spec.iter_mut().chain(&mut service.previous_spec) {
         spec.endpoint.get_or_insert_default();
-        fill(spec.task.get_or_insert_default());
+        let task = spec.task.get_or_insert_default();
+        fill(task);
+        // docker 29 reads no other place, and would send the spec back without networks.
+        if task.networks.is_empty() {
+            task.networks.clone_from(&spec.networks);
+        }
     }
-    show::service::service(&service)
+    let mut shown = show::service::service(&service);
+    for (key, spec) in [
+        ("Spec", &service.spec),
+        ("PreviousSpec", &service.previous_spec),
+    ] {
+        if let Some(spec) = spec.as_ref().and_then(as_sent) {
+            shown = shown.with(key, spec);
+        }
+    }
+    shown
+}
+
+/// A spec that has only one of `Limits` and `Reservations`, without an empty other one.
+fn as_sent(spec: &api::ServiceSpec) -> Option<Value> {
+    let stored = spec.task.as_ref()?.resources.as_ref()?;
+    let unsent = match (&stored.limits, &stored.reservations) {
+        (Some(_), None) => "Reservations",
+        (None, Some(_)) => "Limits",
+        _ => return None,
+    };
+    let mut shown = show::service::spec(spec).done();
+    let resources = shown
+        .pointer_mut("/TaskTemplate/Resources")?
+        .as_object_mut()?;
+    resources.retain(|key, value| key != unsent || printed(value) != json!({}));
+    Some(shown)
+}
+
+/// Removes the output of health checks from a task or a service, for a read-only socket.
+pub fn without_output(mut object: Value) -> Value {
+    const FAILED: &str = "its health check failed";
+    for path in ["/Status/Err", "/Status/Message", "/UpdateStatus/Message"] {
+        if let Some(Value::String(text)) = object.pointer_mut(path)
+            && let Some(at) = text.find(FAILED)
+        {
+            text.truncate(at + FAILED.len());
+        }
+    }
+    object
 }
 
 /// Adds the empty objects that the docker command sends and that are not stored.

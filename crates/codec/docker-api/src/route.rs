@@ -14,8 +14,8 @@ pub struct Version(pub u32, pub u32);
 impl Version {
     /// The first with swarm mode. Traefik asks for it whatever the server has.
     pub const MIN: Self = Self(1, 24);
-    /// The newest whose objects are written here.
-    pub const MAX: Self = Self(1, 47);
+    /// The newest whose objects are written here. From 1.56 on, `networks/prune` may stream.
+    pub const MAX: Self = Self(1, 55);
 
     /// Reads one such as `1.41`.
     pub fn parse(text: &str) -> Option<Self> {

@@ -11,7 +11,6 @@ mod tests;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::filter::has_labels;
 use docker_json::names;
 use docker_json::read::Json;
 use scheduler::affinity::Affinity;
@@ -216,13 +215,10 @@ pub fn tasks(state: &State) -> impl Iterator<Item = &Arc<Task>> {
     named.filter(|task| task.is_standalone() && task.is_active())
 }
 
-/// The nodes with standalone containers that have these labels.
-pub(crate) fn nodes_with(state: &State, labels: &Labels) -> BTreeSet<NodeId> {
-    let has_them = |task: &&Arc<Task>| has_labels(task.labels().unwrap_or(&Labels::new()), labels);
-    tasks(state)
-        .filter(has_them)
-        .filter_map(|task| task.node_id)
-        .collect()
+/// The nodes with standalone containers. Filters cannot narrow them: only a container's engine
+/// knows the labels that come from its image.
+pub(crate) fn nodes(state: &State) -> BTreeSet<NodeId> {
+    tasks(state).filter_map(|task| task.node_id).collect()
 }
 
 /// The nodes whose engines managers can ask for anything, also those that are down.

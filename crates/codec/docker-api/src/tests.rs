@@ -69,6 +69,41 @@ fn a_spec_that_is_written_back_keeps_what_json_cannot_say() {
 }
 
 #[test]
+fn networks_that_are_stored_in_the_old_place_survive_a_client_that_has_lost_it() {
+    let mut spec = with_credentials("login");
+    spec.networks = vec![types::network::NetworkAttachmentConfig {
+        target: "host".to_owned(),
+        ..Default::default()
+    }];
+    let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
+    let service = Service::new(ServiceId::MAX, spec.clone());
+    crud::create(&mut draft, service, State::services).unwrap();
+    let view = View {
+        state: draft.state().clone().into(),
+        managers: Default::default(),
+    };
+    let shown = view.inspect(Kind::Service, "web", &Query::default());
+    let mut body = docker_json::object::printed(&shown.unwrap())["Spec"].take();
+    body["Networks"] = Value::Null;
+    let updated = |body: &Value| -> ServiceSpec {
+        let input = Input {
+            state: &view.state,
+            query: &Query::parse("version=1"),
+            body,
+            registry_auth: "",
+            now: Timestamp::ZERO,
+        };
+        match input.call(&Change::UpdateService("web".into())).unwrap() {
+            Call::UpdateService(request) => crud::spec(request.spec).unwrap(),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(updated(&body), spec, "no task is replaced");
+    body["TaskTemplate"]["Networks"] = json!([]);
+    assert!(updated(&body).attachments().is_empty());
+}
+
+#[test]
 fn credentials_are_never_shown_and_come_from_the_header_or_the_named_spec() {
     assert!(!inspected().to_string().contains("login"));
     let previous = "version=1&registryAuthFrom=previous-spec";

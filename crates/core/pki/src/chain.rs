@@ -112,6 +112,15 @@ impl RootBundle {
         &self.certificates
     }
 
+    /// When the last of the roots expires.
+    #[must_use]
+    pub fn not_after(&self) -> Option<Timestamp> {
+        let roots = self.certificates.iter();
+        let roots = roots.filter_map(|der| X509Certificate::from_der(der).ok());
+        let ends = roots.map(|(_, root)| crate::time::from_asn1(&root.validity().not_after));
+        ends.max()
+    }
+
     /// Verifies a leaf with the intermediates its owner sent and reads whose it is.
     ///
     /// # Errors

@@ -179,6 +179,10 @@ pub const TABLE: &[Row] = rows! {
         // A node sees and advances only its own operations, with the keys for those alone.
         MEMBERS Leader: Watch Report;
     }
+    "swarm.v1.Doctor" {
+        // It makes this machine connect to the addresses that the caller names.
+        MACHINE Local: Survey Examine;
+    }
     "swarm.v1.Images" {
         // It makes the engine of this machine speak to a registry.
         MACHINE Local: Resolve;

@@ -4,6 +4,7 @@
 
 use run_options::{Gpus, Needs, RunOptions};
 use types::container::MountKind;
+use types::network_status::{SYSCTLS_OPTION, SYSCTLS_PLUGIN};
 use types::node::NETWORK_PLUGIN;
 pub(crate) use types::node::normal_arch;
 use types::options::{Concurrency, Strategy};
@@ -200,6 +201,9 @@ fn plugins(task: &Task) -> Vec<Plugin> {
     let attaches = is_standalone && !task.spec().networks.is_empty();
     let is_reached = !task.networks.is_empty() || in_mesh || attaches;
     let networks = is_reached.then(|| ("Network", NETWORK_PLUGIN.to_owned()));
+    let attached = task.service_spec.attachments().iter();
+    let sysctls = attached.filter(|a| a.driver_attachment_opts.contains_key(SYSCTLS_OPTION));
+    let sysctls = sysctls.map(|_| ("Network", SYSCTLS_PLUGIN.to_owned()));
     let log = task
         .log_driver
         .as_deref()
@@ -215,6 +219,7 @@ fn plugins(task: &Task) -> Vec<Plugin> {
         .chain(networks)
         .chain(log)
         .chain(store)
+        .chain(sysctls)
         .chain(runtime)
         .map(|(kind, name)| Plugin { kind, name })
         .collect();

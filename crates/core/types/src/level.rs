@@ -52,6 +52,10 @@ pub const BACKUPS: u32 = 3;
 /// Every leader places a task with run options only on nodes that read and allow them.
 pub const RUN_OPTIONS: u32 = 3;
 
+/// A task with sysctls for its network interfaces is placed only on a node that sets them. A
+/// variable's name may contain spaces, and a placement preference may name an unknown key.
+pub const LENIENT_SPECS: u32 = 3;
+
 /// A task on a node that is down is kept if no other node can replace it.
 pub const KEPT_TASKS: u32 = 3;
 

@@ -34,3 +34,9 @@ pub fn routes(node: &Node) -> impl Iterator<Item = Subnet> {
 pub fn answers_probes(node: &Node) -> bool {
     label(node, PROBES_LABEL).is_some()
 }
+
+/// The only driver option of a task's network that has an effect: sysctls of its interface.
+pub const SYSCTLS_OPTION: &str = "com.docker.network.endpoint.sysctls";
+
+/// The network plugin that a node lists if its daemon and its engine apply [`SYSCTLS_OPTION`].
+pub const SYSCTLS_PLUGIN: &str = "swarmd-interface-sysctls";

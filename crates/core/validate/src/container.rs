@@ -93,7 +93,7 @@ fn check_env(check: &mut Check, env: &[String]) {
     for (at, entry) in env.iter().enumerate() {
         let name = entry.split('=').next().unwrap_or_default();
         check.require(
-            !name.is_empty() && !name.contains(char::is_whitespace) && !entry.contains('\0'),
+            !name.is_empty() && !entry.contains('\0'),
             format_args!("{PATH}.env[{at}]"),
             format_args!("{name:?} is not the name of a variable, write NAME=VALUE"),
         );

@@ -106,11 +106,6 @@ fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[Network
             format_args!("{path}.addresses"),
             "the cluster chooses the addresses of tasks",
         );
-        check.require(
-            network.driver_attachment_opts.is_empty(),
-            format_args!("{path}.driver_attachment_opts"),
-            "there are no such options",
-        );
     }
 }
 

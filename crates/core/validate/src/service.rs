@@ -105,6 +105,7 @@ pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
             "more is reserved than the limits let the task use",
         );
     }
+    crate::lenient::warn(&mut check, spec);
     check.into_problems()
 }
 

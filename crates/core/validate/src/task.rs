@@ -211,13 +211,16 @@ fn check_placement(check: &mut Check, placement: &Placement) {
     }
 }
 
-fn check_spread(check: &mut Check, path: impl fmt::Display, descriptor: &str) {
+/// Whether a preference has an effect, or asks for what the default strategy does anyway.
+pub(crate) fn is_known_spread(descriptor: &str) -> bool {
     let lower = descriptor.to_lowercase();
     let label = SPREAD_PREFIXES.iter().find_map(|p| lower.strip_prefix(p));
-    // Stack files say so, though it is what the default strategy does anyway.
-    let is_every_node = ["node.id", "node.hostname"].contains(&lower.as_str());
+    label.is_some_and(|l| !l.is_empty()) || ["node.id", "node.hostname"].contains(&lower.as_str())
+}
+
+fn check_spread(check: &mut Check, path: impl fmt::Display, descriptor: &str) {
     check.require(
-        label.is_some_and(|l| !l.is_empty()) || is_every_node,
+        !descriptor.is_empty() && !descriptor.ends_with('.'),
         path,
         format_args!("{descriptor:?} cannot be spread over, use node.labels.NAME"),
     );

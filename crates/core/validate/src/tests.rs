@@ -223,7 +223,6 @@ fn every_container_field_is_named_by_its_path() {
         |edit: fn(&mut Healthcheck)| container(|c| edit(c.healthcheck.get_or_insert_default()));
     let cases = [
         (container(|c| c.env = vec!["=x".to_owned()]), "env[0]"),
-        (container(|c| c.env = vec!["A B=x".to_owned()]), "env[0]"),
         (
             container(|c| c.env = vec!["A={{.Node".to_owned()]),
             "env[0]",
@@ -397,7 +396,13 @@ fn constraints_are_refused_with_the_nearest_key() {
     assert_eq!(service(&spread("node.labels.rack")), Ok(()));
     assert_eq!(service(&spread("node.id")), Ok(()));
     refused(&spread("node.labels."), "task.placement.preferences[0]");
-    refused(&spread("rack"), "task.placement.preferences[0]");
+    let spaced = container(|c| c.env = vec!["A B=x".to_owned()]);
+    for doubtful in [spread("rack"), spread("node.role"), spaced] {
+        assert_eq!(service(&doubtful), Ok(()));
+        assert_eq!(crate::service_warnings(&doubtful).len(), 1);
+        assert!(crate::lenient_part(&doubtful).is_some());
+    }
+    assert_eq!(crate::lenient_part(&spread("node.id")), None);
 }
 
 #[test]

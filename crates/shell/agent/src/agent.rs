@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::commands::CommandRunner;
 use crate::database::{Database, DatabaseError, Writer};
 use crate::departure::Departure;
+use crate::exec::Examiner;
 use crate::limits::{OWNER_QUEUE_MAX, TAKE_DOWN_TIMEOUT};
 use crate::owner::{Message, Owner};
 use crate::peers::{Peer, Peers};
@@ -39,6 +40,8 @@ pub struct Config {
     /// Adds to the description what the executor cannot know, such as the trusted root. Called
     /// each time the node is described.
     pub amend: Arc<dyn Fn(&mut NodeDescription) + Send + Sync>,
+    /// Answers `swarmctl doctor`; `None` for simulated nodes.
+    pub examiner: Option<Arc<dyn Examiner>>,
 }
 
 /// Why an agent could not start.
@@ -123,6 +126,7 @@ impl Agent {
             node: config.node,
             executor: config.executor.clone(),
             amend: config.amend,
+            examiner: config.examiner,
             connect: config.connect,
             peers: Peers::new(config.managers),
             entropy: SeededEntropy::new(u64::from_ne_bytes(seed)),

@@ -6,9 +6,10 @@
 use std::sync::Arc;
 
 use executor::{
-    Command, CommandInput, CommandOutput, EngineRequest, ExecError, Executor, Output,
+    BoxFuture, Command, CommandInput, CommandOutput, EngineRequest, ExecError, Executor, Output,
     RunningCommand, TerminalSize,
 };
+use prost::Message;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -23,10 +24,17 @@ use wire::swarm::v1::{self as pb, ExecInput, ExecOffer, ExecOutput, ListenExecRe
 use crate::limits::{COMMAND_QUEUE_MAX, COMMANDS_MAX};
 use crate::logs::{OwnConnection, anew};
 
+/// Measures this node for `swarmctl doctor`.
+pub trait Examiner: Send + Sync {
+    /// Takes a few seconds at most. What cannot be measured is part of the result.
+    fn examine(&self, request: pb::ExamineRequest) -> BoxFuture<'_, pb::Examination>;
+}
+
 /// Serves the commands of one session.
 #[derive(Clone)]
 pub(crate) struct Runner {
     pub(crate) executor: Arc<dyn Executor>,
+    pub(crate) examiner: Option<Arc<dyn Examiner>>,
     /// Offers come over the connection of the session.
     pub(crate) session: Channel,
     /// What commands read and write goes over this one.
@@ -70,17 +78,24 @@ impl Runner {
         let begun = match inputs.message().await?.and_then(|m| m.input) {
             Some(Input::Command(asked)) => self.start(asked).await,
             Some(Input::Request(asked)) => self.ask(asked).await,
+            Some(Input::Examine(asked)) => {
+                return finish(self.examine(asked).await, said, inputs).await;
+            }
             _ => Err(ExecError::rejected("the first message names no command")),
         };
         let last = match begun {
             Ok(running) => carry(running, &mut inputs, &said).await?,
             Err(error) => Said::Failure(error.to_string()),
         };
-        let _nobody_reads = said.send(output(last)).await;
-        drop(said);
-        // Whoever lets go first cuts off what is still on its way.
-        while inputs.message().await?.is_some() {}
-        Ok(())
+        finish(last, said, inputs).await
+    }
+
+    async fn examine(&self, asked: pb::ExamineNode) -> Said {
+        let Some(examiner) = &self.examiner else {
+            return Said::Failure("a simulated node cannot be examined".to_owned());
+        };
+        let examination = examiner.examine(asked.request.unwrap_or_default()).await;
+        Said::Examination(examination.encode_to_vec().into())
     }
 
     async fn start(&self, asked: pb::ExecCommand) -> Result<RunningCommand, ExecError> {
@@ -109,6 +124,18 @@ impl Runner {
         };
         self.executor.request(task, request).await
     }
+}
+
+async fn finish(
+    last: Said,
+    said: mpsc::Sender<ExecOutput>,
+    mut inputs: Streaming<ExecInput>,
+) -> Result<(), Status> {
+    let _nobody_reads = said.send(output(last)).await;
+    drop(said);
+    // Whoever lets go first cuts off what is still on its way.
+    while inputs.message().await?.is_some() {}
+    Ok(())
 }
 
 fn task_id(text: &str) -> Result<TaskId, ExecError> {

@@ -33,6 +33,7 @@ mod sessions;
 pub use agent::{Agent, Config, Processes, StartError};
 pub use database::DatabaseError;
 pub use departure::Departure;
+pub use exec::Examiner;
 pub use fleet::Fleet;
 pub use peers::Peer;
 pub use session::SessionError;

@@ -80,6 +80,7 @@ pub(crate) struct Sessions {
     pub(crate) node: NodeId,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) amend: Arc<dyn Fn(&mut NodeDescription) + Send + Sync>,
+    pub(crate) examiner: Option<Arc<dyn exec::Examiner>>,
     pub(crate) connect: Arc<dyn Connect>,
     pub(crate) peers: Peers,
     pub(crate) entropy: SeededEntropy,
@@ -324,6 +325,7 @@ impl Sessions {
         };
         let commands = exec::Runner {
             executor: self.executor.clone(),
+            examiner: self.examiner.clone(),
             session: logs.session.clone(),
             lane: logs.lane.clone(),
         };

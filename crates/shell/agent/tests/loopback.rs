@@ -47,6 +47,7 @@ impl Node {
             connect: Arc::new(Plain),
             managers: vec![self.manager.peer()],
             amend: Arc::new(|_| {}),
+            examiner: None,
         }
     }
 
@@ -580,6 +581,7 @@ async fn an_executor_that_went_away_while_no_manager_was_reached_is_noticed_befo
             addr: "nowhere:2377".to_owned(),
         }],
         amend: Arc::new(|_| {}),
+        examiner: None,
     })
     .unwrap();
     let mut state = agent.state();

@@ -39,6 +39,15 @@ pub(crate) fn mtu_of(device: &str) -> Option<u16> {
     word_after(&link, "mtu")?.parse().ok()
 }
 
+/// The other end of a container's veth device, given what `ip link show` prints of the device and
+/// what `bridge link show` prints on the machine.
+pub(crate) fn bridge_port_of<'a>(link: &str, ports: &'a str) -> Option<&'a str> {
+    let (index, _) = link.split_once("@if")?.1.split_once(':')?;
+    let mut ports = ports.lines().filter_map(|line| line.split_once(": "));
+    let (_, rest) = ports.find(|(number, _)| *number == index)?;
+    rest.split(['@', ':', ' ']).next()
+}
+
 /// The subnets that this machine has routes to, the largest first. Default routes are left out,
 /// also the halves that VPNs make of them, and so are link-local ones.
 pub fn routes() -> Vec<Subnet> {
@@ -90,6 +99,13 @@ mod tests {
                      docker0 000011AC 00000000 0001 0 0 0 0000FFFF 0\n";
         let found: Vec<_> = routes_in(table).iter().map(Subnet::to_string).collect();
         assert_eq!(found, ["172.17.0.0/16", "10.0.1.0/24"]);
+    }
+
+    #[test]
+    fn the_bridge_port_of_a_container_is_found_by_its_index() {
+        let ports = "19: vetha@if2: <UP> master docker0\n9: vethb@if8: <UP> master docker0\n";
+        assert_eq!(bridge_port_of("8: eth1@if9: <UP>", ports), Some("vethb"));
+        assert_eq!(bridge_port_of("2: eth0: <UP>", ports), None);
     }
 
     #[test]

@@ -12,7 +12,8 @@
 //! | `mesh` | the ports that every node opens |
 //! | `drain` | holds the stop of a task back until nothing is sent to it |
 //! | `conntrack` | deletes UDP flows that lead to tasks which have gone |
-//! | `probe`, `trouble` | whether packets pass between nodes, and what else is wrong |
+//! | `probe`, `firewall`, `trouble` | whether packets pass between nodes, and what else is wrong |
+//! | `diagnosis` | measurements for `swarmctl doctor` |
 //! | `script` | what is told to `ip`, `bridge` and `nft`: texts, made by pure functions |
 //! | `plugin` | the protocol by which the engine asks for the ports of containers |
 //! | `resolver`, `message` | answers what names mean |
@@ -24,7 +25,9 @@
 
 mod answers;
 mod conntrack;
+mod diagnosis;
 mod drain;
+mod firewall;
 mod host;
 mod mesh;
 mod message;
@@ -37,6 +40,7 @@ mod script;
 mod segment;
 mod trouble;
 
+pub use diagnosis::{KernelSettings, PathProbe, probe_paths};
 pub use host::routes;
 pub use namespace::CommandError;
 pub use plane::{Plane, PlaneError, Stage, take_down};

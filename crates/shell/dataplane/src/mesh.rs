@@ -13,7 +13,8 @@ use overlay::{Gate, Mesh};
 use types::{NodeId, TaskId};
 
 use self::rules::Ways;
-use self::tunnel::{BRIDGES, MARK, MARK_MASK, RULE_PRIORITY, TUNNEL, Tunnels};
+pub(crate) use self::tunnel::TUNNEL;
+use self::tunnel::{BRIDGES, MARK, MARK_MASK, RULE_PRIORITY, Tunnels};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::plane::Running;
 use crate::script::{Changes, Reach, mac};
@@ -27,7 +28,7 @@ const USER_CHAIN: &str = "DOCKER-USER";
 const SOMEWHERE_ELSE: &str = "192.0.2.1";
 
 /// What a tunnel adds to a packet.
-const VXLAN_BYTES: u16 = 50;
+pub(crate) const VXLAN_BYTES: u16 = 50;
 
 /// The loose mode of reverse-path filtering.
 const LOOSE: &str = "2";
@@ -135,6 +136,9 @@ impl Gateway {
             if let (Some(pid), false) = (process(task), self.local.contains_key(task))
                 && let Some(address) = address_of(pid).await
             {
+                if let Err(error) = allow_hairpin(pid, address).await {
+                    tracing::debug!(%error, %task, "a task cannot reach its own published port");
+                }
                 self.local.insert(*task, (pid, address));
             }
         }
@@ -195,6 +199,25 @@ async fn address_of(pid: i32) -> Option<Ipv4Addr> {
     let ask = || Tool::Ip.run(&["-4", "route", "get", SOMEWHERE_ELSE]);
     let route = Namespace::of_process(pid).within(ask).await.ok()?;
     host::word_after(&route, "src")?.parse().ok()
+}
+
+/// Lets the bridge send a container's packets back to it. With `br_netfilter`, a connection that is
+/// led to the container that it came from is bridged instead of routed.
+async fn allow_hairpin(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
+    let own_link = move || {
+        let found = Tool::Ip.run(&["-o", "addr", "show", "to", &address.to_string()])?;
+        let device = found.split_whitespace().nth(1).unwrap_or_default();
+        Tool::Ip.run(&["-o", "link", "show", "dev", device])
+    };
+    let link = Namespace::of_process(pid).within(own_link).await?;
+    on_own_thread(move || {
+        let ports = Tool::Bridge.run(&["link", "show"])?;
+        match host::bridge_port_of(&link, &ports) {
+            Some(port) => Tool::Bridge.script(&format!("link set dev {port} hairpin on\n")),
+            None => Ok(()),
+        }
+    })
+    .await
 }
 
 /// The device of the tunnels, as one of this node's is.
@@ -391,14 +414,4 @@ pub(crate) async fn remove() -> Result<(), CommandError> {
         keep_in()
     })
     .await
-}
-
-/// Says so if the engine's rules were flushed: what is left drops all that is forwarded.
-pub(crate) fn firewall_trouble() -> Option<String> {
-    let forward = Tool::Iptables.run(&["-w", "-S", "FORWARD"]).ok()?;
-    (forward.trim() == "-P FORWARD DROP").then(|| {
-        "the rules of the Docker Engine were flushed from iptables, so published ports lead \
-         nowhere; restart the engine"
-            .to_owned()
-    })
 }

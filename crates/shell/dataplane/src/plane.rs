@@ -15,6 +15,7 @@ use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
 use types::{Driver, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
+use crate::firewall::Firewall;
 use crate::mesh::{self, Gateway, Told};
 use crate::namespace::{CommandError, on_own_thread};
 use crate::plugin::{self, Attaching, BindError};
@@ -310,7 +311,7 @@ async fn keep(
     stop: CancellationToken,
 ) {
     let mut open: BTreeMap<NetworkId, Open> = BTreeMap::new();
-    let mut gateway = Gateway::default();
+    let (mut gateway, mut firewall) = (Gateway::default(), Firewall::default());
     let mut is_clean = false;
     let (mut looks, mut has_looked) = (interval(LOOK_PERIOD), false);
     loop {
@@ -348,7 +349,7 @@ async fn keep(
             _ = looks.tick() => {
                 has_looked = true;
                 gateway.look().await;
-                look_at_machine(&told, troubles.clone()).await;
+                firewall = look_at_machine(&told, troubles.clone(), firewall).await;
                 true
             }
         };
@@ -359,20 +360,22 @@ async fn keep(
 }
 
 /// Notes where the cluster and the machine are in each other's way.
-async fn look_at_machine(told: &watch::Receiver<Option<Attached>>, troubles: Troubles) {
-    let Some(attached) = told.borrow().clone() else {
-        return;
-    };
+async fn look_at_machine(
+    told: &watch::Receiver<Option<Attached>>,
+    troubles: Troubles,
+    mut firewall: Firewall,
+) -> Firewall {
+    let attached = told.borrow().clone();
     let look = move || {
-        troubles.set(Topic::Routes, trouble::hidden_route(&attached));
-        troubles.set(Topic::Ports, trouble::hidden_port(&attached));
-        troubles.set(
-            Topic::Firewall,
-            attached.mesh.and_then(|_| mesh::firewall_trouble()),
-        );
-        Ok(())
+        if let Some(attached) = &attached {
+            troubles.set(Topic::Routes, trouble::hidden_route(attached));
+            troubles.set(Topic::Ports, trouble::hidden_port(attached));
+        }
+        let has_mesh = attached.is_some_and(|attached| attached.mesh.is_some());
+        troubles.set(Topic::Firewall, firewall.look(has_mesh));
+        Ok(firewall)
     };
-    let _next_time = on_own_thread(look).await;
+    on_own_thread(look).await.unwrap_or(firewall)
 }
 
 /// Probes the other nodes until told to stop.

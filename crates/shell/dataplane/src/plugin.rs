@@ -87,6 +87,11 @@ pub trait Attaching: Send + Sync {
 
     /// A start that [`Self::begin`] allowed is refused with [`TRY_AGAIN`] after all.
     fn put_off(&self);
+
+    /// The engine has connected an endpoint of this task or attachment, and has written its
+    /// address to the container's files. A container that is starting waits until this returns.
+    /// It may be repeated.
+    fn joined<'a>(&'a self, endpoint: &'a str, task: TaskId, address: Ipv4Addr) -> Pending<'a, ()>;
 }
 
 /// Largest request; they have a few hundred bytes.
@@ -273,7 +278,13 @@ impl Driver {
             }
             "/NetworkDriver.CreateEndpoint" => self.create(endpoint, request).await,
             "/NetworkDriver.Join" => self.join(endpoint).await,
-            "/NetworkDriver.EndpointOperInfo" => Ok(json!({ "Value": {} })),
+            "/NetworkDriver.EndpointOperInfo" => {
+                let place = self.places().get(endpoint).copied();
+                if let Some((task, address)) = place.and_then(|p| Some((p.task?, p.address))) {
+                    self.attaching.joined(endpoint, task, address).await;
+                }
+                Ok(json!({ "Value": {} }))
+            }
             "/NetworkDriver.Leave" => {
                 segment::remove_port(endpoint).await;
                 Ok(json!({}))

@@ -22,7 +22,7 @@ use crate::segment::{self, device_of, namespace_of};
 pub(crate) const VNI: u32 = 0;
 
 /// Any port would do; this is that of the discard service.
-const PORT: u16 = 9;
+pub(crate) const PORT: u16 = 9;
 
 /// Long enough for the kernel to try twice.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);

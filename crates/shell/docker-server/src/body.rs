@@ -53,7 +53,10 @@ pub(crate) async fn read_json(request: &mut Request) -> Result<Value> {
     let late = |_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "the body did not come in time");
     let read = tokio::time::timeout(BODY_TIME_MAX, read(request.body_mut()));
     let bytes = read.await.map_err(late)??;
-    let value = serde_json::from_slice(&bytes);
+    // As Go does: invalid UTF-8 is replaced, and what follows the first value is ignored.
+    let text = String::from_utf8_lossy(&bytes);
+    let first = serde_json::Deserializer::from_str(&text).into_iter().next();
+    let value = first.unwrap_or_else(|| serde_json::from_str(""));
     *request.body_mut() = full(bytes);
     value.map_err(|error| ApiError::invalid(format!("the body is not valid JSON: {error}")))
 }

@@ -50,7 +50,9 @@ pub(crate) async fn one(
     operation: &str,
     request: Request,
 ) -> Result<Response> {
-    let Some((state, task)) = find(cx, name).await? else {
+    // `DELETE /containers/web/alias?link=1` names a link, which only its engine knows.
+    let is_link = request.method() == Method::DELETE && cx.query.flag("link");
+    let Some((state, task)) = find(cx, name).await?.filter(|_| !is_link) else {
         return cx.pass(request).await;
     };
     let operation = containers::operation(&task, request.method(), operation)?;

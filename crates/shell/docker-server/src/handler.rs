@@ -89,7 +89,8 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
         Route::Events => events::stream(cx, request).await,
         Route::List(kind) => objects::list(cx, kind).await,
         Route::Inspect(kind, name) => {
-            Ok(body::ok(&cx.view().await?.inspect(kind, &name, &cx.query)?))
+            let found = cx.view().await?.inspect(kind, &name, &cx.query)?;
+            Ok(body::ok(&objects::as_permitted(cx)(found)))
         }
         Route::Logs(kind, name) => logs::stream(cx, kind, &name).await,
         Route::Change(change) => changes::make(cx, &change, request).await,

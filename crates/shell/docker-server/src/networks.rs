@@ -7,6 +7,7 @@ use docker_api::networks::{self, Owner};
 use docker_api::{ApiError, Result};
 use executor_docker::LABEL_NETWORK_ID;
 use http::{StatusCode, Uri};
+use node::Handle;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use store::{Record, State};
@@ -23,6 +24,9 @@ const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// How often it looks. Each look reads all tasks, so not at each of their changes.
 const DRAIN_PERIOD: Duration = Duration::from_millis(100);
 
+/// How long a worker waits for managers before it creates a local network.
+const ASK_MAX: Duration = Duration::from_secs(2);
+
 /// The tables of a manager. Without a leader they are taken as they are: the engine's networks
 /// must stay usable.
 pub(crate) async fn tables(cx: &Context) -> Option<Arc<State>> {
@@ -36,10 +40,11 @@ pub(crate) async fn tables(cx: &Context) -> Option<Arc<State>> {
 }
 
 pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
-    let Some(state) = tables(cx).await else {
-        return cx.pass(request).await;
+    let mut all = match (tables(cx).await, of_node(cx)) {
+        (Some(state), _) => networks::list(&state, &cx.query)?,
+        (None, known) if known.is_empty() => return cx.pass(request).await,
+        (None, known) => networks::list_of_worker(&known, &cx.query)?,
     };
-    let mut all = networks::list(&state, &cx.query)?;
     if let Some(engine) = cx
         .engine()
         .filter(|_| !networks::is_cluster_only(&cx.query))
@@ -66,13 +71,18 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
     let (state, local) = match cx.query.text("scope") {
         "swarm" => match networks::predefined(name) {
             Some(network) => return Ok(body::ok(&network)),
+            None if cx.manager().is_err() && is_on_node(cx, name) => (None, None),
             None => (Some(cx.view().await?.state), None),
         },
         "" => (tables(cx).await, of_engine(cx, name).await),
         _ => (None, None),
     };
-    if (state.is_none() && local.is_none() && cx.query.text("scope").is_empty())
-        && let Some(network) = of_managers(cx, name).await
+    // The engine's own networks go first, but not by the beginning of an id.
+    let is_local = local
+        .as_ref()
+        .is_some_and(|l| l["Name"] == name || !has_name(cx, name));
+    if (state.is_none() && !is_local && ["", "swarm"].contains(&cx.query.text("scope")))
+        && let Some(network) = on_worker(cx, name, local.is_none()).await
     {
         return Ok(body::ok(&network));
     }
@@ -90,9 +100,10 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
 pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Response> {
     let body = body::read_json(&mut request).await?;
     let Some(mut spec) = networks::to_create(&body)? else {
+        refuse_taken(cx, body["Name"].as_str().unwrap_or_default()).await?;
         return cx.pass(request).await;
     };
-    let (mut control, mut warning) = (cx.control()?, "");
+    let (mut control, mut warning) = (cx.control()?, networks::drop_foreign_options(&mut spec));
     let asking = |spec| api::CreateNetworkRequest { spec: Some(spec) };
     let mut created = control.create_network(asking(spec.clone())).await;
     // Many stack files ask for it and never use it.
@@ -102,7 +113,7 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
     {
         (spec.attachable, warning) = (
             false,
-            "Attachable is left out: the leader runs swarmd 0.1.0",
+            "Attachable is left out: the leader runs swarmd 0.1.0".to_owned(),
         );
         created = control.create_network(asking(spec)).await;
     }
@@ -165,12 +176,63 @@ pub(crate) async fn create_container(cx: &Context, mut request: Request) -> Resu
     cx.pass(request).await
 }
 
+/// The networks of the cluster that this node's containers are on. A worker knows no others.
+fn of_node(cx: &Context) -> Vec<Arc<Network>> {
+    let node = cx.engine().and(cx.node().ok());
+    node.map(Handle::networks).unwrap_or_default()
+}
+
+fn is_on_node(cx: &Context, wanted: &str) -> bool {
+    networks::find_on_worker(&of_node(cx), wanted).is_some()
+}
+
+fn has_name(cx: &Context, name: &str) -> bool {
+    of_node(cx).iter().any(|network| network.name() == name)
+}
+
 /// An attachable network, for a node without tables.
-async fn of_managers(cx: &Context, name: &str) -> Option<Value> {
+async fn of_managers(cx: &Context, name: &str) -> Option<Network> {
     let proxy = cx.engine().and(cx.node().ok())?.engine_proxy()?;
-    let network = proxy.find(name).await.ok()??;
-    let local = of_engine(cx, &overlay::attached_network_name(&network)).await;
-    Some(networks::of_worker(&network, local.as_ref()))
+    proxy.find(name).await.ok()?
+}
+
+/// A network that this node's containers are on, or else an attachable one.
+async fn on_worker(cx: &Context, name: &str, may_ask: bool) -> Option<Value> {
+    let network = match networks::find_on_worker(&of_node(cx), name).cloned() {
+        Some(network) => network,
+        None if may_ask => Arc::new(of_managers(cx, name).await?),
+        None => return None,
+    };
+    let all = cx.engine()?.get_json(Uri::from_static("/networks")).await;
+    let (id, mut local) = (network.id.to_string(), Vec::new());
+    for row in all.unwrap_or_default().as_array().into_iter().flatten() {
+        if row["Labels"][LABEL_NETWORK_ID] == id {
+            // A list leaves the containers out.
+            local.extend(of_engine(cx, row["Id"].as_str().unwrap_or_default()).await);
+        }
+    }
+    Some(networks::of_worker(&network, &local))
+}
+
+/// Refuses a local network that would hide one of the cluster, as far as this node knows. The
+/// engine must stay usable without managers, so a worker asks them only briefly.
+async fn refuse_taken(cx: &Context, name: &str) -> Result<()> {
+    let is_named = |network: &Network| network.name() == name;
+    let is_taken = match tables(cx).await {
+        Some(state) => state.networks().by_name(name).any(|n| is_named(n)),
+        None if has_name(cx, name) => true,
+        None => {
+            let found = tokio::time::timeout(ASK_MAX, of_managers(cx, name)).await;
+            found.ok().flatten().as_ref().is_some_and(is_named)
+        }
+    };
+    match is_taken {
+        true => Err(ApiError::new(
+            StatusCode::CONFLICT,
+            format!("network with name {name} already exists"),
+        )),
+        false => Ok(()),
+    }
 }
 
 async fn remove_from_cluster(cx: &Context, network: &Network) -> Result<()> {

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use docker_api::objects::{Managers, View};
+use docker_api::objects::{Managers, View, without_output};
 use docker_api::route::Kind;
 use docker_api::{Query, Result};
 use futures_util::StreamExt;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
@@ -85,9 +86,18 @@ pub(crate) async fn list(cx: &Context, kind: Kind) -> Result<Response> {
         cx.shared.nodes.turn().await;
         body::full(cx.shared.nodes.of(&cx.view().await?).await?)
     } else {
-        body::streamed(body::array(cx.view().await?.list(kind, &cx.query)?))
+        let items = cx.view().await?.list(kind, &cx.query)?;
+        body::streamed(body::array(Box::new(items.map(as_permitted(cx)))))
     };
     Ok(body::typed(JSON, list))
+}
+
+/// What an object goes through before this client sees it.
+pub(crate) fn as_permitted(cx: &Context) -> fn(Value) -> Value {
+    match cx.read_only {
+        true => without_output,
+        false => std::convert::identity,
+    }
 }
 
 #[cfg(test)]

@@ -8,15 +8,19 @@
 //! | this one | asks managers when the engine makes or deletes an endpoint |
 //! | `proxy` | the way of clients' requests to the engine |
 //! | `rewrite` | what is changed in requests and answers: pure |
+//! | `task_networks` | the same for the networks of tasks: pure |
 //! | `follow` | makes the records agree with the engine |
+//! | `hosts` | corrects the `/etc/hosts` that some engines write, also for tasks |
 //! | `resolv` | name servers of containers that changed networks |
 //! | `stranded` | restarts that failed for want of the cluster, and leaving it |
 
 mod follow;
+mod hosts;
 mod proxy;
 mod resolv;
 mod rewrite;
 mod stranded;
+mod task_networks;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +40,7 @@ use tokio::time::{Instant, sleep, timeout};
 use types::{Attachment, Network, TaskId};
 
 pub(crate) use self::follow::follow;
+use self::hosts::HostsFiles;
 pub(crate) use self::proxy::Proxy;
 pub(crate) use self::stranded::disconnect_all;
 use crate::engine::Engine;
@@ -105,6 +110,7 @@ pub(crate) struct Attachments {
     doubt: Notify,
     /// A restart may have failed that would succeed now.
     stranded: Notify,
+    pub(crate) hosts: HostsFiles,
 }
 
 impl Attachments {
@@ -115,6 +121,7 @@ impl Attachments {
             recent: Mutex::default(),
             doubt: Notify::new(),
             stranded: Notify::new(),
+            hosts: HostsFiles::default(),
         }
     }
 
@@ -177,10 +184,10 @@ impl Attachments {
     }
 
     /// From the list: a container that is starting cannot be inspected.
-    async fn listed(&self, container: &str) -> Option<ContainerSummary> {
+    async fn listed(&self, filter: &str, value: &str) -> Option<ContainerSummary> {
         let options = ListContainersOptionsBuilder::default()
             .all(true)
-            .filters(&HashMap::from([("id", vec![container])]));
+            .filters(&HashMap::from([(filter, vec![value])]));
         let docker = self.engine.docker();
         let rows = timeout(NAME_TIME_MAX, docker.list_containers(Some(options.build())));
         rows.await.ok()?.ok()?.pop()
@@ -189,7 +196,7 @@ impl Attachments {
     async fn grant(&self, endpoint: &str, option: &str) -> Result<Granted, String> {
         let unreadable = || format!("the option {option} cannot be read");
         let wish: Wish = serde_json::from_str(option).map_err(|_| unreadable())?;
-        let row = self.listed(&wish.container).await;
+        let row = self.listed("id", &wish.container).await;
         let wanted = wish.attachment(endpoint, row.as_ref().and_then(name_of));
         let wanted = wanted.ok_or_else(unreadable)?;
         let (task, address) = self.attach(&wanted).await.map_err(|error| {
@@ -199,6 +206,11 @@ impl Attachments {
             self.put_off();
             format!("{error}; {TRY_AGAIN}")
         })?;
+        if let Some(plain) = types::network::plain_address(&address)
+            && self.engine.release().maps_addresses
+        {
+            self.hosts.attach(endpoint, wanted.container, plain);
+        }
         Ok(Granted {
             network: wanted.network,
             task,
@@ -250,8 +262,25 @@ impl Attaching for Attachments {
     fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()> {
         Box::pin(async move {
             self.note(endpoint, Word::Deleted);
+            self.hosts.detach(endpoint);
             if self.detach(endpoint).await.is_err() {
                 self.doubt.notify_one();
+            }
+        })
+    }
+
+    fn joined<'a>(&'a self, endpoint: &'a str, task: TaskId, address: Ipv4Addr) -> Pending<'a, ()> {
+        Box::pin(async move {
+            if !self.engine.release().maps_addresses {
+                return;
+            }
+            let mut container = self.hosts.container(endpoint);
+            if container.is_none() {
+                let label = format!("{}={task}", executor::LABEL_TASK_ID);
+                container = self.listed("label", &label).await.and_then(|row| row.id);
+            }
+            if let Some(container) = container {
+                self.hosts.unmap(&container, address);
             }
         })
     }

@@ -9,6 +9,7 @@ use bollard::{BollardRequest, Docker};
 use executor::ExecError;
 
 use crate::address::EngineAddress;
+use crate::release::Release;
 
 /// Longest answer of the engine to any call but streams and stops.
 const CALL_TIMEOUT_SECS: u64 = 120;
@@ -63,6 +64,7 @@ pub(crate) struct Engine {
 struct Client {
     docker: Docker,
     api: ApiVersion,
+    release: Release,
 }
 
 impl Client {
@@ -91,7 +93,12 @@ impl Client {
                 needed: format!("{}.{}", API_MIN.0, API_MIN.1),
             });
         }
-        Ok(Self { docker, api })
+        let release = Release::of(&docker.version().await.unwrap_or_default());
+        Ok(Self {
+            docker,
+            api,
+            release,
+        })
     }
 }
 
@@ -138,6 +145,11 @@ impl Engine {
     /// The API version agreed on last.
     pub(crate) fn api(&self) -> ApiVersion {
         self.client().api
+    }
+
+    /// What the engine was when the API version was agreed on.
+    pub(crate) fn release(&self) -> Release {
+        self.client().release
     }
 
     fn client(&self) -> Client {

@@ -117,8 +117,13 @@ impl Images {
             None => policy,
         };
         let is_due = match policy {
-            PullPolicy::Missing => !is_pinned && self.is_foreign(engine, &spec.image).await,
-            PullPolicy::Always => !is_pinned || !is_present(engine, &spec.image).await,
+            PullPolicy::Missing => self.is_foreign(engine, &spec.image).await,
+            // A pinned digest is that of the index, which all architectures share.
+            PullPolicy::Always => {
+                !is_pinned
+                    || !is_present(engine, &spec.image).await
+                    || self.is_foreign(engine, &spec.image).await
+            }
         };
         if !is_due {
             return None;

@@ -28,7 +28,9 @@ mod networks;
 mod patient;
 mod places;
 mod plugins;
+mod release;
 mod request;
+mod search;
 mod seed;
 mod spec;
 mod standalone;
@@ -163,10 +165,13 @@ impl Executor for DockerExecutor {
             let lists = join(images, self.plugins.drivers(&self.engine)).map(Ok);
             let (info, (images, drivers)) = try_join(self.lifecycle.info(), lists).await?;
             let is_rootless = describe::is_rootless(&info);
+            let root = info.docker_root_dir.as_deref();
+            self.networks.attachments.hosts.set_engine_dir(root);
             let facts = describe::facts(&info, self.engine.api());
             let mut description = describe::description(info, images, drivers);
             self.lifecycle.offer.describe(facts, &mut description);
-            self.networks.describe(&mut description.engine, is_rootless);
+            self.networks
+                .describe(&self.engine, &mut description.engine, is_rootless);
             description.engine.plugins.push(types::standalone::plugin());
             if self.is_local() && !is_rootless {
                 description.engine.plugins.push(types::seed::plugin());

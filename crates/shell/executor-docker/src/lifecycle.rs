@@ -187,6 +187,7 @@ impl Lifecycle {
         let has_selinux = self.has_selinux.load(Ordering::Relaxed);
         let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
         spec::run::add(&mut body, run, &options)?;
+        spec::search_networks(&mut body, run, &crate::search::of_node());
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         self.check_files(run)?;
         let pull_error = self

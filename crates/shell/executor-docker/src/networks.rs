@@ -16,12 +16,15 @@ use overlay::Attached;
 use tokio::sync::{Mutex, Notify, OwnedRwLockReadGuard, RwLock, watch};
 use tokio::time::{Instant, sleep_until};
 use types::network::{NetworkAttachment, plain_address};
-use types::network_status::{PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, TROUBLE_LABEL};
+use types::network_status::{
+    PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, SYSCTLS_PLUGIN, TROUBLE_LABEL,
+};
 use types::node::{EngineDescription, PluginDescription};
 use types::{Network, TaskId};
 
 use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
+use crate::release::API_INTERFACE_SYSCTLS;
 use crate::spec::{Endpoint, endpoints};
 
 /// Label of an engine's network with the id of the cluster's.
@@ -34,6 +37,8 @@ const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 const LABEL_GATEWAY: &str = "swarmd.gateway";
 
 const UNABLE: &str = "cannot carry networks of the cluster";
+
+const PODMAN: &str = "the engine is Podman, which has no network plugins; install Docker Engine";
 
 /// How long a start waits until managers have said who else is on its networks; then it is tried
 /// again.
@@ -69,6 +74,7 @@ impl Networks {
         let attachments = Arc::new(Attachments::new(engine.clone()));
         let plane =
             match engine.address.is_local() {
+                true if engine.release().is_podman => Err(PODMAN.to_owned()),
                 true => Plane::start(plugin_dir, attachments.clone())
                     .await
                     .map_err(|error| match error {
@@ -97,7 +103,7 @@ impl Networks {
 
     /// Adds what the cluster is to know of this node's networking. That is not the engine's to say:
     /// it lists the driver once it was used, for ever.
-    pub(crate) fn describe(&self, engine: &mut EngineDescription, is_rootless: bool) {
+    pub(crate) fn describe(&self, of: &Engine, engine: &mut EngineDescription, is_rootless: bool) {
         let trouble = match &self.plane {
             _ if is_rootless => Some(format!("{UNABLE}: its Docker Engine is rootless")),
             Err(why) => Some(format!("{UNABLE}: {why}")),
@@ -107,6 +113,12 @@ impl Networks {
                 engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
                 engine.labels.insert(PROBES_LABEL.into(), "1".into());
                 engine.plugins.push(PluginDescription::of_networks());
+                if of.api() >= API_INTERFACE_SYSCTLS {
+                    engine.plugins.push(PluginDescription {
+                        name: SYSCTLS_PLUGIN.to_owned(),
+                        ..PluginDescription::of_networks()
+                    });
+                }
                 plane.trouble()
             }
         };

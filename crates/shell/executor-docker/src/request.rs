@@ -87,7 +87,8 @@ pub(crate) async fn run(
     let engine = &proxy.engine;
     let (path, query) = (path(engine, container, &asked).await?, &asked.query);
     // The client agreed on its version with another node's engine.
-    let ApiVersion(major, minor) = engine.api().min(ApiVersion(1, asked.api_minor as usize));
+    let wanted = engine.api().min(ApiVersion(1, asked.api_minor as usize));
+    let ApiVersion(major, minor) = wanted.max(engine.release().api_min);
     let mut head = Request::builder()
         .method(asked.method.as_str())
         .uri(format!("/v{major}.{minor}/{path}?{query}"));

@@ -15,7 +15,7 @@ use types::{ContainerSpec, Labels, defaults};
 use crate::engine::ApiVersion;
 use crate::files::PlacedFile;
 
-pub(crate) use network::{Endpoint, endpoints, host_ports, port_key};
+pub(crate) use network::{Endpoint, endpoints, host_ports, port_key, search_networks};
 
 /// The kernel's limit.
 const HOSTNAME_BYTES_MAX: usize = 64;

@@ -140,6 +140,10 @@ fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
             let node = control::crud::find(state.nodes(), &request.node_id);
             return Ok(node.or_refuse()?.id);
         }
+        Some(Input::Examine(examine)) => {
+            let node = control::crud::find(state.nodes(), &examine.node_id);
+            return Ok(node.or_refuse()?.id);
+        }
         Some(Input::Request(request)) => (&request.task_id, false),
         _ => {
             let text = "the first message names no command";
@@ -169,7 +173,7 @@ async fn relay(mut said: Streaming<pb::ExecOutput>, outputs: Outputs, over: Canc
             Ok(Some(output)) => {
                 let is_last = matches!(
                     output.output,
-                    Some(Output::ExitCode(_) | Output::Failure(_))
+                    Some(Output::ExitCode(_) | Output::Failure(_) | Output::Examination(_))
                 );
                 (Ok(output), is_last)
             }

@@ -13,8 +13,8 @@ use tonic::body::Body;
 use tower::Layer;
 use tower::util::{BoxCloneSyncService, MapRequest};
 use transport::{Credentials, GateLayer, Leader, PeerInfo};
-use types::NodeId;
 use types::node::NodeDescription;
+use types::{Network, NodeId};
 
 use crate::audit::AuditLayer;
 use crate::supervisor::Bearing;
@@ -103,6 +103,17 @@ impl Handle {
     /// The way for clients' requests to its Docker Engine, if it has reached one.
     pub fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
         self.executor.upgrade()?.engine_proxy()
+    }
+
+    /// The networks of the cluster that its containers are on.
+    pub fn networks(&self) -> Vec<Arc<Network>> {
+        let executor = self.executor.upgrade();
+        let Some(told) = executor.as_ref().and_then(|executor| executor.networks()) else {
+            return Vec::new();
+        };
+        let attached = told.borrow();
+        let directories = attached.iter().flat_map(|a| a.networks.values());
+        directories.map(|found| found.network.clone()).collect()
     }
 
     /// Done when the manager that it has now has stopped.

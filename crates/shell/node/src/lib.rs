@@ -13,6 +13,7 @@ mod comeback;
 mod config;
 mod connect;
 mod discovery;
+mod doctor;
 mod enroll;
 mod error;
 mod files;

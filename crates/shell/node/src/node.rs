@@ -382,6 +382,7 @@ impl Node {
             connect: connect.clone(),
             managers: beginning.managers,
             amend: amend(&config, supervisor.stored_tls()),
+            examiner: Some(Arc::new(supervisor.doctor())),
         });
         let agent = match agent {
             Ok(agent) => agent,

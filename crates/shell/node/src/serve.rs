@@ -17,10 +17,12 @@ use tonic::body::Body;
 use tonic::transport::Server;
 use tower::{Layer, Service, ServiceExt};
 use transport::{Closer, Credentials, GateLayer, Incoming, Listener, LocalListener, Routes};
+use wire::swarm::v1::doctor_server::DoctorServer;
 use wire::swarm::v1::images_server::ImagesServer;
 use wire::swarm::v1::lock_server::LockServer;
 
 use crate::audit::AuditLayer;
+use crate::doctor::Doctor;
 use crate::error::NodeError;
 use crate::images::Images;
 use crate::locked::{LOCKED, LockApi, Unlocker};
@@ -105,6 +107,7 @@ pub(crate) async fn control(
     path: &Path,
     images: Images,
     vault: storage::Vault,
+    doctor: Doctor,
 ) -> Result<Serving, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let gate = (
@@ -113,6 +116,7 @@ pub(crate) async fn control(
     );
     let routes = manager.routes().with(ImagesServer::new(images));
     let routes = routes.with(LockServer::new(LockApi::Running(vault)));
+    let routes = routes.with(DoctorServer::new(doctor));
     Ok(Serving::start(
         transport::local_server_builder(),
         listener.incoming(),
@@ -121,13 +125,20 @@ pub(crate) async fn control(
     ))
 }
 
-/// Answers on the control socket of a node that is no manager, with where the managers are.
+/// What the control socket of a worker serves.
+pub(crate) fn doctor_routes(doctor: Doctor) -> Routes {
+    Routes::default().with(DoctorServer::new(doctor))
+}
+
+/// Answers on the control socket of a node that is no manager: `swarmctl doctor` from `routes`, and
+/// everything else with where the managers are.
 ///
 /// # Errors
 /// If the socket cannot be made.
 pub(crate) async fn no_control(
     path: &Path,
     managers: watch::Receiver<Vec<String>>,
+    routes: Routes,
 ) -> Result<Serving, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let text = move || {
@@ -140,13 +151,13 @@ pub(crate) async fn no_control(
     let layer = RefuseLayer {
         kind: wire::Refusal::NoManager,
         text: Arc::new(text),
-        except: None,
+        except: "/swarm.v1.Doctor/",
     };
     Ok(Serving::start(
         transport::local_server_builder(),
         listener.incoming(),
         layer,
-        Routes::default(),
+        routes,
     ))
 }
 
@@ -159,7 +170,7 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, N
     let refuse = RefuseLayer {
         kind: wire::Refusal::Locked,
         text: Arc::new(|| LOCKED.to_owned()),
-        except: Some("/swarm.v1.Lock/Unlock"),
+        except: "/swarm.v1.Lock/Unlock",
     };
     Ok(Serving::start(
         transport::local_server_builder(),
@@ -169,12 +180,13 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, N
     ))
 }
 
-/// Answers every call, but those of one method, with one refusal.
+/// Answers every call, but those of one method or service, with one refusal.
 #[derive(Clone)]
 struct RefuseLayer {
     kind: wire::Refusal,
     text: Arc<dyn Fn() -> String + Send + Sync>,
-    except: Option<&'static str>,
+    /// How the paths begin that are served.
+    except: &'static str,
 }
 
 #[derive(Clone)]
@@ -202,7 +214,7 @@ impl Service<Request<Body>> for Refuse {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        if self.refusal.except == Some(request.uri().path()) {
+        if request.uri().path().starts_with(self.refusal.except) {
             return Box::pin(self.routes.clone().oneshot(request));
         }
         let status = Status::failed_precondition((self.refusal.text)());
@@ -220,7 +232,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control.sock");
         for round in 0..200 {
-            let serving = no_control(&path, watch::channel(Vec::new()).1).await;
+            let serving = no_control(&path, watch::channel(Vec::new()).1, Routes::default()).await;
             let serving = serving.unwrap_or_else(|e| panic!("round {round}: {e}"));
             serving.stop().await;
         }

@@ -25,6 +25,7 @@ use types::node::{IssuanceState, TlsInfo};
 use crate::addresses::Addresses;
 use crate::config::{Memory, NodeConfig};
 use crate::discovery::Discovery;
+use crate::doctor::Doctor;
 use crate::error::NodeError;
 use crate::handle::LocalManager;
 use crate::image_copies::Copier;
@@ -144,6 +145,16 @@ impl Supervisor {
     /// The tables of this node's manager, while it has one.
     pub(crate) fn tables(&self) -> watch::Receiver<Option<Arc<manager::ledger::Ledger>>> {
         self.manager_out.subscribe()
+    }
+
+    /// What answers `swarmctl doctor`, in every role.
+    pub(crate) fn doctor(&self) -> Doctor {
+        Doctor {
+            config: self.config.clone(),
+            credentials: self.credentials.clone(),
+            ledger: self.tables(),
+            managers: self.managers_out.subscribe(),
+        }
     }
 
     /// How this node's manager stands, while it has one.
@@ -518,7 +529,8 @@ impl Supervisor {
         let path = &self.config.control_socket;
         let images = Images::new(self.config.executor.clone());
         let (credentials, vault) = (self.credentials.clone(), self.dir.vault().clone());
-        self.control = Some(serve::control(manager, credentials, path, images, vault).await?);
+        let control = serve::control(manager, credentials, path, images, vault, self.doctor());
+        self.control = Some(control.await?);
         self.manager_out
             .send_replace(Some(manager.ledger().clone()));
         self.bearing_out.send_replace(Some(Bearing {
@@ -609,7 +621,9 @@ impl Supervisor {
     async fn serve_no_control(&mut self) -> Result<(), NodeError> {
         self.stop_control().await;
         let managers = self.managers_out.subscribe();
-        self.control = Some(serve::no_control(&self.config.control_socket, managers).await?);
+        let routes = serve::doctor_routes(self.doctor());
+        let control = serve::no_control(&self.config.control_socket, managers, routes);
+        self.control = Some(control.await?);
         Ok(())
     }
 }

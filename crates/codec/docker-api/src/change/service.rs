@@ -2,6 +2,7 @@
 
 use docker_json::read::{FromJson, Json};
 use docker_json::{names, object, show};
+use serde_json::Value;
 use store::State;
 use types::Service;
 use types::network::NODE_NETWORKS;
@@ -13,7 +14,8 @@ use super::Input;
 use crate::{ApiError, Result, find};
 
 pub(super) fn create(input: &Input<'_>) -> Result<api::CreateServiceRequest> {
-    let mut spec = with_network_ids(input.state, input.spec()?);
+    let mut spec = normalized(input.state, input.spec()?);
+    keep_empty_resources(&mut spec, input.body);
     let image = container(&mut spec).map_or("", |container| &container.image);
     let made_up = names::made_up(image, input.now);
     name_unless_named(&mut spec, made_up);
@@ -68,9 +70,15 @@ fn dropped_options(before: &types::ServiceSpec, after: &types::ServiceSpec) -> O
 }
 
 fn revised(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
-    let mut spec = with_network_ids(input.state, input.spec()?);
+    let mut spec = normalized(input.state, input.spec()?);
     name_unless_named(&mut spec, service.spec.annotations.name.clone());
-    keep_unchanged(input.state, &mut spec, service.spec.as_ref().into());
+    let stored = ServiceSpec::from(service.spec.as_ref());
+    let resources = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.resources.clone());
+    let had = resources(&stored);
+    keep_unchanged(input.state, &mut spec, stored);
+    if resources(&spec) != had {
+        keep_empty_resources(&mut spec, input.body);
+    }
     let credentials = match input.registry_auth {
         "" => stored_credentials(service, input.query.text("registryAuthFrom"))?,
         given => given,
@@ -91,10 +99,13 @@ fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
     let Ok(shown) = ServiceSpec::from_json(&Json::new(&shown)) else {
         return;
     };
-    let shown = with_network_ids(state, shown);
+    let shown = normalized(state, shown);
     let indices = stored.annotations.unwrap_or_default().indices;
     new.annotations.get_or_insert_default().indices = indices;
-    keep(&mut new.networks, shown.networks, stored.networks);
+    let networks = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.networks.clone());
+    if networks(new) == networks(&shown) {
+        new.networks = stored.networks;
+    }
     if stored.endpoint.is_none() {
         new.endpoint
             .take_if(|endpoint| *endpoint == api::EndpointSpec::default());
@@ -109,10 +120,35 @@ fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
     }
 }
 
-/// `stack deploy` sends names and `service update` ids. An unknown name is for `control` to refuse.
-fn with_network_ids(state: &State, mut spec: ServiceSpec) -> ServiceSpec {
-    let of_task = spec.task.iter_mut().flat_map(|task| &mut task.networks);
-    for attached in of_task.chain(&mut spec.networks) {
+/// Stores an empty `Limits` or `Reservations` beside the other one, so that both are shown as they
+/// were sent. Terraform takes an empty object that it did not send for a change.
+fn keep_empty_resources(spec: &mut ServiceSpec, body: &Value) {
+    let sent = &body["TaskTemplate"]["Resources"];
+    let resources = spec.task.as_mut().and_then(|task| task.resources.as_mut());
+    if let Some(all) = resources.filter(|r| r.limits.is_some() || r.reservations.is_some()) {
+        for (key, part) in [
+            ("Limits", &mut all.limits),
+            ("Reservations", &mut all.reservations),
+        ] {
+            if sent[key].is_object() {
+                part.get_or_insert_default();
+            }
+        }
+    }
+}
+
+/// Brings what clients write in different ways into one form. `stack deploy` sends names of
+/// networks and `service update` ids; an unknown name is for `control` to refuse. Old clients put
+/// networks beside the task template, where docker 29 no longer looks. Forms send empty variables.
+fn normalized(state: &State, mut spec: ServiceSpec) -> ServiceSpec {
+    if let Some(container) = container(&mut spec) {
+        container.env.retain(|entry| !entry.is_empty());
+    }
+    let beside = std::mem::take(&mut spec.networks);
+    if let Some(task) = spec.task.as_mut().filter(|task| task.networks.is_empty()) {
+        task.networks = beside;
+    }
+    for attached in spec.task.iter_mut().flat_map(|task| &mut task.networks) {
         if !NODE_NETWORKS.contains(&attached.target.as_str())
             && let Ok(network) = find::object(state.networks(), &attached.target)
         {

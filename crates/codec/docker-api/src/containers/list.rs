@@ -82,10 +82,10 @@ impl Listing {
         any(&self.nodes, |node| *node == here).then(|| self.path(&self.filters))
     }
 
-    /// What to ask the engines of other nodes, and which of them: those with standalone containers
-    /// that may pass.
+    /// What to ask the engines of other nodes, and which of them: those with standalone
+    /// containers.
     pub fn of_others(&self, here: Option<NodeId>) -> (String, BTreeSet<NodeId>) {
-        let mut nodes = standalone::nodes_with(&self.state, &self.labels);
+        let mut nodes = standalone::nodes(&self.state);
         nodes.retain(|id| Some(*id) != here && any(&self.nodes, |node| node == id));
         (self.path(&self.filters.of_standalone()), nodes)
     }

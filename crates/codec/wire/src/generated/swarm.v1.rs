@@ -5463,6 +5463,559 @@ pub mod lock_server {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurveyRequest {
+    #[prost(bool, tag = "1")]
+    pub with_tasks: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SurveyResponse {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_manager: bool,
+    /// HOST:PORT of each manager that this node's last session named.
+    #[prost(string, repeated, tag = "3")]
+    pub manager_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only managers know the rest.
+    #[prost(message, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<SurveyedNode>,
+    #[prost(uint32, tag = "5")]
+    pub data_path_port: u32,
+    /// The most recently changed ones, at most 2,000.
+    #[prost(message, repeated, tag = "6")]
+    pub tasks: ::prost::alloc::vec::Vec<SurveyedTask>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurveyedNode {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_down: bool,
+    /// Why it is down.
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
+    /// The address that other nodes send its tasks' traffic to.
+    #[prost(string, tag = "5")]
+    pub ip: ::prost::alloc::string::String,
+    #[prost(bool, tag = "6")]
+    pub is_stock_engine: bool,
+    /// It takes part in overlay networks and answers probes.
+    #[prost(bool, tag = "7")]
+    pub answers_probes: bool,
+    #[prost(string, tag = "8")]
+    pub engine_version: ::prost::alloc::string::String,
+    #[prost(string, tag = "9")]
+    pub network_problem: ::prost::alloc::string::String,
+    /// 0 if unknown.
+    #[prost(uint64, tag = "10")]
+    pub certificate_expires_ns: u64,
+    #[prost(string, tag = "11")]
+    pub availability: ::prost::alloc::string::String,
+}
+/// No error text: that can quote the output of the task.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurveyedTask {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub desired_state: ::prost::alloc::string::String,
+    #[prost(int32, tag = "6")]
+    pub exit_code: i32,
+    #[prost(uint64, tag = "7")]
+    pub changed_ns: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExamineRequest {
+    /// HOST:PORT of the managers to connect to. The first 64 count.
+    #[prost(string, repeated, tag = "1")]
+    pub manager_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// IPv4 addresses of the nodes to probe at the data path port. The first 64 count.
+    #[prost(string, repeated, tag = "2")]
+    pub peer_ips: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "3")]
+    pub data_path_port: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Examination {
+    #[prost(string, tag = "1")]
+    pub hostname: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub version: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub time_ns: u64,
+    #[prost(uint64, tag = "4")]
+    pub certificate_begins_ns: u64,
+    #[prost(uint64, tag = "5")]
+    pub certificate_expires_ns: u64,
+    /// When the last of the trusted roots expires.
+    #[prost(uint64, tag = "6")]
+    pub root_expires_ns: u64,
+    /// The file system of the state directory.
+    #[prost(message, optional, tag = "7")]
+    pub state_disk: ::core::option::Option<FileSystemFacts>,
+    /// Median time of a small synchronous write there.
+    #[prost(uint64, tag = "8")]
+    pub sync_micros: u64,
+    /// Why that was not measured.
+    #[prost(string, tag = "9")]
+    pub sync_error: ::prost::alloc::string::String,
+    /// Why the executor does not answer.
+    #[prost(string, tag = "10")]
+    pub executor_error: ::prost::alloc::string::String,
+    /// Absent where tasks are not containers.
+    #[prost(message, optional, tag = "11")]
+    pub engine: ::core::option::Option<EngineFacts>,
+    /// Absent where the node has no overlay networks.
+    #[prost(message, optional, tag = "12")]
+    pub kernel: ::core::option::Option<KernelFacts>,
+    #[prost(string, tag = "13")]
+    pub network_problem: ::prost::alloc::string::String,
+    /// "ufw" or "firewalld" if one is active.
+    #[prost(string, tag = "14")]
+    pub firewall: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "15")]
+    pub managers: ::prost::alloc::vec::Vec<ManagerProbe>,
+    #[prost(message, repeated, tag = "16")]
+    pub peers: ::prost::alloc::vec::Vec<PeerProbe>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FileSystemFacts {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub total_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub free_bytes: u64,
+    /// 0 where the file system has no fixed number.
+    #[prost(uint64, tag = "4")]
+    pub total_inodes: u64,
+    #[prost(uint64, tag = "5")]
+    pub free_inodes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EngineFacts {
+    #[prost(string, tag = "1")]
+    pub version: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_podman: bool,
+    #[prost(bool, tag = "3")]
+    pub has_containerd_store: bool,
+    /// Empty before API 1.49.
+    #[prost(string, tag = "4")]
+    pub firewall_backend: ::prost::alloc::string::String,
+    /// Absent if the engine is on another machine.
+    #[prost(message, optional, tag = "5")]
+    pub disk: ::core::option::Option<FileSystemFacts>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KernelFacts {
+    #[prost(bool, tag = "1")]
+    pub forwards_ipv4: bool,
+    /// The mode that is in effect on the device of the routing mesh; 0 also if there is none.
+    #[prost(uint32, tag = "2")]
+    pub mesh_rp_filter: u32,
+    #[prost(uint64, tag = "3")]
+    pub conntrack_count: u64,
+    #[prost(uint64, tag = "4")]
+    pub conntrack_max: u64,
+    /// A socket is bound to the data path port.
+    #[prost(bool, tag = "5")]
+    pub uses_data_path_port: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManagerProbe {
+    #[prost(string, tag = "1")]
+    pub addr: ::prost::alloc::string::String,
+    /// Empty if the manager answered.
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+    /// How far this node's clock is at least ahead of the manager's; negative if it is behind.
+    #[prost(sint64, tag = "3")]
+    pub clock_ahead_ms: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerProbe {
+    #[prost(string, tag = "1")]
+    pub ip: ::prost::alloc::string::String,
+    /// The probes went through VXLAN. Otherwise only a peer that does not use the port answers.
+    #[prost(bool, tag = "2")]
+    pub is_tunneled: bool,
+    #[prost(bool, tag = "3")]
+    pub small_passes: bool,
+    #[prost(bool, tag = "4")]
+    pub large_passes: bool,
+    /// Size of the large packet on the link between the nodes.
+    #[prost(uint32, tag = "5")]
+    pub large_bytes: u32,
+}
+/// Generated client implementations.
+pub mod doctor_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Served on the control socket of managers and workers. It needs no leader and is never forwarded.
+    #[derive(Debug, Clone)]
+    pub struct DoctorClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl DoctorClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> DoctorClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> DoctorClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            DoctorClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// What this node knows of its cluster. Without a leader, that may be out of date.
+        pub async fn survey(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SurveyRequest>,
+        ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Doctor/Survey");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Doctor", "Survey"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Measures this node. `Exec.Run` carries the same request to other nodes.
+        pub async fn examine(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExamineRequest>,
+        ) -> std::result::Result<tonic::Response<super::Examination>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Doctor/Examine");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Doctor", "Examine"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod doctor_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with DoctorServer.
+    #[async_trait]
+    pub trait Doctor: std::marker::Send + std::marker::Sync + 'static {
+        /// What this node knows of its cluster. Without a leader, that may be out of date.
+        async fn survey(
+            &self,
+            request: tonic::Request<super::SurveyRequest>,
+        ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status>;
+        /// Measures this node. `Exec.Run` carries the same request to other nodes.
+        async fn examine(
+            &self,
+            request: tonic::Request<super::ExamineRequest>,
+        ) -> std::result::Result<tonic::Response<super::Examination>, tonic::Status>;
+    }
+    /// Served on the control socket of managers and workers. It needs no leader and is never forwarded.
+    #[derive(Debug)]
+    pub struct DoctorServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> DoctorServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for DoctorServer<T>
+    where
+        T: Doctor,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarm.v1.Doctor/Survey" => {
+                    #[allow(non_camel_case_types)]
+                    struct SurveySvc<T: Doctor>(pub Arc<T>);
+                    impl<T: Doctor> tonic::server::UnaryService<super::SurveyRequest>
+                    for SurveySvc<T> {
+                        type Response = super::SurveyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SurveyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Doctor>::survey(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SurveySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Doctor/Examine" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExamineSvc<T: Doctor>(pub Arc<T>);
+                    impl<T: Doctor> tonic::server::UnaryService<super::ExamineRequest>
+                    for ExamineSvc<T> {
+                        type Response = super::Examination;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExamineRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Doctor>::examine(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExamineSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for DoctorServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarm.v1.Doctor";
+    impl<T> tonic::server::NamedService for DoctorServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListenExecRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecOffer {
@@ -5471,7 +6024,7 @@ pub struct ExecOffer {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecInput {
-    #[prost(oneof = "exec_input::Input", tags = "1, 2, 3, 4, 55")]
+    #[prost(oneof = "exec_input::Input", tags = "1, 2, 3, 4, 55, 70")]
     pub input: ::core::option::Option<exec_input::Input>,
 }
 /// Nested message and enum types in `ExecInput`.
@@ -5493,7 +6046,17 @@ pub mod exec_input {
         /// second `end` is for the upgraded connection.
         #[prost(message, tag = "55")]
         Request(super::EngineRequest),
+        /// Instead of a command. Nothing follows. Managers and nodes of 0.2.0 refuse it.
+        #[prost(message, tag = "70")]
+        Examine(super::ExamineNode),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExamineNode {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub request: ::core::option::Option<ExamineRequest>,
 }
 /// A request to the Docker Engine that has the container of a task, about that container; or to the
 /// engine of a node that lists the plugin for standalone containers.
@@ -5564,7 +6127,7 @@ pub struct TerminalSize {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecOutput {
-    #[prost(oneof = "exec_output::Output", tags = "1, 2, 3, 4, 5, 6, 55")]
+    #[prost(oneof = "exec_output::Output", tags = "1, 2, 3, 4, 5, 6, 55, 70")]
     pub output: ::core::option::Option<exec_output::Output>,
 }
 /// Nested message and enum types in `ExecOutput`.
@@ -5591,6 +6154,9 @@ pub mod exec_output {
         /// To a request. `stdout` is its body or the upgraded connection, and `exit_code` its end.
         #[prost(message, tag = "55")]
         Answer(super::EngineAnswer),
+        /// The answer to `examine`, an encoded `Examination`. Nothing follows.
+        #[prost(bytes, tag = "70")]
+        Examination(::prost::bytes::Bytes),
     }
 }
 /// Generated client implementations.

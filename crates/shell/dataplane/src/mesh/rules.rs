@@ -142,7 +142,7 @@ pub(crate) fn rules(mesh: &Mesh, node: NodeId, subnets: &[String], local: &Local
     missed(&mut text, &ways, &elsewhere);
     let tunnels = tunnels(mesh, node);
     marking(&mut text, tunnels.keys());
-    leaving(&mut text, tunnels.values(), subnets);
+    leaving(&mut text, tunnels.values(), subnets, local);
     line(&mut text, format_args!("}}"));
     text
 }
@@ -256,7 +256,12 @@ fn marking<'a>(text: &mut String, peers: impl Iterator<Item = &'a Ipv4Addr>) {
 }
 
 /// Connections that this node has to seem to ask for itself, or the answer would go astray.
-fn leaving<'a>(text: &mut String, hosts: impl Iterator<Item = &'a Ipv4Addr>, subnets: &[String]) {
+fn leaving<'a>(
+    text: &mut String,
+    hosts: impl Iterator<Item = &'a Ipv4Addr>,
+    subnets: &[String],
+    local: &Local,
+) {
     // A node drops what seems to come from itself.
     let to_peers = format!("oifname \"{TUNNEL}\" ip saddr");
     let to_peers = about(&to_peers, hosts, "masquerade");
@@ -264,6 +269,10 @@ fn leaving<'a>(text: &mut String, hosts: impl Iterator<Item = &'a Ipv4Addr>, sub
     let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
     let look_alike = format!("oifname {{ {} }} {of_mesh} ip saddr", bridges());
     let look_alike = about(&look_alike, subnets.iter(), "masquerade");
+    // A task drops what comes from its own address. Bridged, that has no input device to match.
+    let own: BTreeSet<_> = local.values().map(|(at, _)| *at).collect();
+    let own = own.iter().map(|at| format!("{at} . {at}"));
+    let own = about("ct status dnat ip saddr . ip daddr", own, "masquerade");
     // A container answers its neighbour directly, who has asked somebody else.
     let same = BRIDGES.map(|bridge| {
         format!("iifname \"{bridge}\" oifname \"{bridge}\" ct status dnat masquerade;")
@@ -272,7 +281,7 @@ fn leaving<'a>(text: &mut String, hosts: impl Iterator<Item = &'a Ipv4Addr>, sub
         text,
         format_args!(
             "chain leaving {{ type nat hook postrouting priority 99; \
-             ip saddr 127.0.0.0/8 oifname != \"lo\" masquerade; {to_peers}{look_alike}{} }}",
+             ip saddr 127.0.0.0/8 oifname != \"lo\" masquerade; {to_peers}{look_alike}{own}{} }}",
             same.join(" ")
         ),
     );

@@ -17,8 +17,10 @@ use types::Network;
 
 use super::resolv;
 use super::rewrite::{self, text};
-use crate::engine::Engine;
+use super::task_networks::TaskNetworks;
+use crate::engine::{ApiVersion, Engine};
 use crate::networks::Networks;
+use crate::release::{self, API_SEVERAL_ENDPOINTS};
 
 type Request = http::Request<HttpBody>;
 type Response = http::Response<HttpBody>;
@@ -95,6 +97,11 @@ impl Proxy {
             ("GET", ["containers", "json"] | ["containers", _, "json"]) => {
                 Box::pin(self.show(request)).await
             }
+            ("GET", ["events"] | ["networks", ..]) if has_version => {
+                return self
+                    .unchanged(self.in_served_version(request, parts[0]))
+                    .await;
+            }
             _ => return self.unchanged(request).await,
         };
         match answer {
@@ -102,6 +109,23 @@ impl Proxy {
             Err(Failure::Silent(error)) => Err(error),
             Err(Failure::Refused(status, why)) => Ok(answer_with(status, &json!({"message": why}))),
         }
+    }
+
+    /// The cluster serves these routes from API 1.24 on, which Traefik uses. Docker 29 does not.
+    fn in_served_version(&self, mut request: Request, given: &str) -> Request {
+        let (major, minor) = release::numbers(given.strip_prefix('v'));
+        let oldest = self.engine.release().api_min;
+        let served = format!("v{}.{}", oldest.0, oldest.1);
+        if ApiVersion(major, minor) < oldest
+            && let Ok(uri) = request
+                .uri()
+                .to_string()
+                .replacen(given, &served, 1)
+                .parse()
+        {
+            *request.uri_mut() = uri;
+        }
+        request
     }
 
     async fn unchanged(&self, request: Request) -> io::Result<Response> {
@@ -220,16 +244,27 @@ impl Proxy {
             return self.resend(head, bytes).await;
         };
         rewrite::ask_for_names(&mut body, first, &dataplane::name_servers());
-        self.holding(|this| async move { this.create_on(head, &body, &ours).await })
+        let names = ours.iter().map(|(n, _)| n.spec.annotations.name.as_str());
+        rewrite::search_networks(
+            &mut body,
+            &names.collect::<Vec<_>>(),
+            &crate::search::of_node(),
+        );
+        self.holding(|this| async move { this.create_on(head, body, &ours).await })
             .await
     }
 
     async fn create_on(
         &self,
         head: Parts,
-        body: &Value,
+        mut body: Value,
         ours: &[(Network, Value)],
     ) -> Result<Response, Failure> {
+        // In the cluster view, the client may have agreed on its version with a newer engine.
+        let later = match self.engine.api() < API_SEVERAL_ENDPOINTS {
+            true => rewrite::keep_one_endpoint(&mut body),
+            false => Vec::new(),
+        };
         for (network, _) in ours {
             self.provide(network).await?;
         }
@@ -239,7 +274,7 @@ impl Proxy {
         }
         let made = parse(&answer.into_body().collect().await?.to_bytes());
         let id = text(&made["Id"]);
-        if let Err(failure) = self.connect_anew(id, ours).await {
+        if let Err(failure) = self.connect_anew(id, ours, &later).await {
             let path = format!("/containers/{id}?v=1");
             let _or_its_start_says_why = self.call(Method::DELETE, &path, &Value::Null).await;
             return Err(failure);
@@ -248,7 +283,18 @@ impl Proxy {
     }
 
     /// The driver is not told whose an endpoint is, so the settings of each must say it.
-    async fn connect_anew(&self, id: &str, ours: &[(Network, Value)]) -> Result<(), Failure> {
+    async fn connect_anew(
+        &self,
+        id: &str,
+        ours: &[(Network, Value)],
+        others: &[(String, Value)],
+    ) -> Result<(), Failure> {
+        for (name, settings) in others {
+            let name: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
+            let body = json!({"Container": id, "EndpointConfig": settings});
+            self.call(Method::POST, &format!("/networks/{name}/connect"), &body)
+                .await?;
+        }
         let container = self.inspect(id).await?;
         for (network, asked) in ours {
             let name = attached_network_name(network);
@@ -257,7 +303,9 @@ impl Proxy {
                 self.call(Method::POST, &path, &json!({"Container": id}))
                     .await?;
             }
-            self.connect_to(&container, network, asked).await?;
+            let made = &container["NetworkSettings"]["Networks"][&name];
+            let asked = rewrite::with_engine_options(asked, made);
+            self.connect_to(&container, network, &asked).await?;
         }
         Ok(())
     }
@@ -313,22 +361,34 @@ impl Proxy {
         Ok(Response::default())
     }
 
+    async fn task_networks(&self) -> Result<TaskNetworks, Failure> {
+        let all = self.call(Method::GET, "/networks", &Value::Null).await?;
+        Ok(TaskNetworks::of(&all))
+    }
+
     async fn show(&self, mut request: Request) -> Result<Response, Failure> {
         let uri = request.uri().clone();
-        if let Some(query) = uri.query().filter(|q| rewrite::filter(q, &[]).is_some()) {
-            let all = self.call(Method::GET, "/networks", &Value::Null).await?;
-            let all = all.as_array().into_iter().flatten();
-            let names: Vec<_> = all.map(|n| text(&n["Name"]).to_owned()).collect();
-            let query = rewrite::filter(query, &names).unwrap_or_default();
+        let by_network = |query: &&str| rewrite::filter(query, &TaskNetworks::default()).is_some();
+        if let Some(query) = uri.query().filter(by_network) {
+            let query = rewrite::filter(query, &self.task_networks().await?).unwrap_or_default();
             *request.uri_mut() = format!("{}?{query}", uri.path()).parse().map_err(invalid)?;
         }
         let (mut head, body) = self.unchanged(request).await?.into_parts();
         let mut bytes = body.collect().await?.to_bytes();
-        if head.status.is_success() && rewrite::may_differ(&bytes) {
+        let has_tasks = TaskNetworks::may_apply(&bytes);
+        if head.status.is_success() && (has_tasks || rewrite::may_differ(&bytes)) {
+            let of_tasks = match has_tasks {
+                true => self.task_networks().await.unwrap_or_default(),
+                false => TaskNetworks::default(),
+            };
+            let show = |container: &mut Value| {
+                rewrite::show(container);
+                of_tasks.show(container);
+            };
             let mut shown = parse(&bytes);
             match &mut shown {
-                Value::Array(rows) => rows.iter_mut().for_each(rewrite::show),
-                one => rewrite::show(one),
+                Value::Array(rows) => rows.iter_mut().for_each(show),
+                one => show(one),
             }
             bytes = format!("{shown}\n").into();
         }

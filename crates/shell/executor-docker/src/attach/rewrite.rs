@@ -10,8 +10,10 @@ use overlay::{attached_network_name, read_attached_network_name};
 use serde_json::{Map, Value, json};
 use types::Network;
 use types::network::NODE_NETWORKS;
+use types::network_status::SYSCTLS_OPTION;
 
 use super::Wish;
+use super::task_networks::TaskNetworks;
 
 /// Label of a container with the name servers that were added to its own, the cluster's first.
 pub(super) const LABEL_SERVERS: &str = "swarmd.nameservers";
@@ -87,6 +89,51 @@ pub(super) fn ask_for_names(body: &mut Value, network: &Network, of_node: &[IpAd
     object(body, "Labels")[LABEL_SERVERS] = servers.join(",").into();
     servers.extend(own);
     object(body, "HostConfig")["Dns"] = servers.into();
+}
+
+/// Adds the [search domains](crate::search) that a new container on these networks needs.
+pub(super) fn search_networks(body: &mut Value, networks: &[&str], of_node: &str) {
+    let host = object(body, "HostConfig");
+    let given = |key| host.get(key).map(texts).unwrap_or_default();
+    let (own, options) = (given("DnsSearch"), given("DnsOptions"));
+    if let Some(domains) = crate::search::domains(networks, &own, &options, of_node) {
+        host["DnsSearch"] = domains.into();
+    }
+}
+
+/// Leaves one endpoint in the body of `containers/create` for an engine that takes no more, and
+/// returns the others that are not the cluster's. All are connected afterwards.
+pub(super) fn keep_one_endpoint(body: &mut Value) -> Vec<(String, Value)> {
+    let mode = body.pointer(MODE).map_or("", text).to_owned();
+    let Some(Value::Object(endpoints)) = body.pointer_mut(ENDPOINTS) else {
+        return Vec::new();
+    };
+    let first = endpoints.keys().next().cloned().unwrap_or_default();
+    let kept = if endpoints.contains_key(&mode) {
+        mode
+    } else {
+        first
+    };
+    let (kept, mut others): (Vec<_>, Vec<_>) = std::mem::take(endpoints)
+        .into_iter()
+        .partition(|(name, _)| *name == kept);
+    endpoints.extend(kept);
+    others.retain(|(name, _)| read_attached_network_name(name).is_none());
+    others
+}
+
+/// What was asked for an endpoint, with the driver options that the engine has made of the
+/// container's sysctls.
+pub(super) fn with_engine_options(asked: &Value, made: &Value) -> Value {
+    let mut asked = Some(asked.clone())
+        .filter(Value::is_object)
+        .unwrap_or_else(|| json!({}));
+    if let Some(moved) = made["DriverOpts"][SYSCTLS_OPTION].as_str() {
+        let own = text(&asked["DriverOpts"][SYSCTLS_OPTION]);
+        let all = [own, moved].join(",").trim_matches(',').to_owned();
+        object(&mut asked, "DriverOpts")[SYSCTLS_OPTION] = all.into();
+    }
+    asked
 }
 
 fn resolver(network: &Network) -> String {
@@ -237,7 +284,7 @@ fn show_wish(endpoint: &mut Value, is_new: bool) {
 }
 
 /// The query of a list, if it filters by networks: with the engine's names for them added.
-pub(super) fn filter(query: &str, of_engine: &[String]) -> Option<String> {
+pub(super) fn filter(query: &str, known: &TaskNetworks) -> Option<String> {
     let mut pairs: Vec<_> = form_urlencoded::parse(query.as_bytes())
         .into_owned()
         .collect();
@@ -248,13 +295,10 @@ pub(super) fn filter(query: &str, of_engine: &[String]) -> Option<String> {
         Value::Object(set) => set.keys().cloned().collect(),
         list => texts(list),
     };
-    for name in of_engine
-        .iter()
-        .filter(|name| wanted.iter().any(|w| means(w, name)))
-    {
+    for name in wanted.iter().flat_map(|wanted| known.meant(wanted)) {
         match networks {
-            Value::Object(set) => _ = set.insert(name.clone(), true.into()),
-            Value::Array(list) => list.push(name.as_str().into()),
+            Value::Object(set) => _ = set.insert(name.to_owned(), true.into()),
+            Value::Array(list) => list.push(name.into()),
             _ => {}
         }
     }

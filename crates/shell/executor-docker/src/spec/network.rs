@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bollard::models::{EndpointSettings, HostConfig, PortBinding};
+use bollard::models::{ContainerCreateBody, EndpointSettings, HostConfig, PortBinding};
 use dataplane::{ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
 use executor::{ExecError, TaskRun};
 use overlay::engine_network_name;
 use types::Network;
 use types::network::{NODE_NETWORKS, NetworkAttachment};
+use types::network_status::SYSCTLS_OPTION;
 use types::service::{PortConfig, PublishMode};
 
 /// The ports of a task that its node publishes.
@@ -85,17 +86,49 @@ pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
             (TASK_OPTION, &task),
             (ADDRESS_OPTION, address),
         ];
+        let sysctls = sysctls(run, &attached.network).map(|value| (SYSCTLS_OPTION, value));
+        let options = options.into_iter().chain(sysctls);
         let options = options.map(|(key, value)| (key.to_owned(), value.clone()));
         Ok(Endpoint {
             name: engine_network_name(&attached.network, service, has_hostname),
             network: attached.network.clone(),
             settings: EndpointSettings {
-                driver_opts: Some(options.into()),
+                driver_opts: Some(options.collect()),
                 ..EndpointSettings::default()
             },
         })
     };
     of_cluster.map(endpoint).collect()
+}
+
+/// What the spec of a task sets for its interface on a network.
+fn sysctls<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a String> {
+    let names = [
+        network.id.to_string(),
+        network.spec.annotations.name.clone(),
+    ];
+    let mut wanted = run.task.service_spec.attachments().iter();
+    let wanted = wanted.find(|w| {
+        names
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(&w.target))
+    })?;
+    wanted.driver_attachment_opts.get(SYSCTLS_OPTION)
+}
+
+/// Adds the [search domains](crate::search) that a task needs on a node with this `resolv.conf`.
+pub(crate) fn search_networks(body: &mut ContainerCreateBody, run: &TaskRun, of_node: &str) {
+    let Some(host) = &mut body.host_config else {
+        return;
+    };
+    let networks = run.task.networks.iter().map(|attached| &attached.network);
+    let networks = networks.filter(|network| network.vni().is_some());
+    let names: Vec<_> = networks.map(|n| n.spec.annotations.name.as_str()).collect();
+    let own = host.dns_search.as_deref().unwrap_or_default();
+    let options = host.dns_options.as_deref().unwrap_or_default();
+    if let Some(domains) = crate::search::domains(&names, own, options, of_node) {
+        host.dns_search = Some(domains);
+    }
 }
 
 /// Has a container ask for names where the tasks of its first network do. Servers of its own come

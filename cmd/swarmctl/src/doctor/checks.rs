@@ -1,0 +1,50 @@
+//! From measurements to findings. Pure: asks nothing.
+
+mod cluster;
+mod machine;
+mod network;
+#[cfg(test)]
+mod tests;
+
+use super::collect::Evidence;
+use super::report::{Check, Report};
+
+pub(super) fn judge(evidence: &Evidence) -> Report {
+    let mut report = Report::default();
+    let mut daemon = report.check(Check::Daemon, "");
+    if let Some(why) = &evidence.daemon_error {
+        let fix = "start, unlock or upgrade the daemon; its log says why it stopped \
+                   (`journalctl -u swarmd`)";
+        daemon.fail(why.clone(), fix);
+        return report;
+    }
+    cluster::judge(evidence, &mut report);
+    for (id, examination) in &evidence.examined {
+        let name = name_of(evidence, id);
+        machine::judge(evidence, id, examination, &mut report);
+        network::judge(evidence, name, examination, &mut report);
+        report.examined.push(name.to_owned());
+    }
+    report.examined.sort();
+    let findings = &mut report.findings;
+    findings.sort_by(|a, b| (a.check, &a.node).cmp(&(b.check, &b.node)));
+    report
+}
+
+/// The host name of a node, or else its ID.
+fn name_of<'a>(evidence: &'a Evidence, id: &'a str) -> &'a str {
+    let surveyed = evidence.survey.nodes.iter().find(|node| node.id == id);
+    let examined = evidence.examined.get(id).map(|e| e.hostname.as_str());
+    let names = [surveyed.map(|node| node.hostname.as_str()), examined];
+    let name = names.into_iter().flatten().find(|name| !name.is_empty());
+    name.unwrap_or(id)
+}
+
+/// Names in a sentence, the first few of them.
+fn listed(names: &[&str]) -> String {
+    const NAMED_MAX: usize = 5;
+    match names.split_at_checked(NAMED_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}

@@ -1,0 +1,139 @@
+//! Checks of the cluster as a whole.
+
+use std::collections::BTreeSet;
+
+use types::Timestamp;
+use wire::swarm::v1::member::{Reachability, Role};
+use wire::swarm::v1::{Member, StatusResponse, SurveyedNode};
+
+use super::{listed, name_of};
+use crate::cluster::status::can_lose;
+use crate::doctor::collect::Evidence;
+use crate::doctor::report::{Check, Report, Severity, counted};
+
+/// A root CA that expires sooner is reported.
+const ROOT_DAYS_MIN: u64 = 90;
+
+const DAY_SECS: u64 = 86_400;
+
+const ADD_MANAGERS: &str = "three or five managers tolerate failures; add one with \
+                            `swarmctl node promote NODE`";
+
+pub(super) fn judge(evidence: &Evidence, report: &mut Report) {
+    match &evidence.status {
+        Some(status) => quorum(evidence, status, report),
+        None => report.notes.push(
+            "This node is a worker, so only it was examined. A manager examines all nodes.".into(),
+        ),
+    }
+    for node in &evidence.survey.nodes {
+        surveyed(evidence, node, report);
+    }
+    for (id, why) in &evidence.failed {
+        let fix = "run this command on that node, and upgrade swarmd where it is older";
+        let mut found = report.check(Check::Nodes, name_of(evidence, id));
+        found.warn(format!("the node was not examined: {why}"), fix);
+    }
+    root(evidence, report);
+    versions(evidence, report);
+}
+
+fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut Report) {
+    let is_voter = |member: &&Member| member.role() != Role::Learner;
+    let voters = status.members.iter().filter(is_voter).count();
+    let is_missing = |member: &&Member| match member.reachability() {
+        Reachability::Unspecified => member.version.is_empty(),
+        known => known == Reachability::Unreachable,
+    };
+    let missing = status.members.iter().filter(is_missing);
+    let missing: Vec<_> = missing.map(|m| name_of(evidence, &m.node_id)).collect();
+    let mut found = report.check(Check::Quorum, "");
+    if !status.has_quorum {
+        let needed = voters / 2 + 1;
+        let mut problem =
+            format!("the cluster has no quorum: it needs {needed} of {voters} managers");
+        if !missing.is_empty() {
+            problem += &format!("; no answer from {}", listed(&missing));
+        }
+        let fix = "start the missing managers; if they are lost for good, follow \"Recover from \
+                   quorum loss\" in the manual's page on disaster recovery";
+        found.fail(problem, fix);
+        report.notes.push(
+            "Without a quorum, only this node was examined, and the state of the others may be \
+             out of date. Run this command on each of them."
+                .into(),
+        );
+    } else if let Some(spare) = can_lose(status).filter(|_| !missing.is_empty()) {
+        let (names, spare) = (listed(&missing), counted(spare, "more manager"));
+        let problem = format!("no answer from {names}; the cluster can lose {spare}");
+        found.warn(problem, "start that manager, or demote and replace it");
+    } else if voters == 1 && evidence.survey.nodes.len() >= 3 {
+        let problem = "the cluster has one manager, and cannot be changed while that is down";
+        found.warn(problem.into(), ADD_MANAGERS);
+    } else if voters.is_multiple_of(2) {
+        let fewer = voters.saturating_sub(1);
+        let problem = format!("{voters} managers tolerate no more failures than {fewer}");
+        found.warn(problem, ADD_MANAGERS);
+    }
+    for member in &status.members {
+        for problem in &member.problems {
+            let kind = &problem.kind;
+            let mut found = report.check(Check::Quorum, name_of(evidence, &member.node_id));
+            found.fail(format!("the manager reports {kind}"), &problem.message);
+        }
+    }
+}
+
+/// What the cluster state says of a node, as far as no examination knows better.
+fn surveyed(evidence: &Evidence, node: &SurveyedNode, report: &mut Report) {
+    let name = name_of(evidence, &node.id);
+    let mut found = report.check(Check::Nodes, name);
+    if node.is_down {
+        let fix = "start the machine and its daemon, and run this command there; if the machine \
+                   is gone, remove the node";
+        // A machine is drained before it is switched off on purpose.
+        let severity = match node.availability.as_str() {
+            "drain" => Severity::Warning,
+            _ => Severity::Error,
+        };
+        found.add(severity, format!("the node is down: {}", node.message), fix);
+    } else if node.is_stock_engine {
+        let note = format!("Node {name} is a stock Docker Engine, which cannot be examined.");
+        report.notes.push(note);
+    }
+    if evidence.examined.contains_key(&node.id) {
+        return;
+    }
+    if !node.is_down && !node.network_problem.is_empty() {
+        super::network::reported(name, &node.network_problem, report);
+    }
+    let local = evidence.examined.get(&evidence.survey.node_id);
+    if (1..local.map_or(0, |local| local.time_ns)).contains(&node.certificate_expires_ns) {
+        super::machine::expired(name, node.certificate_expires_ns, report);
+    }
+}
+
+fn root(evidence: &Evidence, report: &mut Report) {
+    let local = evidence.examined.get(&evidence.survey.node_id);
+    let Some(local) = local.filter(|local| local.root_expires_ns > 0) else {
+        return;
+    };
+    let left = Timestamp(local.root_expires_ns).since(Timestamp(local.time_ns));
+    let days = left.as_secs() / DAY_SECS;
+    if days < ROOT_DAYS_MIN {
+        let problem = format!("the root CA expires in {}", counted(days as usize, "day"));
+        let fix = "replace it before then with `swarmctl ca --rotate`";
+        report.check(Check::Certificates, "").warn(problem, fix);
+    }
+}
+
+fn versions(evidence: &Evidence, report: &mut Report) {
+    let examined = || evidence.examined.values();
+    let versions: BTreeSet<_> = examined().map(|e| e.version.as_str()).collect();
+    if versions.len() > 1 {
+        let versions = listed(&Vec::from_iter(versions));
+        let problem = format!("the nodes run different versions of swarmd: {versions}");
+        let fix = "finish the upgrade, managers first";
+        report.check(Check::Nodes, "").warn(problem, fix);
+    }
+}

@@ -1,0 +1,149 @@
+//! Checks of the paths from one node to the others, and of its kernel.
+
+use wire::swarm::v1::{Examination, KernelFacts, PeerProbe, SurveyedNode};
+
+use super::{listed, name_of};
+use crate::doctor::collect::Evidence;
+use crate::doctor::report::{Check, Recorder, Report, Severity};
+
+/// The strict mode of reverse-path filtering.
+const STRICT: u32 = 1;
+
+/// A fuller connection tracking table is reported.
+const CONNTRACK_PERCENT_MAX: u64 = 90;
+
+pub(super) fn judge(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
+    manager_ports(evidence, name, node, report);
+    data_path(evidence, name, node, report);
+    if let Some(facts) = &node.kernel {
+        kernel(facts, &mut report.check(Check::Network, name));
+    }
+    if !node.network_problem.is_empty() {
+        reported(name, &node.network_problem, report);
+    }
+}
+
+/// What a node has found out by itself: sentences of the form "problem; fix".
+pub(super) fn reported(name: &str, text: &str, report: &mut Report) {
+    for sentence in text.split("; also: ") {
+        let (problem, fix) = sentence.rsplit_once("; ").unwrap_or((
+            sentence,
+            "see \"Containers cannot reach each other\" in the manual",
+        ));
+        report.check(Check::Network, name).fail(problem.into(), fix);
+    }
+}
+
+/// How to open a port on a node, with the command of its firewall if that is known.
+fn opening(evidence: &Evidence, ids: &[&str], port: &str) -> String {
+    let firewall = |id: &&str| Some(evidence.examined.get(*id)?.firewall.as_str());
+    let command = match ids
+        .iter()
+        .filter_map(firewall)
+        .find(|name| !name.is_empty())
+    {
+        Some("ufw") => format!(" (`ufw allow from NODE_ADDRESS to any port {}`)", ufw(port)),
+        Some("firewalld") => {
+            format!(" (`firewall-cmd --permanent --add-port={port} && firewall-cmd --reload`)")
+        }
+        _ => String::new(),
+    };
+    let names: Vec<_> = ids.iter().map(|id| name_of(evidence, id)).collect();
+    format!(
+        "allow {port} from the other nodes in the firewall of {}{command} and in your \
+         provider's firewall",
+        listed(&names)
+    )
+}
+
+fn ufw(port: &str) -> String {
+    port.replace('/', " proto ")
+}
+
+fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
+    for probe in &node.managers {
+        let mut found = report.check(Check::Ports, name);
+        let mut members = evidence.status.iter().flat_map(|status| &status.members);
+        let id = members.find(|m| m.addr == probe.addr).map(|m| &*m.node_id);
+        let is_down = |other: &SurveyedNode| Some(&*other.id) == id && other.is_down;
+        // A node that is down has a finding of its own.
+        if probe.error.is_empty() || evidence.survey.nodes.iter().any(is_down) {
+            continue;
+        }
+        let (addr, why) = (&probe.addr, &probe.error);
+        let port = format!("{}/tcp", addr.rsplit(':').next().unwrap_or_default());
+        let opening = opening(evidence, &[id.unwrap_or(addr)], &port);
+        let problem = format!("cannot reach the manager at {addr}: {why}");
+        found.fail(problem, &format!("if that manager is running, {opening}"));
+    }
+}
+
+fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
+    let (mut silent, mut narrow) = (Vec::new(), Vec::new());
+    let (mut severity, mut bytes) = (Severity::Warning, 0);
+    for probe in &node.peers {
+        let peer = evidence.survey.nodes.iter().find(|n| n.ip == probe.ip);
+        let Some(peer) = peer.filter(|peer| is_conclusive(evidence, peer, probe)) else {
+            continue;
+        };
+        if !probe.small_passes {
+            silent.push(peer.id.as_str());
+            // Outside the tunnel, a firewall may have dropped only the ICMP answer.
+            if probe.is_tunneled {
+                severity = Severity::Error;
+            }
+            continue;
+        }
+        report.ran.insert(Check::Mtu);
+        if !probe.large_passes {
+            narrow.push(name_of(evidence, &peer.id));
+            bytes = probe.large_bytes;
+        }
+    }
+    if !silent.is_empty() {
+        let port = format!("{}/udp", evidence.survey.data_path_port);
+        let names: Vec<_> = silent.iter().map(|id| name_of(evidence, id)).collect();
+        let problem = format!("no answer from {} at {port}", listed(&names));
+        let fix = opening(evidence, &silent, &port);
+        let fix = format!("{fix}; overlay networks need it in both directions");
+        report
+            .check(Check::Ports, name)
+            .add(severity, problem, &fix);
+    }
+    if !narrow.is_empty() {
+        let names = listed(&narrow);
+        let problem = format!("small packets reach {names}, but those of {bytes} bytes are lost");
+        let fix = "lower the MTU of the nodes' interfaces to that of the path, and create networks \
+                   with a com.docker.network.driver.mtu that is 50 lower still";
+        report.check(Check::Mtu, name).fail(problem, fix);
+    }
+}
+
+/// Outside the tunnel, only a node that has nothing bound to the port answers.
+fn is_conclusive(evidence: &Evidence, peer: &SurveyedNode, probe: &PeerProbe) -> bool {
+    let kernel = evidence
+        .examined
+        .get(&peer.id)
+        .and_then(|e| e.kernel.as_ref());
+    probe.is_tunneled || probe.small_passes || kernel.is_some_and(|k| !k.uses_data_path_port)
+}
+
+fn kernel(kernel: &KernelFacts, found: &mut Recorder<'_>) {
+    if !kernel.forwards_ipv4 {
+        let problem = "IPv4 forwarding is off, so tasks have no published ports or outside access";
+        let fix = "run `sysctl -w net.ipv4.ip_forward=1`, and correct /etc/sysctl.d";
+        found.fail(problem.into(), fix);
+    }
+    if kernel.mesh_rp_filter == STRICT {
+        let problem = "strict reverse-path filtering drops the traffic of the routing mesh";
+        let fix = "run `sysctl -w net.ipv4.conf.vxmesh.rp_filter=2`, and correct /etc/sysctl.d";
+        found.fail(problem.into(), fix);
+    }
+    let (count, max) = (kernel.conntrack_count, kernel.conntrack_max);
+    if max > 0 && count.saturating_mul(100) / max >= CONNTRACK_PERCENT_MAX {
+        let problem = format!("the connection tracking table holds {count} of {max} entries");
+        let more = max.saturating_mul(2);
+        let fix = format!("run `sysctl -w net.netfilter.nf_conntrack_max={more}`");
+        found.warn(problem, &fix);
+    }
+}

@@ -1,0 +1,187 @@
+//! Each fault in an otherwise healthy cluster gives its finding, and no other.
+
+use wire::swarm::v1::member::{Reachability, Role};
+use wire::swarm::v1::{
+    EngineFacts, Examination, FileSystemFacts, KernelFacts, ManagerProbe, Member, PeerProbe,
+    StatusResponse, SurveyedNode,
+};
+
+use super::*;
+use crate::doctor::report::text;
+
+const DAY_NS: u64 = 86_400_000_000_000;
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+fn examination(name: &str) -> Examination {
+    let peer = |other: &&str| PeerProbe {
+        ip: (*other).into(),
+        is_tunneled: true,
+        small_passes: true,
+        large_passes: true,
+        large_bytes: 1500,
+    };
+    let manager = |other: &&str| ManagerProbe {
+        addr: format!("{other}:2377"),
+        ..ManagerProbe::default()
+    };
+    Examination {
+        time_ns: 10 * DAY_NS,
+        certificate_begins_ns: DAY_NS,
+        certificate_expires_ns: 91 * DAY_NS,
+        root_expires_ns: 7_000 * DAY_NS,
+        engine: Some(EngineFacts::default()),
+        kernel: Some(KernelFacts {
+            forwards_ipv4: true,
+            ..KernelFacts::default()
+        }),
+        managers: NAMES.iter().map(manager).collect(),
+        peers: NAMES.iter().filter(|n| **n != name).map(peer).collect(),
+        ..Examination::default()
+    }
+}
+
+fn healthy() -> Evidence {
+    let mut evidence = Evidence::default();
+    let status = evidence.status.insert(StatusResponse::default());
+    status.has_quorum = true;
+    (evidence.survey.node_id, evidence.survey.data_path_port) = ("a".into(), 4789);
+    for name in NAMES {
+        evidence.survey.nodes.push(SurveyedNode {
+            id: name.into(),
+            ip: name.into(),
+            ..SurveyedNode::default()
+        });
+        status.members.push(Member {
+            node_id: name.into(),
+            addr: format!("{name}:2377"),
+            role: Role::Follower.into(),
+            reachability: Reachability::Reachable.into(),
+            ..Member::default()
+        });
+        evidence.examined.insert(name.into(), examination(name));
+    }
+    evidence
+}
+
+fn node<'a>(evidence: &'a mut Evidence, name: &str) -> &'a mut Examination {
+    evidence.examined.get_mut(name).unwrap()
+}
+
+#[track_caller]
+fn finds(expected: &str, fault: impl FnOnce(&mut Evidence)) {
+    let mut evidence = healthy();
+    fault(&mut evidence);
+    let report = judge(&evidence);
+    let text = text(&report);
+    assert_eq!(
+        report.findings.len(),
+        usize::from(!expected.is_empty()),
+        "{text}"
+    );
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
+fn a_healthy_cluster_passes_every_check_and_no_evidence_passes_none() {
+    assert_eq!(text(&judge(&healthy())).matches(" ok\n").count(), 10);
+    let text = text(&judge(&Evidence {
+        daemon_error: Some("gone\n\u{1b}[2J".into()),
+        ..Evidence::default()
+    }));
+    assert!(
+        !text.contains(" ok\n") && !text.contains('\u{1b}'),
+        "{text}"
+    );
+}
+
+#[test]
+fn the_margin_of_the_quorum_is_judged() {
+    fn members(evidence: &mut Evidence) -> &mut Vec<Member> {
+        &mut evidence.status.as_mut().unwrap().members
+    }
+    finds("warning: 2 managers tolerate", |e| members(e).truncate(2));
+    finds("warning: the cluster has one", |e| members(e).truncate(1));
+    finds("no answer from c; the cluster can lose 0", |e| {
+        members(e)[2].set_reachability(Reachability::Unreachable);
+    });
+}
+
+#[test]
+fn one_wrong_clock_among_the_managers_is_that_managers_finding() {
+    finds("warning: c: the clock is 1m0s ahead of", |e| {
+        for (other, name) in ["a", "b"].into_iter().enumerate() {
+            node(e, "c").managers[other].clock_ahead_ms = 60_000;
+            node(e, name).managers[2].clock_ahead_ms = -60_000;
+        }
+    });
+}
+
+#[test]
+fn a_closed_port_is_reported_with_the_command_of_the_firewall_that_closes_it() {
+    finds("to any port 2377 proto tcp`", |e| {
+        node(e, "a").managers[1].error = "timed out".into();
+        node(e, "b").firewall = "ufw".into();
+    });
+    finds("--add-port=4789/udp", |e| {
+        node(e, "a").peers[0].small_passes = false;
+        node(e, "b").firewall = "firewalld".into();
+    });
+}
+
+#[test]
+fn silence_outside_the_tunnel_counts_only_if_the_peer_could_have_answered() {
+    for (is_used, expected) in [(false, "warning: a: no answer from b"), (true, "")] {
+        finds(expected, |e| {
+            let probe = &mut node(e, "a").peers[0];
+            (probe.is_tunneled, probe.small_passes) = (false, false);
+            node(e, "b").kernel.as_mut().unwrap().uses_data_path_port = is_used;
+        });
+    }
+}
+
+#[test]
+fn certificates_are_reported_before_they_expire() {
+    finds("", |e| node(e, "b").time_ns = 75 * DAY_NS);
+    finds("was not renewed", |e| node(e, "b").time_ns = 85 * DAY_NS);
+    finds("error: b: the certificate expired", |e| {
+        node(e, "b").time_ns = 92 * DAY_NS;
+    });
+    finds("root CA expires in 30 days", |e| {
+        node(e, "a").root_expires_ns = 40 * DAY_NS;
+    });
+}
+
+#[test]
+fn disks_are_judged_by_share_amount_and_latency() {
+    for (free_mib, total_gib, expected) in [
+        (100, 20, "error: b: /s has"),
+        (1_000, 20, "warning: b: /s has"),
+        (3_000, 20, ""),
+        (50_000, 2_000, ""),
+    ] {
+        finds(expected, |e| {
+            node(e, "b").state_disk = Some(FileSystemFacts {
+                path: "/s".into(),
+                free_bytes: free_mib << 20,
+                total_bytes: total_gib << 30,
+                ..FileSystemFacts::default()
+            });
+        });
+    }
+    finds("takes 80 ms", |e| node(e, "b").sync_micros = 80_000);
+}
+
+#[test]
+fn engines_with_known_faults_are_named() {
+    fn engine(evidence: &mut Evidence) -> &mut EngineFacts {
+        node(evidence, "b").engine.as_mut().unwrap()
+    }
+    finds("Podman", |e| engine(e).is_podman = true);
+    finds("nftables", |e| {
+        engine(e).firewall_backend = "nftables".into()
+    });
+    finds("26.1.3 or newer", |e| {
+        engine(e).version = "25.0.5+dfsg".into()
+    });
+    finds("", |e| engine(e).version = "26.1.3".into());
+}

@@ -1,0 +1,141 @@
+//! Asks the nodes for their measurements.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use prost::Message;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio_stream::StreamExt;
+use tonic::{Response, Status};
+use wire::swarm::v1::exec_input::Input;
+use wire::swarm::v1::exec_output::Output;
+use wire::swarm::v1::{
+    Examination, ExamineNode, ExamineRequest, ExecInput, StatusRequest, StatusResponse,
+    SurveyRequest, SurveyResponse, SurveyedNode,
+};
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+
+/// Nodes that are examined at the same time. Each of them connects to every manager.
+const AT_ONCE: usize = 8;
+
+/// Other nodes that each node probes: all of them in a cluster of up to 65.
+const PEERS_MAX: usize = 64;
+
+/// How managers and nodes of 0.2.0 reject an examination.
+const UNKNOWN_REQUEST: &str = "the first message names no command";
+
+/// All that the checks are based on.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    /// Why the daemon did not answer. There is nothing else then.
+    pub(super) daemon_error: Option<String>,
+    pub(super) survey: SurveyResponse,
+    /// Only from a manager.
+    pub(super) status: Option<StatusResponse>,
+    /// By node ID.
+    pub(super) examined: BTreeMap<String, Examination>,
+    /// Why a node that was asked did not answer, by node ID.
+    pub(super) failed: BTreeMap<String, String>,
+}
+
+pub(super) async fn evidence(client: Result<Client>, with_tasks: bool) -> Evidence {
+    let collected = async { collect(&client?, with_tasks).await };
+    let collected = Box::pin(collected).await;
+    collected.unwrap_or_else(|error| Evidence {
+        daemon_error: Some(reason(&error)),
+        ..Evidence::default()
+    })
+}
+
+fn reason(error: &CliError) -> String {
+    let text = error.to_string();
+    match error.is_unimplemented() || text.contains(UNKNOWN_REQUEST) {
+        true => "the node or the leader runs a version of swarmd before 0.3.0".to_owned(),
+        false => text,
+    }
+}
+
+async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
+    let request = SurveyRequest { with_tasks };
+    let survey = call("ask the daemon", client.doctor().survey(request)).await?;
+    let mut evidence = Evidence {
+        survey,
+        ..Evidence::default()
+    };
+    if evidence.survey.is_manager {
+        let attempt = "ask for the status";
+        let status = call(attempt, client.cluster().status(StatusRequest {})).await?;
+        // The last session may be older than the list of members.
+        evidence.survey.manager_addrs = status.members.iter().map(|m| m.addr.clone()).collect();
+        evidence.status = Some(status);
+    }
+    let (mut running, turns) = (JoinSet::new(), Arc::new(Semaphore::new(AT_ONCE)));
+    for id in reachable(&evidence) {
+        let (client, turns) = (client.clone(), turns.clone());
+        let request = request_for(&evidence.survey, &id);
+        let is_local = id == evidence.survey.node_id;
+        running.spawn(async move {
+            let _turn = turns.acquire().await;
+            let attempt = "examine the node";
+            let answer = match is_local {
+                true => call(attempt, client.doctor().examine(request)).await,
+                false => call(attempt, through_leader(&client, &id, request)).await,
+            };
+            (id, answer)
+        });
+    }
+    for (id, answer) in running.join_all().await {
+        match answer {
+            Ok(examination) => drop(evidence.examined.insert(id, examination)),
+            Err(error) => drop(evidence.failed.insert(id, reason(&error))),
+        }
+    }
+    Ok(evidence)
+}
+
+/// The IDs of the nodes to examine. Other nodes are reached through the leader.
+fn reachable(evidence: &Evidence) -> Vec<String> {
+    let (survey, status) = (&evidence.survey, evidence.status.as_ref());
+    let has_quorum = status.is_some_and(|status| status.has_quorum);
+    let others = survey.nodes.iter().filter(|node| {
+        has_quorum && node.id != survey.node_id && !node.is_down && !node.is_stock_engine
+    });
+    let ids = [&survey.node_id].into_iter().chain(others.map(|n| &n.id));
+    ids.cloned().collect()
+}
+
+fn request_for(survey: &SurveyResponse, id: &str) -> ExamineRequest {
+    let is_peer = |node: &&SurveyedNode| node.id != id && node.answers_probes && !node.is_down;
+    let at = survey.nodes.iter().position(|node| node.id == id);
+    let (before, after) = survey.nodes.split_at(at.unwrap_or_default());
+    let peers = after.iter().chain(before).filter(is_peer).take(PEERS_MAX);
+    ExamineRequest {
+        manager_addrs: survey.manager_addrs.clone(),
+        peer_ips: peers.map(|node| node.ip.clone()).collect(),
+        data_path_port: survey.data_path_port,
+    }
+}
+
+async fn through_leader(
+    client: &Client,
+    id: &str,
+    request: ExamineRequest,
+) -> Result<Response<Examination>, Status> {
+    let input = Some(Input::Examine(ExamineNode {
+        node_id: id.to_owned(),
+        request: Some(request),
+    }));
+    // The end of the stream would cancel the request.
+    let inputs = tokio_stream::once(ExecInput { input }).chain(tokio_stream::pending());
+    let mut outputs = client.exec().run(inputs).await?.into_inner();
+    match outputs.message().await?.and_then(|message| message.output) {
+        Some(Output::Examination(bytes)) => Examination::decode(bytes)
+            .map(Response::new)
+            .map_err(|why| Status::internal(why.to_string())),
+        Some(Output::Failure(why)) => Err(Status::aborted(why)),
+        _ => Err(Status::aborted("the connection to the node was lost")),
+    }
+}

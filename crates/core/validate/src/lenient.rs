@@ -1,0 +1,50 @@
+//! What Docker accepts although it is hardly meant. It is accepted here too, with a warning.
+
+use types::ServiceSpec;
+use types::network_status::SYSCTLS_OPTION;
+use types::task::PlacementPreference::Spread;
+
+use crate::problem::Check;
+use crate::task::is_known_spread;
+
+pub(crate) fn warn(check: &mut Check, spec: &ServiceSpec) {
+    let env = spec.task.container().into_iter().flat_map(|c| &c.env);
+    for (at, entry) in env.enumerate() {
+        let name = entry.split('=').next().unwrap_or_default();
+        // The name is not quoted: without `=`, it may be a secret that was split by mistake.
+        check.require(
+            !name.contains(char::is_whitespace),
+            format_args!("task.container.env[{at}]"),
+            "the name contains white space, so shells cannot read the variable",
+        );
+    }
+    let preferences = spec.task.placement.iter().flat_map(|p| &p.preferences);
+    for (at, Spread { descriptor }) in preferences.enumerate() {
+        check.require(
+            is_known_spread(descriptor),
+            format_args!("task.placement.preferences[{at}]"),
+            format_args!("{descriptor:?} is ignored, use node.labels.NAME"),
+        );
+    }
+    for (at, network) in spec.attachments().iter().enumerate() {
+        for key in network.driver_attachment_opts.keys() {
+            check.require(
+                key == SYSCTLS_OPTION,
+                format_args!("task.networks[{at}].driver_attachment_opts"),
+                format_args!("{key:?} is ignored; only {SYSCTLS_OPTION} has an effect"),
+            );
+        }
+    }
+}
+
+/// What the spec has that managers below [`types::level::LENIENT_SPECS`] refuse, if anything.
+pub fn lenient_part(spec: &ServiceSpec) -> Option<&'static str> {
+    let mut attachments = spec.attachments().iter();
+    if attachments.any(|network| !network.driver_attachment_opts.is_empty()) {
+        return Some("a driver option of a task's network");
+    }
+    let mut check = Check::default();
+    warn(&mut check, spec);
+    let what = "a variable name with white space or an unknown placement preference";
+    (!check.into_problems().is_empty()).then_some(what)
+}

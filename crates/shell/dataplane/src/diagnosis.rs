@@ -1,0 +1,164 @@
+//! Measurements of the data path for `swarmctl doctor`. They change nothing.
+//!
+//! A probe is a UDP datagram to a closed port, which the peer's kernel answers with an ICMP error.
+//! Nodes that share a network exchange it in the segment of [`crate::probe`]. Others send it to the
+//! data path port itself, which is closed until a node has a network.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use crate::host;
+use crate::mesh::{TUNNEL, VXLAN_BYTES};
+use crate::namespace::{CommandError, Tool, on_own_thread};
+use crate::probe::{PORT, VNI};
+use crate::script::Reach;
+use crate::segment::{device_of, namespace_of};
+
+/// The IPv4 and UDP headers.
+const HEADER_BYTES: u16 = 28;
+
+/// Networks send no larger packets between nodes unless their MTU is raised.
+const ETHERNET_MTU: u16 = 1_500;
+
+/// The kernel sends one ICMP error a second to a host, after a short burst.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+const ATTEMPTS: usize = 3;
+
+/// Which packets reach another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PathProbe {
+    /// The node.
+    pub peer: Ipv4Addr,
+    /// Whether the probes went through VXLAN.
+    pub is_tunneled: bool,
+    /// Whether a small packet was answered.
+    pub small_passes: bool,
+    /// Whether one of [`Self::large_bytes`] was.
+    pub large_passes: bool,
+    /// The largest packet that this node's link carries, at most 1,500 bytes.
+    pub large_bytes: u16,
+}
+
+/// The kernel's settings that networks depend on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KernelSettings {
+    /// `net.ipv4.ip_forward`.
+    pub forwards_ipv4: bool,
+    /// The `rp_filter` in effect on the device of the routing mesh; 0 if there is no such device.
+    pub mesh_rp_filter: u32,
+    /// Tracked connections.
+    pub conntrack_count: u64,
+    /// The most that there can be; 0 if unknown.
+    pub conntrack_max: u64,
+    /// Whether a socket is bound to the data path port.
+    pub uses_port: bool,
+}
+
+impl KernelSettings {
+    /// Reads them, for a cluster with this data path port.
+    pub fn read(port: u16) -> Self {
+        let rp_filter = |device| setting::<u32>(&format!("ipv4/conf/{device}/rp_filter"));
+        let all = rp_filter("all").unwrap_or_default();
+        let sockets = ["/proc/net/udp", "/proc/net/udp6"].map(fs::read_to_string);
+        Self {
+            forwards_ipv4: setting("ipv4/ip_forward") != Some(0_u8),
+            mesh_rp_filter: rp_filter(TUNNEL).map_or(0, |own| own.max(all)),
+            conntrack_count: setting("netfilter/nf_conntrack_count").unwrap_or_default(),
+            conntrack_max: setting("netfilter/nf_conntrack_max").unwrap_or_default(),
+            uses_port: sockets.iter().flatten().any(|table| is_bound(table, port)),
+        }
+    }
+}
+
+fn setting<T: std::str::FromStr>(name: &str) -> Option<T> {
+    let text = fs::read_to_string(format!("/proc/sys/net/{name}")).ok()?;
+    text.trim().parse().ok()
+}
+
+fn is_bound(table: &str, port: u16) -> bool {
+    let suffix = format!(":{port:04X}");
+    let local = |line: &'_ str| line.split_whitespace().nth(1).map(|a| a.ends_with(&suffix));
+    table.lines().any(|line| local(line) == Some(true))
+}
+
+/// Probes these nodes at the same time, for at most six seconds. Those that cannot be probed are
+/// left out.
+pub async fn probe_paths(peers: &[Ipv4Addr], port: u16) -> Vec<PathProbe> {
+    let tunnels = tunnels().await;
+    let probes = peers
+        .iter()
+        .map(|peer| probe_path(*peer, port, tunnels.contains_key(peer)));
+    let probed = probes.collect::<JoinSet<_>>().join_all().await;
+    probed.into_iter().flatten().collect()
+}
+
+/// The nodes that the segment of probes leads to.
+async fn tunnels() -> BTreeMap<Ipv4Addr, Ipv4Addr> {
+    let show = || Tool::Bridge.run(&["fdb", "show", "dev", &device_of(VNI)]);
+    let shown = namespace_of(VNI).within(show).await.unwrap_or_default();
+    Reach::read(&shown, "").peers
+}
+
+async fn probe_path(
+    peer: Ipv4Addr,
+    port: u16,
+    is_tunneled: bool,
+) -> Result<PathProbe, CommandError> {
+    let link = on_own_thread(move || Ok(link_mtu(peer))).await?;
+    let large_bytes = link.map_or(ETHERNET_MTU, |mtu| mtu.min(ETHERNET_MTU));
+    let (port, overhead) = match is_tunneled {
+        true => (PORT, HEADER_BYTES + VXLAN_BYTES),
+        false => (port, HEADER_BYTES),
+    };
+    let work = move || {
+        let target = (peer, port).into();
+        let small_passes = is_answered(target, 1)?;
+        let payload = large_bytes.saturating_sub(overhead);
+        Ok(PathProbe {
+            peer,
+            is_tunneled,
+            small_passes,
+            large_passes: small_passes && is_answered(target, payload)?,
+            large_bytes,
+        })
+    };
+    match is_tunneled {
+        true => namespace_of(VNI).within(work).await,
+        false => on_own_thread(work).await,
+    }
+}
+
+fn link_mtu(peer: Ipv4Addr) -> Option<u16> {
+    let route = Tool::Ip.run(&["-4", "route", "get", &peer.to_string()]);
+    host::mtu_of(host::word_after(&route.ok()?, "dev")?)
+}
+
+/// Whether a datagram comes back as "port unreachable".
+fn is_answered(target: SocketAddr, payload_bytes: u16) -> io::Result<bool> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+    socket.set_read_timeout(Some(ANSWER_TIME_MAX))?;
+    let payload = vec![0; payload_bytes.into()];
+    let attempt = |_| {
+        let sent = socket.connect(target).and_then(|()| socket.send(&payload));
+        let answer = sent.and_then(|_| socket.recv(&mut [0]));
+        answer.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    };
+    Ok((0..ATTEMPTS).any(attempt))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_in_use_only_if_it_is_the_local_one() {
+        let table = "sl local_address rem_address\n 7: 00000000:12B5 0100007F:0035 07\n";
+        assert!(is_bound(table, 4789));
+        assert!(!is_bound(table, 53));
+    }
+}

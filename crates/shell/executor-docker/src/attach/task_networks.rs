@@ -1,0 +1,99 @@
+//! Shows the networks of tasks' containers with the cluster's names and ids. Tools such as
+//! Portainer's agent look for their own container's networks among those of the cluster.
+
+use std::collections::BTreeMap;
+
+use dataplane::{ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
+use overlay::SHORT_ID_LEN;
+use serde_json::Value;
+
+use super::rewrite::text;
+use crate::LABEL_NETWORK_ID;
+
+/// The cluster's name and id of the engine's networks, by the engine's name.
+#[derive(Debug, Default)]
+pub(super) struct TaskNetworks(BTreeMap<String, (String, String)>);
+
+impl TaskNetworks {
+    /// From the engine's list of networks.
+    pub(super) fn of(list: &Value) -> Self {
+        let known = |network: &Value| {
+            let (of_engine, id) = (text(&network["Name"]), &network["Labels"][LABEL_NETWORK_ID]);
+            let id = id.as_str()?;
+            let (name, _) = of_engine.split_once(&format!(".{id:.SHORT_ID_LEN$}"))?;
+            Some((of_engine.to_owned(), (name.to_owned(), id.to_owned())))
+        };
+        Self(
+            list.as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(known)
+                .collect(),
+        )
+    }
+
+    /// Whether this JSON may describe the container of a task.
+    pub(super) fn may_apply(json: &[u8]) -> bool {
+        str::from_utf8(json).is_ok_and(|json| json.contains(executor::LABEL_TASK_ID))
+    }
+
+    /// The engine's names for what a client calls a network: a name, an id or its beginning.
+    pub(super) fn meant(&self, wanted: &str) -> Vec<&str> {
+        let is_meant = |(name, id): &(String, String)| {
+            name == wanted || (wanted.len() >= SHORT_ID_LEN && id.starts_with(wanted))
+        };
+        let meant = self.0.iter().filter(|(_, known)| is_meant(known));
+        meant.map(|(of_engine, _)| of_engine.as_str()).collect()
+    }
+
+    /// Renames them in an inspection or a row of a list.
+    pub(super) fn show(&self, container: &mut Value) {
+        if let Some(mode) = container.pointer_mut("/HostConfig/NetworkMode")
+            && let Some((name, _)) = self.0.get(text(mode))
+        {
+            *mode = name.as_str().into();
+        }
+        let Some(Value::Object(networks)) = container.pointer_mut("/NetworkSettings/Networks")
+        else {
+            return;
+        };
+        for (of_engine, (name, id)) in &self.0 {
+            // The engine may have a network of that name itself.
+            if !networks.contains_key(name)
+                && let Some(Value::Object(mut endpoint)) = networks.shift_remove(of_engine)
+            {
+                endpoint.insert("NetworkID".into(), id.as_str().into());
+                if let Some(Value::Object(options)) = endpoint.get_mut("DriverOpts") {
+                    let own = [NETWORK_OPTION, TASK_OPTION, ADDRESS_OPTION];
+                    options.retain(|key, _| !own.contains(&key.as_str()));
+                }
+                networks.insert(name.clone(), endpoint.into());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_network_with_dots_in_its_name_and_a_service_of_its_own_is_renamed() {
+        let (id, of_engine) = ("b4itwrchxitj0123456789abc", "my.net.b4itwrchxitj.web");
+        let networks = TaskNetworks::of(&json!([
+            {"Name": "bridge", "Labels": null},
+            {"Name": of_engine, "Labels": {LABEL_NETWORK_ID: id}},
+        ]));
+        for wanted in ["my.net", id, &id[..SHORT_ID_LEN]] {
+            assert_eq!(networks.meant(wanted), [of_engine]);
+        }
+        assert!(networks.meant("my").is_empty());
+        let endpoint = json!({"NetworkID": "385b", "DriverOpts": {TASK_OPTION: "t"}});
+        let mut container = json!({"NetworkSettings": {"Networks": {of_engine: endpoint}}});
+        networks.show(&mut container);
+        let expected = json!({"my.net": {"NetworkID": id, "DriverOpts": {}}});
+        assert_eq!(container["NetworkSettings"]["Networks"], expected);
+    }
+}

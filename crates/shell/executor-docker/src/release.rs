@@ -1,0 +1,56 @@
+//! What differs between engines, as far as their `/version` tells.
+
+use bollard::models::SystemVersion;
+
+use crate::engine::ApiVersion;
+
+/// The first API that creates a container on several networks.
+pub(crate) const API_SEVERAL_ENDPOINTS: ApiVersion = ApiVersion(1, 44);
+
+/// The first API with sysctls for each network interface.
+pub(crate) const API_INTERFACE_SYSCTLS: ApiVersion = ApiVersion(1, 46);
+
+/// The peculiarities of an engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Release {
+    /// The oldest API that it serves.
+    pub(crate) api_min: ApiVersion,
+    /// It is Podman's imitation of the API, which has no remote network drivers.
+    pub(crate) is_podman: bool,
+    /// It writes addresses from remote drivers to `/etc/hosts` as `::ffff:10.0.1.5` (28.0 to 29.0).
+    pub(crate) maps_addresses: bool,
+}
+
+impl Release {
+    pub(crate) fn of(version: &SystemVersion) -> Self {
+        let (major, minor) = numbers(version.min_api_version.as_deref());
+        let mut components = version.components.iter().flatten();
+        Self {
+            api_min: ApiVersion(major, minor),
+            is_podman: components.any(|component| component.name == "Podman Engine"),
+            maps_addresses: matches!(numbers(version.version.as_deref()), (28, _) | (29, 0)),
+        }
+    }
+}
+
+/// The first two numbers of a version; 0 for what is missing.
+pub(crate) fn numbers(version: Option<&str>) -> (usize, usize) {
+    let mut parts = version.unwrap_or_default().split('.');
+    let mut next = || parts.next().and_then(|n| n.parse().ok()).unwrap_or(0);
+    (next(), next())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn engines_are_told_apart() {
+        let of = |json: &str| Release::of(&serde_json::from_str(json).unwrap());
+        let docker = of(r#"{"Version":"29.0.4","MinAPIVersion":"1.44"}"#);
+        assert_eq!(docker.api_min, ApiVersion(1, 44));
+        assert!(docker.maps_addresses && !docker.is_podman);
+        assert!(!of(r#"{"Version":"29.1.0"}"#).maps_addresses);
+        assert!(of(r#"{"Components":[{"Name":"Podman Engine","Version":"5.8.2"}]}"#).is_podman);
+    }
+}

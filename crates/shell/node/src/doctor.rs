@@ -1,0 +1,149 @@
+//! Measures this node for `swarmctl doctor`. It needs no leader, and judges nothing.
+
+mod engine;
+mod machine;
+mod managers;
+mod survey;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use executor::BoxFuture;
+use manager::clock;
+use manager::ledger::Ledger;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tonic::{Request, Response, Status};
+use transport::Credentials;
+use types::network_status::TROUBLE_LABEL;
+use types::node::NodeDescription;
+use wire::swarm::v1 as pb;
+
+use crate::config::NodeConfig;
+
+/// Most managers, and most other nodes, that one request probes.
+const TARGETS_MAX: usize = 64;
+
+/// How long each measurement may take. They run at the same time.
+const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(6);
+
+/// Serves `swarm.v1.Doctor`, and the same examination through the agent's session.
+#[derive(Clone)]
+pub(crate) struct Doctor {
+    pub(crate) config: Arc<NodeConfig>,
+    pub(crate) credentials: Arc<Credentials>,
+    pub(crate) ledger: watch::Receiver<Option<Arc<Ledger>>>,
+    pub(crate) managers: watch::Receiver<Vec<String>>,
+}
+
+impl Doctor {
+    async fn measure(&self, mut request: pb::ExamineRequest) -> pb::Examination {
+        request.manager_addrs.truncate(TARGETS_MAX);
+        request.peer_ips.truncate(TARGETS_MAX);
+        let (executor, dir) = (self.config.executor.as_ref(), &self.config.state_dir);
+        let (described, engine, state_disk, sync, (kernel, peers), managers) = tokio::join!(
+            self.describe(),
+            Box::pin(engine::facts(executor)),
+            machine::file_system(dir),
+            machine::sync_time(dir),
+            self.data_path(&request),
+            managers::probe(&request.manager_addrs),
+        );
+        let executor_error = described.as_ref().err().cloned().unwrap_or_default();
+        let mut described = described.unwrap_or_default();
+        let (identity, current) = (self.credentials.identity(), self.credentials.current());
+        let root_expires = current.node().roots.not_after();
+        let network_problem = described.engine.labels.remove(TROUBLE_LABEL);
+        pb::Examination {
+            hostname: self.config.hostname.clone().unwrap_or(described.hostname),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            time_ns: clock::now().0,
+            certificate_begins_ns: identity.not_before.0,
+            certificate_expires_ns: identity.not_after.0,
+            root_expires_ns: root_expires.map_or(0, |at| at.0),
+            state_disk,
+            sync_micros: sync.as_ref().map_or(0, |time| time.as_micros() as u64),
+            sync_error: sync.err().unwrap_or_default(),
+            executor_error,
+            engine,
+            kernel,
+            network_problem: network_problem.unwrap_or_default(),
+            firewall: machine::firewall().to_owned(),
+            managers,
+            peers,
+        }
+    }
+
+    async fn describe(&self) -> Result<NodeDescription, String> {
+        let described = timeout(MEASUREMENT_TIME_MAX, self.config.executor.describe()).await;
+        described.map_err(too_slow)?.map_err(|why| why.to_string())
+    }
+
+    async fn data_path(
+        &self,
+        request: &pb::ExamineRequest,
+    ) -> (Option<pb::KernelFacts>, Vec<pb::PeerProbe>) {
+        let executor = &self.config.executor;
+        if executor.networks().is_none() || executor.engine_proxy().is_none() {
+            return (None, Vec::new());
+        }
+        let port = u16::try_from(request.data_path_port)
+            .ok()
+            .filter(|p| *p != 0);
+        let port = port.unwrap_or(overlay::VXLAN_PORT_DEFAULT);
+        let settings = dataplane::KernelSettings::read(port);
+        let kernel = pb::KernelFacts {
+            forwards_ipv4: settings.forwards_ipv4,
+            mesh_rp_filter: settings.mesh_rp_filter,
+            conntrack_count: settings.conntrack_count,
+            conntrack_max: settings.conntrack_max,
+            uses_data_path_port: settings.uses_port,
+        };
+        let peers = request.peer_ips.iter().filter_map(|ip| ip.parse().ok());
+        let probes = dataplane::probe_paths(&peers.collect::<Vec<_>>(), port).await;
+        let probes = probes.into_iter().map(|probe| pb::PeerProbe {
+            ip: probe.peer.to_string(),
+            is_tunneled: probe.is_tunneled,
+            small_passes: probe.small_passes,
+            large_passes: probe.large_passes,
+            large_bytes: probe.large_bytes.into(),
+        });
+        (Some(kernel), probes.collect())
+    }
+}
+
+fn too_slow(_: tokio::time::error::Elapsed) -> String {
+    let seconds = MEASUREMENT_TIME_MAX.as_secs();
+    format!("no answer within {seconds} seconds")
+}
+
+impl agent::Examiner for Doctor {
+    fn examine(&self, request: pb::ExamineRequest) -> BoxFuture<'_, pb::Examination> {
+        Box::pin(self.measure(request))
+    }
+}
+
+#[tonic::async_trait]
+impl pb::doctor_server::Doctor for Doctor {
+    async fn survey(
+        &self,
+        request: Request<pb::SurveyRequest>,
+    ) -> Result<Response<pb::SurveyResponse>, Status> {
+        let state = self.ledger.borrow().as_ref().map(|ledger| ledger.state());
+        let with_tasks = request.get_ref().with_tasks;
+        let known = state.map(|state| survey::of_manager(&state, with_tasks));
+        Ok(Response::new(pb::SurveyResponse {
+            node_id: self.credentials.identity().node_id.to_string(),
+            manager_addrs: self.managers.borrow().clone(),
+            ..known.unwrap_or_default()
+        }))
+    }
+
+    async fn examine(
+        &self,
+        request: Request<pb::ExamineRequest>,
+    ) -> Result<Response<pb::Examination>, Status> {
+        let examination = Box::pin(self.measure(request.into_inner())).await;
+        Ok(Response::new(examination))
+    }
+}

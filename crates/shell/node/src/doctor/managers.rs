@@ -1,0 +1,59 @@
+//! Whether this node reaches the port of each manager, and how their clocks compare.
+
+use manager::clock;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use transport::Dialer;
+use types::Timestamp;
+use wire::api::GetRootCaCertificateRequest;
+use wire::api::ca_client::CaClient;
+use wire::swarm::v1::ManagerProbe;
+
+use super::{MEASUREMENT_TIME_MAX, too_slow};
+use crate::skew::Clocks;
+
+pub(super) async fn probe(addrs: &[String]) -> Vec<ManagerProbe> {
+    let probes = addrs.iter().cloned().map(|addr| async move {
+        let answer = timeout(MEASUREMENT_TIME_MAX, Box::pin(compare_clocks(&addr))).await;
+        let answer = answer.unwrap_or_else(|late| Err(too_slow(late)));
+        ManagerProbe {
+            addr,
+            clock_ahead_ms: answer.as_ref().copied().unwrap_or_default(),
+            error: answer.err().unwrap_or_default(),
+        }
+    });
+    let mut probes = probes.collect::<JoinSet<_>>().join_all().await;
+    probes.sort_by(|a, b| a.addr.cmp(&b.addr));
+    probes
+}
+
+/// Verifies no certificate, since a wrong clock would reject it. Only the time is taken.
+async fn compare_clocks(addr: &str) -> Result<i64, String> {
+    let dialer = Dialer::root_download().map_err(|why| why.to_string())?;
+    let channel = dialer.connect(addr).await.map_err(|why| why.to_string())?;
+    let (mut client, asked) = (CaClient::new(channel), clock::now());
+    let reply = client.get_root_ca_certificate(GetRootCaCertificateRequest {});
+    let reply = reply.await.map_err(|status| status.message().to_owned())?;
+    Ok(Clocks::of(reply.metadata()).map_or(0, |clocks| ahead_ms(asked, clocks)))
+}
+
+/// The manager read its clock between the question and the answer, so a slow call is no skew.
+fn ahead_ms(asked: Timestamp, clocks: Clocks) -> i64 {
+    let millis = |later: Timestamp, earlier| {
+        i64::try_from(later.since(earlier).as_millis()).unwrap_or(i64::MAX)
+    };
+    millis(asked, clocks.other) - millis(clocks.other, clocks.own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_duration_of_the_call_does_not_count_as_skew() {
+        for (other, expected) in [(90, 10_000), (100, 0), (103, 0), (105, 0), (107, -2_000)] {
+            let [asked, own, other] = [100, 105, other].map(Timestamp::from_secs);
+            assert_eq!(ahead_ms(asked, Clocks { own, other }), expected);
+        }
+    }
+}

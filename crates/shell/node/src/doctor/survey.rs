@@ -1,0 +1,67 @@
+//! What a manager's own copy of the cluster state says, without secrets.
+
+use std::cmp::Reverse;
+
+use pki::NodeChain;
+use store::State;
+use types::naming::task_name;
+use types::{Node, NodeState, Task, network_status};
+use wire::swarm::v1 as pb;
+
+const TASKS_MAX: usize = 2_000;
+
+pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse {
+    let port = state.cluster().map(|cluster| cluster.vxlan_udp_port);
+    let port = port.filter(|port| *port != 0);
+    let mut tasks = Vec::new();
+    if with_tasks {
+        tasks.extend(state.tasks().iter());
+        tasks.sort_by_key(|task| Reverse(task.status.timestamp));
+        tasks.truncate(TASKS_MAX);
+    }
+    pb::SurveyResponse {
+        is_manager: true,
+        nodes: state.nodes().iter().map(|found| node(found)).collect(),
+        data_path_port: port.unwrap_or(overlay::VXLAN_PORT_DEFAULT.into()),
+        tasks: tasks.into_iter().map(|found| task(state, found)).collect(),
+        ..pb::SurveyResponse::default()
+    }
+}
+
+fn node(node: &Node) -> pb::SurveyedNode {
+    let described = node.description.as_deref();
+    let pem = String::from_utf8_lossy(&node.certificate.certificate);
+    let chain = NodeChain::parse(&pem).ok();
+    let identity = chain.and_then(|chain| chain.claimed_identity().ok());
+    let version = described.map(|d| d.engine.version.clone());
+    pb::SurveyedNode {
+        id: node.id.to_string(),
+        hostname: node.hostname().to_owned(),
+        is_down: node.status.state == NodeState::Down,
+        message: node.status.message.clone(),
+        ip: node
+            .status
+            .ip()
+            .map(|ip| ip.to_string())
+            .unwrap_or_default(),
+        is_stock_engine: described.is_some_and(|d| !d.is_of_own_agent()),
+        answers_probes: network_status::answers_probes(node),
+        engine_version: version.unwrap_or_default(),
+        network_problem: network_status::trouble(node).unwrap_or_default().to_owned(),
+        certificate_expires_ns: identity.map_or(0, |identity| identity.not_after.0),
+        availability: node.spec.availability.name().to_owned(),
+    }
+}
+
+fn task(state: &State, task: &Task) -> pb::SurveyedTask {
+    let node = task.node_id.map(|id| state.node_name(id));
+    pb::SurveyedTask {
+        id: task.id.to_string(),
+        name: task_name(task),
+        node: node.unwrap_or_default(),
+        state: task.status.state.to_string(),
+        desired_state: task.desired_state.to_string(),
+        exit_code: task.status.container.as_ref().map_or(0, |c| c.exit_code),
+        changed_ns: task.status.timestamp.0,
+    }
+}

@@ -1,0 +1,66 @@
+//! Requests that dockerd accepts, in forms that the docker command does not send.
+
+use anyhow::Result;
+use integration::{Cluster, Docker};
+use serde_json::{Value, json};
+
+fn formed() -> Result<(Cluster, Docker)> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let api = cluster.docker(0);
+    Ok((cluster, api))
+}
+
+fn post(api: &Docker, path: &str, body: &Value) -> Result<Value> {
+    let (status, answer) = api.http(&format!("POST {path}"), &body.to_string())?;
+    assert!(status < 300, "{answer}");
+    Ok(answer)
+}
+
+fn update(api: &Docker, spec: &Value) -> Result<Value> {
+    let version = &api.http("GET /services/web", "")?.1["Version"]["Index"];
+    post(
+        api,
+        &format!("/services/web/update?version={version}"),
+        spec,
+    )?;
+    Ok(api.http("GET /services/web", "")?.1["Spec"].take())
+}
+
+#[test]
+fn bytes_after_a_body_are_ignored_and_the_case_of_names_counts() -> Result<()> {
+    let (_cluster, api) = formed()?;
+    let config = r#"{"Name":"a","Data":"YQ=="} and more"#;
+    assert_eq!(api.http("POST /configs/create", config)?.0, 201);
+    assert_eq!(api.http("DELETE /configs/A", "")?.0, 404);
+    Ok(())
+}
+
+#[test]
+fn a_spec_is_shown_so_that_every_client_can_send_it_back() -> Result<()> {
+    let (_cluster, api) = formed()?;
+    let options = json!({"com.docker.network.driver.overlay.vxlanid_list": "5000"});
+    let network = json!({"Name": "front", "Driver": "overlay", "Options": options});
+    let made = post(&api, "/networks/create", &network)?;
+    assert!(made["Warning"].to_string().contains("vxlanid_list"));
+    assert_eq!(
+        api.http("POST /networks/create", r#"{"Name":"front"}"#)?.0,
+        409
+    );
+
+    let limits = json!({"Limits": {"MemoryBytes": 1 << 26}});
+    let container = json!({"Image": "nginx", "Env": ["", "my var=1"]});
+    let task = json!({"ContainerSpec": container, "Resources": limits});
+    let spec = json!({"Name": "web", "TaskTemplate": task, "Networks": [{"Target": "front"}]});
+    let created = post(&api, "/services/create", &spec)?;
+    assert!(created["Warnings"].to_string().contains("white space"));
+    let mut shown = api.http("GET /services/web", "")?.1["Spec"].take();
+    assert_eq!(shown["TaskTemplate"]["Resources"], limits);
+    // docker 29 has lost this field.
+    shown["Networks"] = Value::Null;
+    let mut shown = update(&api, &shown)?;
+    assert_eq!(shown["TaskTemplate"]["Networks"][0]["Target"], made["Id"]);
+    shown["TaskTemplate"]["Networks"] = json!([]);
+    assert!(update(&api, &shown)?["TaskTemplate"]["Networks"].is_null());
+    Ok(())
+}

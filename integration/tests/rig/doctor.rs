@@ -1,0 +1,62 @@
+//! `swarmctl doctor` on hosts whose firewalls, links and kernels are wrong.
+
+use anyhow::{Result, ensure};
+use integration::Cluster;
+
+use crate::support::{SOON, cluster, service};
+
+fn reports(cluster: &Cluster, texts: &[&str]) -> Result<()> {
+    cluster.wait("the findings", 2 * SOON, |cluster| {
+        let said = cluster.ctl(0, &["doctor"])?.out;
+        ensure!(texts.iter().all(|text| said.contains(text)), "{said}");
+        eprintln!("{said}");
+        Ok(Some(()))
+    })
+}
+
+/// Makes the worker drop what matches, or nothing.
+fn drop_input(cluster: &Cluster, rule: &str) -> Result<()> {
+    let script = format!(
+        "table ip test; delete table ip test; \
+         table ip test {{ chain input {{ type filter hook input priority 0; {rule} }}; }}"
+    );
+    cluster.rig()?.on(2, &["nft", &script]).map(drop)
+}
+
+fn finds_closed_port_and_small_mtu(cluster: &Cluster, severity: &str) -> Result<()> {
+    drop_input(cluster, "udp dport 4789 drop;")?;
+    reports(
+        cluster,
+        &[&format!("{severity}: n1: no answer from n2 at 4789/udp")],
+    )?;
+    drop_input(cluster, "udp dport 4789 ip length > 1400 drop;")?;
+    reports(
+        cluster,
+        &["n1: small packets reach n2, but those of 1500 bytes"],
+    )?;
+    drop_input(cluster, "")?;
+    reports(
+        cluster,
+        &["ports         ok", "mtu           ok", "network       ok"],
+    )
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn faults_of_the_data_path_are_found_before_and_after_the_first_deployment() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    finds_closed_port_and_small_mtu(&cluster, "warning")?;
+    let flags = ["--update-monitor=10ms", "--publish=8080:80"];
+    service(&cluster, 0, "web", &flags, &["sleep", "900"])?;
+    finds_closed_port_and_small_mtu(&cluster, "error")?;
+
+    let rig = cluster.rig()?;
+    rig.on(2, &["sysctl", "-w", "net.ipv4.ip_forward=0"])?;
+    rig.on(2, &["nft", "flush ruleset"])?;
+    // The machine's `iptables` may be the legacy one, whose rules `nft` does not see.
+    rig.on(2, &["iptables", "-t", "nat", "-F"])?;
+    let flushed = "n2: the firewall rules of the Docker Engine were flushed";
+    reports(&cluster, &["n2: IPv4 forwarding is off", flushed])
+}
