@@ -59,6 +59,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
         let mut config = docker(host, always_pulls)?;
         config.registry_config.clone_from(&registry_config);
         config.offer = offer(args);
+        config.pulled_images_file = Some(args.state_dir.join("worker").join("pulled-images.json"));
         crate::api::check_engine(args, &config.address).map(|()| config)
     };
     let executor: Arc<dyn Executor> = match kind(args, before.as_ref()) {

@@ -227,9 +227,7 @@ fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
 #[test]
 fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     let shop = Shop::new()?;
-    // With the default failure action, a task that ends this early pauses the update.
-    let file = "services: {once: {image: a, labels: [sim.run-ms=50], \
-                deploy: {update_config: {monitor: 1s, failure_action: continue}}}}";
+    let file = "services: {once: {image: a, labels: [sim.run-ms=50]}}";
     let ended = |count| {
         shop.0.wait("the end of the task", SOON, |_| {
             let states = shop

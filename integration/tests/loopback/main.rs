@@ -30,6 +30,7 @@ mod recovery;
 mod refusals;
 mod restores;
 mod roles;
+mod rollout;
 mod roots;
 mod run_options;
 mod scheduling;

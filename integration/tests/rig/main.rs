@@ -24,6 +24,7 @@ mod power;
 mod provision;
 mod restarts;
 mod restore;
+mod rollout;
 mod run_anywhere;
 mod run_options;
 mod scheduling;

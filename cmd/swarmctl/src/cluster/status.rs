@@ -31,6 +31,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
     out::answer(&status, args.format.as_deref(), text, value)?;
     if status.has_quorum {
         crate::node::trouble::warn_of_all(client).await;
+        crate::node::trouble::warn_of_disks(&status.nodes_with_full_disk);
         crate::volume::warn::of_cluster(client, pins_volumes(&status)).await;
         crate::backup::show::warn(&crate::backup::show::health(client).await);
     }
@@ -293,6 +294,7 @@ fn value(s: &StatusResponse) -> Value {
         "TablesDifferSince": Some(s.tables_differ_since).filter(|version| *version > 0),
         "Version": s.version,
         "Disk": disk,
+        "NodesWithFullDisk": s.nodes_with_full_disk,
         "Members": show::each(&s.members, member),
         "Counts": {
             "Nodes": counts.nodes, "Services": counts.services, "Tasks": counts.tasks,

@@ -62,9 +62,10 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
         client.cluster().status(request),
     )
     .await;
-    let own = status.map(|s| s.node_id).unwrap_or_default();
-    out::list(&listing(&nodes, &own), &args.list)?;
+    let status = status.unwrap_or_default();
+    out::list(&listing(&nodes, &status.node_id), &args.list)?;
     trouble::warn(&nodes);
+    trouble::warn_of_disks(&status.nodes_with_full_disk);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! What nodes report as wrong with their networks.
+//! What nodes report as wrong with their networks and disks.
 
 use std::time::Duration;
 
@@ -33,6 +33,21 @@ pub(crate) fn warn(nodes: &[Node]) {
     if let more @ 1.. = troubled.count() {
         let all = "swarmctl node ls --format '{{.Hostname}} {{.NetworkTrouble}}'";
         out::note(&format!("warning: and {more} more, see `{all}`"));
+    }
+}
+
+/// Warns of the nodes with these names, whose disks are almost full.
+pub(crate) fn warn_of_disks(names: &[String]) {
+    for name in names.iter().take(LINES_MAX) {
+        let name = out::escape::line(name);
+        out::note(&format!(
+            "warning: node {name}: the disk of its Docker Engine is almost full"
+        ));
+    }
+    if let more @ 1.. = names.len().saturating_sub(LINES_MAX) {
+        out::note(&format!(
+            "warning: the disks of {more} more nodes are almost full"
+        ));
     }
 }
 

@@ -25,4 +25,5 @@ pub mod resolve;
 pub mod root;
 pub mod service;
 pub mod ssh;
+mod unknown_tag;
 pub mod wait;

@@ -1,5 +1,6 @@
 //! Pins the image of a service to what its tag means now, so that every node runs the same and a
-//! tag that moved is a change. What a registry does not tell is no reason to stop.
+//! tag that moved is a change. What a registry does not tell is no reason to stop, but a tag that
+//! it denies and that no node has is a typo.
 
 use docker_cli::spec::args::SpecArgs;
 use docker_cli::spec::build::container_mut;
@@ -9,7 +10,7 @@ use wire::swarm::v1::{FindImageRequest, ResolveImageRequest, ResolveImageRespons
 
 use crate::client::{Client, call};
 use crate::error::Result;
-use crate::{out, registry};
+use crate::{out, registry, unknown_tag};
 
 /// An image as a spec is to name it.
 #[derive(Debug, PartialEq)]
@@ -57,7 +58,7 @@ impl Pinned {
 /// the service has.
 ///
 /// # Errors
-/// If there is nobody to ask: the machine has no manager.
+/// If there is nobody to ask: the machine has no manager. If the tag does not exist.
 pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) -> Result<Pinned> {
     // Also with --no-resolve-image: by its tag alone, nodes would pull another image or none.
     if let Some(stored) = stored(client, image).await? {
@@ -84,6 +85,9 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
         }),
         Err(why) if why.is(Refusal::NoManager) => Err(why),
         Err(why) => {
+            if kept.is_none() && image != before {
+                unknown_tag::check(client, image, &why).await?;
+            }
             let then = match &kept {
                 Some(_) => "the service keeps the one it has",
                 None => "each node finds out by itself, and they may run different ones",

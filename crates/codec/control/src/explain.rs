@@ -13,7 +13,9 @@ const HISTORY_MAX: usize = 5;
 
 /// Explains a task.
 pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb::ExplainResponse {
-    let seen = look::task(state, task.id, now);
+    // The filters would find the ports and reservations of a standby taken by its predecessor.
+    let stands_by = task.is_active() && state.predecessor(task).is_some();
+    let seen = look::task(state, task.id, now).filter(|_| !stands_by);
     let hostname = |id: NodeId| plan::hostname(state, id);
     let until = orchestrator::delayed_until(state, task, now).filter(|at| *at > now);
     let mut reply = pb::ExplainResponse {

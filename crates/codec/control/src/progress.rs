@@ -180,7 +180,7 @@ fn phase(service: &Service, rows: &Rows<'_>) -> pb::service_progress::Phase {
         UpdateState::RollbackStarted => Phase::RollingBack,
         UpdateState::Paused | UpdateState::RollbackPaused => Phase::Paused,
         _ if rows.is_done(service) => Phase::Converged,
-        _ if rows.cannot_finish(service) => Phase::Failed,
+        _ if rows.cannot_finish(service) || rows.why_cut_short().is_some() => Phase::Failed,
         _ => Phase::Converging,
     }
 }
@@ -189,7 +189,7 @@ fn failure(service: &Service, phase: pb::service_progress::Phase, rows: &Rows<'_
     use pb::service_progress::Phase;
     match (phase, &service.update_status) {
         (Phase::Paused, Some(update)) => update.message.clone(),
-        (Phase::Failed, _) => rows.why_given_up(),
+        (Phase::Failed, _) => rows.why_cut_short().unwrap_or_else(|| rows.why_given_up()),
         (Phase::Converged, Some(update)) if update.state == UpdateState::RollbackCompleted => {
             // One that somebody asked for keeps the spec it came from; one that failed forgets it.
             match service.previous_spec {
@@ -274,6 +274,20 @@ impl<'a> Rows<'a> {
         let is_job = service.spec.mode.is_job();
         let settled = if is_job { 0 } else { self.tally.settled };
         self.live == settled && self.given_up > 0 && self.taken() == self.desired
+    }
+
+    /// Why nothing more is tried although not all attempts are used up in every slot: the run of a
+    /// job has expired, or an update went on over failures that left old tasks running.
+    fn why_cut_short(&self) -> Option<String> {
+        let left = &self.tally.left_behind;
+        if let Some(failed) = left.values().next() {
+            let (count, desired, why) = (left.len() as u64, self.desired, &failed.status.err);
+            return (self.tally.settled + count == self.live)
+                .then(|| format!("{count} of {desired} tasks keep the previous version: {why}"));
+        }
+        let gave_up_before = || self.tally.given_up.values().any(|t| t.status.has_failed());
+        let reason = orchestrator::exceeded_deadline(self.state, self.service);
+        reason.filter(|_| self.live == 0 && !(self.cannot_finish(self.service) && gave_up_before()))
     }
 
     /// Slots that have a task, or had one that nothing follows.

@@ -7,7 +7,8 @@ use scheduler::affinity;
 use store::{Draft, Key, State};
 use types::defaults;
 use types::level::{
-    LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, RUN_OPTIONS, SPREAD_OVER_NODES, STANDALONE_CONTAINERS,
+    JOB_DEADLINES, LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, RUN_OPTIONS, SPREAD_OVER_NODES,
+    STANDALONE_CONTAINERS,
 };
 use types::service::{JobStatus, UpdateState, UpdateStatus};
 use types::task::PlacementPreference::Spread;
@@ -148,6 +149,9 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     }
     if run_options::RunOptions::of(&spec.task) != Ok(None) {
         crud::require_level(state, RUN_OPTIONS, "a service with run options")?;
+    }
+    if spec.options.job_deadline.is_some() {
+        crud::require_level(state, JOB_DEADLINES, "a deadline for a job")?;
     }
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     match state.feature_level() < LOCALHOST_PORTS && ports.any(|port| port.is_on_localhost()) {

@@ -70,12 +70,23 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         meta: known.map_or_else(Meta::default, |known| known.meta),
         local: request.local.into_iter().collect(),
         shared: request.shared.into_iter().collect(),
+        is_disk_full: request.disk_full,
     };
     match known {
         Some(known) if **known == inventory => Ok(()),
         Some(_) => crud::run(draft, Action::Update(inventory.into())),
         None => crud::run(draft, Action::Create(inventory.into())),
     }
+}
+
+/// Names of the nodes that report an almost full disk. The report of a node that is down is stale.
+pub fn nodes_with_full_disk(state: &State) -> Vec<String> {
+    let full = state.inventories().iter().filter(|i| i.is_disk_full);
+    let nodes = full.filter_map(|inventory| state.nodes().get(inventory.id));
+    let up = nodes.filter(|node| node.status.state != types::NodeState::Down);
+    let mut names: Vec<_> = up.map(|node| state.node_name(node.id)).collect();
+    names.sort();
+    names
 }
 
 /// Binds a volume to a node, and replaces the tasks that use it elsewhere.

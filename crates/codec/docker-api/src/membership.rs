@@ -99,7 +99,11 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
     let is_locked = present
         .encryption_config
         .is_some_and(|e| e.auto_lock_managers);
+    let usual = present.task_defaults.clone();
     let mut spec = read::cluster_spec(&json.field("Spec")?, present)?;
+    // Likewise they send empty `TaskDefaults`, which must not turn off the rotation of logs.
+    let given = spec.task_defaults.take();
+    spec.task_defaults = given.filter(|given| given.log_driver.is_some()).or(usual);
     let encryption = spec.encryption_config.get_or_insert_default();
     encryption.auto_lock_managers |= is_locked || json.get::<bool>("AutoLockManagers")?;
     Ok(api::UpdateClusterRequest {
@@ -184,5 +188,30 @@ fn availability(given: &str) -> Result<Option<Availability>> {
             "Availability: {given:?} is not one of active, pause, drain"
         ))),
         known => Ok(known.map(Into::into)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn init_keeps_the_rotation_of_logs_unless_it_names_a_driver() {
+        let spec = ClusterSpec {
+            annotations: Annotations::named(CLUSTER_NAME),
+            default_log_driver: Some(defaults::log_rotation().into()),
+            ..ClusterSpec::default()
+        };
+        let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
+        let cluster = Cluster::new(ClusterId::MAX, spec);
+        crud::create(&mut draft, cluster, State::clusters).unwrap();
+        let driver = |defaults: &str| {
+            let init = format!(r#"{{"Spec": {{"TaskDefaults": {defaults}}}}}"#);
+            let request = settings(draft.state(), &serde_json::from_str(&init).unwrap());
+            let defaults = request.unwrap().spec.unwrap().task_defaults.unwrap();
+            defaults.log_driver.unwrap().name
+        };
+        assert_eq!(driver("{}"), "json-file");
+        assert_eq!(driver(r#"{"LogDriver": {"Name": "journald"}}"#), "journald");
     }
 }

@@ -55,6 +55,7 @@ pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
         meta: meta(&inventory.meta),
         local: inventory.local.iter().cloned().collect(),
         shared: inventory.shared.iter().cloned().collect(),
+        disk_full: inventory.is_disk_full,
     }
 }
 
@@ -64,6 +65,7 @@ pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
         meta: read_meta(record.meta)?,
         local: record.local.into_iter().collect(),
         shared: record.shared.into_iter().collect(),
+        is_disk_full: record.disk_full,
     })
 }
 

@@ -3,10 +3,10 @@
 //! What is held is read from the committed tasks and services and from nothing else, so a new
 //! leader, a migration or a restart of the task changes no address. An address belongs to the slot
 //! as long as a record of the slot names it: a slot's next task takes the address of the one
-//! before, also while that one is still stopping or its node is down. Only a task that runs beside
-//! another (start-first, runs of a job) gets one more. The address is free again when the slot is
-//! given up: when the last record that names it is gone, or when all of them are on their way out
-//! and have ended.
+//! before, also while that one is still stopping or its node is down, and a standby does so while
+//! it still runs. Only a task that runs beside another (start-first, runs of a job) gets one more.
+//! The address is free again when the slot is given up: when the last record that names it is gone,
+//! or when all of them are on their way out and have ended.
 //!
 //! A service keeps its virtual address as long as it is on the network.
 
@@ -300,7 +300,9 @@ impl Held {
 
     /// Whether a task can have an address that its slot had: nobody else may have it by now.
     fn is_for(&self, task: &Task, number: u128) -> bool {
-        let is_idle = self.users_of(number).all(|user| user.yields_to(task));
+        let predecessor = self.view.predecessor(task).map(|old| old.id);
+        let yields = |user: User| user.yields_to(task) || Some(user.task) == predecessor;
+        let is_idle = self.users_of(number).all(yields);
         is_idle && self.holder_of(number).is_none_or(Holder::is_of_tasks)
     }
 

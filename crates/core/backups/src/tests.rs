@@ -106,6 +106,7 @@ impl World {
                 meta: Meta::default(),
                 local: <_>::default(),
                 shared: <_>::default(),
+                is_disk_full: false,
             };
             objects.push(new.into());
             objects.push(inventory.into());

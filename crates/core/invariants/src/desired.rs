@@ -11,7 +11,7 @@ use types::{
     Availability, Node, NodeId, NodeState, Service, ServiceMode, SlotKey, Task, TaskId, TaskState,
 };
 
-use crate::slots::{may_start_first, runs_another};
+use crate::slots::{is_standby, may_start_first, runs_another};
 use crate::stops::may_displace;
 use crate::{Verdict, must};
 
@@ -311,7 +311,8 @@ fn satisfied(
         TaskState::New => a_port_is_taken(state, service),
         _ => false,
     };
-    if wanted.len() == 2 && may_start_first(service) && wanted.iter().any(|t| waits(t)) {
+    let may_be_two = may_start_first(service) || wanted.iter().any(|t| is_standby(t, tasks));
+    if wanted.len() == 2 && may_be_two && wanted.iter().any(|t| waits(t)) {
         // The old task goes on until there is room for the new one beside it.
         return Ok(SlotCondition::Waiting);
     }

@@ -44,7 +44,7 @@ fn are_its_own<'a>(
 }
 
 /// W1: an address belongs to one task that may run, one service or one node. Others of that
-/// task's slot may still have it if they were told to stop.
+/// task's slot may still have it if they were told to stop, or if it is their standby.
 fn is_its_own(after: &State, network: NetworkId, address: &str) -> Verdict {
     let has = |attached: &NetworkAttachment| {
         attached.network.id == network && attached.addresses.iter().any(|a| a == address)
@@ -79,7 +79,9 @@ fn is_its_own(after: &State, network: NetworkId, address: &str) -> Verdict {
 
 fn has_passed_on(old: &Task, next: &Task) -> bool {
     let slot = |task: &Task| Some((task.service_id?, SlotKey::of(task)));
-    old.desired_state >= TaskState::Shutdown && slot(old).is_some() && slot(old) == slot(next)
+    let is_one_held = old.desired_state >= TaskState::Shutdown
+        || (next.desired_state == TaskState::Ready && old.status.state == TaskState::Running);
+    is_one_held && slot(old).is_some() && slot(old) == slot(next)
 }
 
 /// W3: networks have numbers of their own on the wire, and no address in common.

@@ -40,7 +40,7 @@ pub(crate) fn check(
         slot_is_free(after, task, &slot, commit)?;
     }
     if born {
-        one_runnable(service, task, &slot, beside)?;
+        one_runnable(service, task, &slot, beside || is_standby(task, &slot))?;
         not_done_yet(service, task, &slot)?;
         if !tries_anew(checker, before, service, task) {
             let gives_way = |t: &&Arc<Task>| {
@@ -65,6 +65,30 @@ pub(crate) fn may_start_first(service: &Service) -> bool {
     configs.iter().flatten().any(first)
 }
 
+/// Whether a task is held back while one of its slot with another image is meant to run.
+pub(crate) fn is_standby(task: &Task, slot: &[&Arc<Task>]) -> bool {
+    let serves = |old: &Task| old.desired_state == TaskState::Running && old.is_active();
+    task.desired_state == TaskState::Ready
+        && slot
+            .iter()
+            .any(|old| serves(old) && has_other_image(old, task))
+}
+
+fn has_other_image(a: &Task, b: &Task) -> bool {
+    a.spec().container().map(|c| &c.image) != b.spec().container().map(|c| &c.image)
+}
+
+/// Whether `next` has taken over what `old` holds on their node: it was placed there as a standby,
+/// and the two are not meant to run at the same time.
+pub(crate) fn inherits(next: &Task, old: &Task) -> bool {
+    let slot = |task: &Task| (task.service_id, SlotKey::of(task));
+    let may_run = |task: &Task| task.desired_state == TaskState::Running;
+    slot(next) == slot(old)
+        && next.meta.created_at > old.meta.created_at
+        && has_other_image(old, next)
+        && !(may_run(next) && may_run(old))
+}
+
 fn goal(service: &Service) -> TaskState {
     if service.spec.mode.is_job() {
         TaskState::Complete
@@ -79,9 +103,9 @@ pub(crate) fn records(state: &State, service: ServiceId, key: SlotKey) -> Vec<&A
     all.filter(|t| SlotKey::of(t) == key).collect()
 }
 
-/// O5: one task that is meant to run, or two where replacements start first. Judged at births: no
-/// other change makes a task runnable. So two that an earlier policy left behind are lawful until
-/// the next plan, and nothing is born beside them.
+/// O5: one task that is meant to run, or two where replacements start first or one is a standby.
+/// Judged at births: no other change makes a task runnable. So two that an earlier policy left
+/// behind are lawful until the next plan, and nothing is born beside them.
 fn one_runnable(service: &Service, task: &Task, slot: &[&Arc<Task>], beside: bool) -> Verdict {
     // What is left of an earlier run of a job is told to go by the next plan, since whoever begins
     // a run only writes the service. Until it ended, the new run is held (`slot_is_free`); that

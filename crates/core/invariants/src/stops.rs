@@ -130,7 +130,20 @@ fn service_lets_go(state: &State, service: &Service, task: &Task) -> bool {
         }
         _ => true,
     };
-    outdated || too_many
+    outdated || too_many || is_overdue(state, task)
+}
+
+/// Whether the run of a job has taken longer than one of its tasks allows.
+fn is_overdue(state: &State, task: &Task) -> bool {
+    let all = task
+        .service_id
+        .into_iter()
+        .flat_map(|s| state.tasks().of_service(s));
+    all.filter(|t| t.job_iteration == task.job_iteration)
+        .any(|t| {
+            let deadline = t.service_spec.options.job_deadline;
+            deadline.is_some_and(|allowed| t.meta.created_at.plus(allowed) <= state.time())
+        })
 }
 
 /// Slots of a service that are taken, or were when their last task ended.

@@ -4,6 +4,7 @@ use store::{Diff, State};
 use types::{Actor, Availability, GenericResource, Node, NodeState, Task, TaskState};
 
 use crate::desired::{clash, constraints, host_ports, reserved};
+use crate::slots::inherits;
 use crate::{Verdict, must};
 
 const ACTORS: [Actor; 5] = [
@@ -145,7 +146,7 @@ fn fits(before: &State, after: &State, task: &Task) -> Verdict {
 fn ports_are_free(after: &State, node: &Node, task: &Task) -> Verdict {
     let wanted = host_ports(task);
     let taken = |t: &&std::sync::Arc<Task>| {
-        t.is_active() && t.id != task.id && clash(&host_ports(t), &wanted)
+        t.is_active() && t.id != task.id && !inherits(task, t) && clash(&host_ports(t), &wanted)
     };
     let other = after.tasks().on_node(node.id).find(taken);
     must!(
@@ -164,10 +165,11 @@ fn capacity(after: &State, node: &Node) -> Verdict {
     let Some(has) = node.description.as_ref().map(|d| &d.resources) else {
         return Ok(());
     };
-    let there = || {
+    let active = || {
         let tasks = after.tasks().on_node(node.id);
         tasks.filter(|t| t.is_active()).map(std::sync::Arc::as_ref)
     };
+    let there = || active().filter(|old| !active().any(|next| inherits(next, old)));
     let mut claimed = std::collections::BTreeSet::new();
     for task in there() {
         for unit in &task.assigned_generic_resources {

@@ -199,8 +199,11 @@ fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> 
             continue;
         }
         let is_recent = service.is_some_and(|s| recent.contains(&s.id));
+        let shares_room = |old: &Arc<Task>| old.node_id == task.node_id;
         let crowded_by = if !may_stay(service, task, node, is_recent) {
             Vec::new()
+        } else if view.predecessor(task).is_some_and(shares_room) {
+            continue;
         } else if left.as_mut().is_none_or(|left| take(left, task)) {
             kept.extend(Some(task).filter(|t| takes_room(t)));
             continue;

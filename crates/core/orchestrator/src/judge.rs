@@ -5,6 +5,7 @@ use std::sync::Arc;
 use store::State;
 use types::{Service, SlotKey, Task, Timestamp};
 
+use crate::deadline::Deadline;
 use crate::mode::{takes_updates, want};
 use crate::service_view::ServiceView;
 use crate::settle::is_completed;
@@ -55,9 +56,25 @@ impl<'a> Judge<'a> {
         );
         let is_filled = slot.tasks().any(|t| self.service_view.is_wanted(t));
         let has_turn = facts.outdated.is_some() || facts.owed;
-        let stays =
-            facts.held && !is_filled && !has_turn && !is_completed(&self.service_view, &slot);
         let last = slot.newest()?;
+        let deadline = Deadline::of(&self.service_view, key);
+        let has_expired = deadline.is_some_and(|deadline| deadline.at <= last.meta.updated_at);
+        let stays = (facts.held || has_expired)
+            && !is_filled
+            && !has_turn
+            && !is_completed(&self.service_view, &slot);
         (stays && last.status.state.is_terminal()).then_some(last)
+    }
+
+    /// The task that was to replace this outdated one and failed, if no other is going to be tried.
+    pub fn failed_successor(&self, task: &Task) -> Option<&'a Arc<Task>> {
+        let service_view = &self.service_view;
+        let slot = Slot::read(service_view, SlotKey::of(task));
+        let last = slot.newest()?;
+        let is_final = last.status.has_failed()
+            && !service_view.is_wanted(last)
+            && !service_view.is_earlier(last)
+            && !service_view.is_outdated(last);
+        is_final.then_some(last)
     }
 }

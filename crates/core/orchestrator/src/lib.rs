@@ -18,6 +18,7 @@
 //! that is thrown away as a whole (leadership lost) means that the stage is thrown away too.
 
 mod budget;
+mod deadline;
 mod enforcer;
 mod fit;
 mod judge;
@@ -35,6 +36,7 @@ mod slot_index;
 mod slot_step;
 mod spec_change;
 mod spec_diff;
+mod standby;
 mod update;
 mod update_number;
 
@@ -42,6 +44,7 @@ mod update_number;
 mod tests;
 
 pub use budget::{ACTIONS_PER_PLAN_MAX, gather_ids};
+pub use deadline::exceeded_deadline;
 pub use enforcer::Enforcer;
 pub use judge::Judge;
 pub use orchestrator::Orchestrator;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use types::{Availability, NodeState, ServiceMode, SlotKey, TaskState};
 
+use crate::deadline::{Deadline, has_expired};
 use crate::fit;
 use crate::schedule;
 use crate::service_view::ServiceView;
@@ -23,6 +24,13 @@ pub(crate) enum Want {
 
 /// What the service wants of a slot.
 pub(crate) fn want(service_view: &ServiceView<'_>, key: SlotKey) -> Want {
+    match want_by_mode(service_view, key) {
+        Want::Keep if Deadline::passed(service_view, key).is_some() => Want::Stop,
+        want => want,
+    }
+}
+
+fn want_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> Want {
     let spec = &service_view.service.spec;
     match (service_view.mode, key) {
         (ServiceMode::Replicated { .. }, SlotKey::Number(_)) => Want::Keep,
@@ -73,7 +81,7 @@ pub(crate) fn takes_updates(service_view: &ServiceView<'_>, key: SlotKey) -> boo
 /// The numbered slots that are to be filled now: first those that had a task, which may have to
 /// come back as it was.
 pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Vec<SlotKey> {
-    if schedule::is_before_first_run(service_view) {
+    if schedule::is_before_first_run(service_view) || has_expired(service_view) {
         return Vec::new();
     }
     let (first, end, count) = match service_view.mode {

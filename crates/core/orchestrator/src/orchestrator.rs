@@ -10,9 +10,10 @@ use types::{
 };
 
 use crate::budget::{Budget, Guarded};
+use crate::deadline::Deadline;
 use crate::mode::{self, Want};
 use crate::reaper;
-use crate::schedule;
+use crate::schedule::{self, RunState};
 use crate::service_view::ServiceView;
 use crate::settle::{self, settle};
 use crate::slot::{Slot, fits_nowhere, records};
@@ -263,13 +264,16 @@ impl Orchestrator {
         let runs = schedule::open_earlier_runs(present);
         for (run, mode) in &runs {
             let service_view = present.of_run(*run, *mode);
-            let mut slot_index = SlotIndex::default();
+            let (mut slot_index, room) = (SlotIndex::default(), work.budget.left());
             for slot in Slot::read_all(&service_view) {
                 let facts = self.visit(&service_view, &slot, None, work);
                 slot_index.put(slot.key, facts);
             }
             self.fill(&service_view, &slot_index, work);
-            let over = schedule::is_over(&service_view, &slot_index);
+            let untouched = work.budget.left() == room;
+            // A run that keeps failing ends too, or their number would grow with every due time.
+            let over = schedule::is_over(&service_view, &slot_index)
+                || RunState::of(&service_view, &slot_index, untouched) == RunState::Failing;
             for step in schedule::close(&service_view).filter(|_| over) {
                 if work.budget.is_spent() {
                     self.mark_whole(service_view.service.id);
@@ -327,6 +331,7 @@ impl Orchestrator {
         }
         if want == Want::Keep
             && let Some(facts) = SlotSummary::of_quiet(service_view, slot)
+            && Deadline::of(service_view, slot.key).is_none()
         {
             self.alarms.clear(place);
             debug_assert_eq!(
@@ -412,10 +417,8 @@ impl Orchestrator {
             // The tasks of a run are made before the next run begins.
             return self.mark_whole(service_view.service.id);
         } else {
-            update::next_of_job(
-                service_view,
-                untouched && schedule::is_over(service_view, slot_index),
-            )
+            let run = RunState::of(service_view, slot_index, untouched);
+            update::next_of_job(service_view, run)
         };
         self.alarms
             .set((service_view.service.id, None), turn.wake_at);

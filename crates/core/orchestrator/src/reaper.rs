@@ -20,6 +20,7 @@ use types::{
 };
 
 use crate::budget::{Budget, Guarded};
+use crate::deadline::Deadline;
 use crate::schedule::{is_of_open_run, schedule};
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, age, ended_by_itself, iteration, records};
@@ -337,6 +338,10 @@ fn needed(service_view: Option<&ServiceView<'_>>, tasks: &[&Arc<Task>]) -> BTree
     // The slot keeps its addresses; a task that has none yet takes those of the one before.
     let addressed = tasks.iter().rev().find(|t| !t.networks.is_empty());
     needed.extend(addressed.map(|t| t.id));
+    // The deadline of a run counts from its first task.
+    let run = tasks.last().and_then(|t| t.job_iteration);
+    let first = tasks.iter().find(|t| t.job_iteration == run);
+    needed.extend(first.filter(|t| Deadline::after(t).is_some()).map(|t| t.id));
     let Some(service_view) = service_view else {
         return needed;
     };

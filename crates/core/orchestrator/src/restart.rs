@@ -14,6 +14,7 @@ use types::{
 use crate::reaper::retention;
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, ended_by_itself, reached_at};
+use crate::standby;
 
 /// Failures in a row after which the delay starts to double.
 const CRASH_LOOP_MIN: usize = 3;
@@ -84,6 +85,11 @@ pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
         return allowed;
     }
     deaths(task, slot, policy.window) <= policy.max_attempts
+}
+
+/// Whether a task has done its work, and its policy asks for no other one.
+pub(crate) fn is_done(task: &Task) -> bool {
+    task.status.has_finished() && policy(&task.service_spec).condition != RestartCondition::Any
 }
 
 /// Ends of the same spec version in the window that closes with the latest of them, which need not
@@ -193,14 +199,15 @@ pub(crate) fn start_at(
     let after_delay = candidate
         .created_at
         .plus(delay(service_view, candidate, slot));
-    let patience = others()
+    // A standby was made long before its predecessor was told to stop.
+    let since = |old: &Task| match standby::may_follow(service_view, old, candidate.spec) {
+        true => candidate.created_at.max(old.meta.updated_at),
+        false => candidate.created_at,
+    };
+    let waits = others()
         .filter(|t| service_view.occupies(t))
-        .map(|t| wait_max(t, service_view.service))
-        .max();
-    Some(match patience {
-        None => after_delay,
-        Some(wait) => after_delay.max(candidate.created_at.plus(wait)),
-    })
+        .map(|t| since(t).plus(wait_max(t, service_view.service)));
+    waits.chain([after_delay]).max()
 }
 
 /// How long a replacement waits for a task to end. SwarmKit waits one minute; a task whose stop

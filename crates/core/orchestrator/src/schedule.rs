@@ -15,14 +15,68 @@ use types::options::{Concurrency, MissedRuns, Schedule};
 use types::service::JobStatus;
 use types::{Service, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
 
+use crate::deadline::has_expired;
+use crate::reaper::retention;
 use crate::service_view::ServiceView;
-use crate::slot::iteration;
+use crate::slot::{Slot, iteration};
 use crate::slot_index::SlotIndex;
 use crate::update::Turn;
 
 /// A run that begins later than this after it was due was missed. A change of leader takes
 /// seconds, and must not count.
 pub const ON_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Failed attempts in a slot after which a run gives way to the next one. A single failure does not
+/// cost a long run its progress.
+const FAILURES_MIN: usize = 2;
+
+/// How a run of a job stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RunState {
+    /// It is at work.
+    Active,
+    /// Nothing of it runs, and all that is left are further attempts of tasks that keep failing.
+    Failing,
+    /// Nothing of it is left to do.
+    Over,
+}
+
+impl RunState {
+    /// Reads the run that is looked at. `untouched` is whether no slot needs anything now.
+    pub(crate) fn of(service_view: &ServiceView<'_>, index: &SlotIndex, untouched: bool) -> Self {
+        if untouched && is_over(service_view, index) {
+            Self::Over
+        } else if untouched && index.failing() > 0 && index.failing() == index.busy() {
+            Self::Failing
+        } else {
+            Self::Active
+        }
+    }
+}
+
+/// Whether a slot of a job is between two attempts, after repeated failures.
+pub(crate) fn keeps_failing(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
+    let works = |t: &Arc<Task>| t.is_runnable() && t.desired_state > TaskState::Ready;
+    if service_view.run.is_none() || slot.tasks().any(works) {
+        return false;
+    }
+    // The next attempt takes one place of the history, and the last failure is always kept.
+    let kept = retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
+    let failures = slot.tasks().filter(|t| t.status.has_failed()).count();
+    failures >= kept.clamp(1, FAILURES_MIN)
+}
+
+/// Whether further attempts of the run are made from the present spec. An update of a scheduled job
+/// begins no run, so a run that fails would otherwise never see its correction.
+pub(crate) fn takes_corrections(service_view: &ServiceView<'_>) -> bool {
+    service_view.is_present() && schedule(service_view.service).is_some()
+}
+
+/// Whether an outdated task is replaced because it is still held back, or cannot start.
+pub(crate) fn is_corrected(service_view: &ServiceView<'_>, task: &Task) -> bool {
+    let is_stuck = task.status.state < TaskState::Starting && !task.status.err.is_empty();
+    takes_corrections(service_view) && (task.desired_state == TaskState::Ready || is_stuck)
+}
 
 /// When the next run of a service is due; `None` if it has no schedule or is never due again.
 pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
@@ -139,14 +193,18 @@ pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
     let begun = match service_view.mode {
         ServiceMode::ReplicatedJob {
             total_completions, ..
-        } => slot_index.held() >= total_completions || is_before_first_run(service_view),
+        } => {
+            slot_index.held() >= total_completions
+                || is_before_first_run(service_view)
+                || has_expired(service_view)
+        }
         _ => true,
     };
     begun && slot_index.busy() == 0
 }
 
-/// Begins the run that is due, or leaves it out. `over` is whether the present run is over.
-pub(crate) fn next(service_view: &ServiceView<'_>, over: bool) -> Turn {
+/// Begins the run that is due, or leaves it out. A run that keeps failing is in nobody's way.
+pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> Turn {
     let service = service_view.service;
     let Some(schedule) = schedule(service) else {
         return Turn::default();
@@ -156,12 +214,18 @@ pub(crate) fn next(service_view: &ServiceView<'_>, over: bool) -> Turn {
         return Turn::default();
     };
     let after = dealt_with(service);
-    let Some(due) = calendar
-        .last_until(service_view.now)
-        .filter(|due| *due > after)
-    else {
+    let last_due = calendar.last_until(service_view.now);
+    let Some(due) = last_due.filter(|due| *due > after) else {
+        // Attempts that take long could otherwise cover every due time.
+        let was_in_the_way = |due| tasks_of_run(service_view).any(|t| t.meta.created_at < due);
+        if run == RunState::Failing && last_due.is_some_and(was_in_the_way) {
+            let mut next = Service::clone(service);
+            next.job_status.get_or_insert_default().iteration += 1;
+            return Turn::status(next);
+        }
         return Turn::wait(calendar.next_after(service_view.now.max(after)));
     };
+    let over = run != RunState::Active;
     let beside = schedule.concurrency == Concurrency::Allow;
     if beside && !over && !tasks_of_run(service_view).all(|t| runs_beside_others(t)) {
         // Nobody would go on with a run that began under another policy: it comes to its end first.

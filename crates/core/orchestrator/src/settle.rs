@@ -10,13 +10,15 @@ use std::time::Duration;
 use store::Step;
 use types::{Entropy, Task, TaskState, Timestamp};
 
+use crate::deadline::Deadline;
 use crate::mode::Want;
 use crate::needs;
-use crate::restart::{Candidate, delay, may_restart, start_at};
+use crate::restart::{Candidate, delay, is_done, may_restart, start_at};
 use crate::schedule;
 use crate::service_view::{ServiceView, TaskCondition};
 use crate::slot::{Slot, age, ended_by_itself, reached_at};
 use crate::slot_step::SlotStep;
+use crate::standby;
 use crate::update::{PLACED_DEADLINE, monitored};
 
 /// How long a task that was made to move another one may wait for a node: it was made because
@@ -122,9 +124,11 @@ impl Settler<'_, '_> {
 
     fn stop(&mut self) {
         let done = |t: &Task| t.status.has_finished();
+        let deadline = Deadline::passed(self.service_view, self.slot.key);
+        let why = deadline.map(Deadline::reason).unwrap_or_default();
         for task in self.slot.tasks().filter(|t| self.service_view.is_wanted(t)) {
             if !(self.service_view.service.spec.mode.is_job() && done(task)) {
-                self.step.stop(task);
+                self.step.stop_because(task, &why);
             }
         }
     }
@@ -134,15 +138,29 @@ impl Settler<'_, '_> {
         if is_completed(self.service_view, self.slot) {
             return self.stop();
         }
+        if let Some(deadline) = Deadline::of(self.service_view, self.slot.key) {
+            self.wake(deadline.at);
+        }
         let current = self.moved(&reading.current);
         let current = current.or_else(|| self.single(&reading.current));
         let outdated = self.single(&reading.outdated);
         match (current, outdated) {
+            (Some(current), Some(old)) if self.needs_another_node(current, old) => {
+                self.stop_all(&reading.leaving);
+                self.stop_all(&reading.gone);
+                self.step.stop(current);
+                self.step.create_standby_on(old, None);
+            }
             (Some(current), outdated) => {
                 let old = outdated.into_iter().chain(reading.leaving.iter().copied());
                 self.take_over(current, old);
                 self.stop_all(&reading.gone);
                 self.start_when_due(current);
+            }
+            (None, Some(outdated)) if schedule::is_corrected(self.service_view, outdated) => {
+                self.stop_all(&reading.leaving);
+                self.stop_all(&reading.gone);
+                self.follow(outdated, Some(self.present()));
             }
             (None, Some(outdated)) => {
                 self.take_over(outdated, reading.leaving.iter().copied());
@@ -157,6 +175,12 @@ impl Settler<'_, '_> {
             }
             (None, None) => self.replace(&reading.gone),
         }
+    }
+
+    /// Whether a standby does not fit on the node of its predecessor.
+    fn needs_another_node(&self, standby: &Task, old: &Task) -> bool {
+        let predecessor = self.service_view.view.predecessor(standby);
+        standby::is_misdirected(standby) && predecessor.is_some_and(|t| t.id == old.id)
     }
 
     /// The task that is to take over from one like it that runs: a move of a start-first service.
@@ -192,8 +216,18 @@ impl Settler<'_, '_> {
     }
 
     /// Old tasks stop at once. If the service starts first they stop when the new one runs, and
-    /// those that run when it has proved itself.
+    /// those that run when it has proved itself. For a standby they stop when it is prepared.
     fn take_over<'t>(&mut self, new: &Task, old: impl Iterator<Item = &'t Arc<Task>>) {
+        if self.service_view.view.predecessor(new).is_some() {
+            let is_awaited = standby::is_awaited(new, self.slot);
+            for task in old {
+                // A drain does not wait for a pull.
+                if !is_awaited || self.service_view.is_leaving(task) {
+                    self.step.stop_beside(task, new);
+                }
+            }
+            return;
+        }
         let proved_at = match self.service_view.starts_first() {
             true => proved_at(self.service_view, new),
             false => Some(Timestamp::ZERO),
@@ -213,6 +247,12 @@ impl Settler<'_, '_> {
     }
 
     fn start_when_due(&mut self, task: &Task) {
+        if self.service_view.view.predecessor(task).is_some() {
+            return;
+        }
+        if standby::is_misdirected(task) {
+            return self.follow(task, version_after(self.service_view, task));
+        }
         if task.desired_state >= self.service_view.goal() {
             return;
         }
@@ -304,17 +344,24 @@ impl Settler<'_, '_> {
         }
     }
 
-    /// A replacement that was to start beside an outdated task ended: it is tried again after
-    /// the restart delay, while the outdated task goes on. The slot has yet to have its turn where
-    /// the order is another by now, or what ended is the older of the two, which a rollback made
-    /// the current one.
+    /// A replacement that was to start beside an outdated task ended, or a standby did: it is tried
+    /// again after the restart delay, while the outdated task goes on. The slot has yet to have its
+    /// turn where the order is another by now, or what ended is the older of the two, which a
+    /// rollback made the current one.
     fn retry_beside(&mut self, outdated: &Task, gone: &[&Arc<Task>]) {
         let Some((last, earlier)) = gone.split_last() else {
             return;
         };
         self.stop_all(earlier);
-        let beside = self.service_view.starts_first() && age(last) > age(outdated);
-        if !beside || self.service_view.is_outdated(last) || !may_restart(last, self.slot) {
+        let starts_first = self.service_view.starts_first();
+        let replaces = age(last) > age(outdated) && !self.service_view.is_outdated(last);
+        if replaces && is_done(last) && outdated.status.state == TaskState::Running {
+            self.step.stop(outdated);
+        }
+        // A paused update makes no more standbys, so that an old task that exits returns as it was.
+        let stands_by =
+            || !self.service_view.is_paused() && standby::is_needed(self.service_view, outdated);
+        if !replaces || !(starts_first || stands_by()) || !may_restart(last, self.slot) {
             return self.step.stop(last);
         }
         let version = self.present();
@@ -323,7 +370,10 @@ impl Settler<'_, '_> {
             return self.wake(due);
         }
         self.step.stop(last);
-        self.step.create_beside(outdated, version);
+        match starts_first {
+            true => self.step.create_beside(outdated, version),
+            false => self.step.create_standby(outdated),
+        }
     }
 
     fn present(&self) -> u64 {
@@ -338,7 +388,8 @@ impl Settler<'_, '_> {
 /// The version to make a replacement from: the task's own where it is followed by its like, else
 /// the present one. `None` if its like could never start, because what it needs was removed.
 pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Option<u64> {
-    let like = service_view.is_followed_by_its_like(task);
+    let like = service_view.is_followed_by_its_like(task)
+        && !(task.status.has_failed() && schedule::takes_corrections(service_view));
     let own = task.spec_version.filter(|_| like);
     match own {
         Some(_) if needs::removed(service_view.view, &task.service_spec).is_some() => None,

@@ -10,7 +10,8 @@ use types::defaults::UPDATE_MONITOR;
 use types::{SlotKey, Task, TaskId, TaskState, Timestamp};
 
 use crate::mode::{Want, takes_updates};
-use crate::restart::may_restart;
+use crate::restart::{is_done, may_restart};
+use crate::schedule::keeps_failing;
 use crate::service_view::{ServiceView, TaskCondition};
 use crate::settle::{is_completed, is_moving};
 use crate::slot::{Slot, ended_by_itself, fits_nowhere, reached_at};
@@ -24,6 +25,8 @@ pub(crate) struct SlotSummary {
     pub(crate) held: bool,
     /// A job's slot has a task that is not done yet.
     pub(crate) busy: bool,
+    /// A busy slot of a job is between two attempts, after repeated failures.
+    pub(crate) failing: bool,
     /// The slot waits for its turn in an update; whether something runs in it.
     pub(crate) outdated: Option<Outdated>,
     /// The slot will wait for its turn in an update: something else comes first, such as a task
@@ -57,7 +60,7 @@ pub(crate) struct Touch {
     ran_at: Option<Timestamp>,
     /// Where it stands.
     progress: Progress,
-    /// It ended by itself while it was watched.
+    /// It ended by itself while it was watched, and not because its work was done.
     failed: bool,
 }
 
@@ -126,6 +129,7 @@ impl SlotSummary {
         Self {
             held,
             busy: live && (!completed || stops()),
+            failing: live && !completed && keeps_failing(service_view, slot),
             outdated: (takes_part && has_turn).then(|| Outdated::of(service_view, slot, newest)),
             owed: takes_part && !has_turn,
             touch: (!waits)
@@ -202,12 +206,20 @@ impl Touch {
             .monitor
             .unwrap_or(UPDATE_MONITOR);
         let early = ran_at.is_none_or(|at| reached_at(first).since(at) <= monitor);
+        let mut progress =
+            Progress::of(service_view, old, &made, before.map(|b| b.progress), ran_at);
+        if let (Progress::Done { at }, true) = (&mut progress, is_done(first)) {
+            // There is nothing left to monitor: only the delay separates it from the next slot.
+            let config = service_view.update_config();
+            let spared = update::monitored(&config).saturating_sub(config.delay);
+            *at = reached_at(first).minus(spared).min(*at);
+        }
         Some(Self {
             task: first.id,
             present,
             ran_at,
-            progress: Progress::of(service_view, old, &made, before.map(|b| b.progress), ran_at),
-            failed: present && early && ended,
+            progress,
+            failed: present && early && ended && !is_done(first),
         })
     }
 
@@ -284,6 +296,7 @@ pub(crate) struct SlotIndex {
     slots: BTreeMap<SlotKey, SlotSummary>,
     held: u64,
     busy: u64,
+    failing: u64,
     /// Slots that have records and are not held.
     vacant: BTreeSet<SlotKey>,
     owed: u64,
@@ -310,6 +323,7 @@ impl SlotIndex {
         if let Some(old) = self.slots.remove(&key) {
             self.held -= u64::from(old.held);
             self.busy -= u64::from(old.busy);
+            self.failing -= u64::from(old.failing);
             self.owed -= u64::from(old.owed);
             self.postponed -= u64::from(old.owed && old.held);
             self.in_update -= u64::from(old.is_in_update());
@@ -330,6 +344,7 @@ impl SlotIndex {
         );
         self.held += u64::from(facts.held);
         self.busy += u64::from(facts.busy);
+        self.failing += u64::from(facts.failing);
         self.owed += u64::from(facts.owed);
         self.postponed += u64::from(facts.owed && facts.held);
         self.in_update += u64::from(facts.is_in_update());
@@ -386,6 +401,11 @@ impl SlotIndex {
     /// Slots of a job that have a task which is not done.
     pub(crate) fn busy(&self) -> u64 {
         self.busy
+    }
+
+    /// Those of them that only wait to fail again.
+    pub(crate) fn failing(&self) -> u64 {
+        self.failing
     }
 
     /// Slots that have records and are not taken.
@@ -516,6 +536,7 @@ mod tests {
         let facts = SlotSummary {
             held: true,
             busy: true,
+            failing: false,
             outdated,
             owed: false,
             touch: None,

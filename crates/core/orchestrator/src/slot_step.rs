@@ -2,11 +2,12 @@
 
 use store::{Action, Guard, NewTask, Step};
 use types::task::{TaskStatus, message};
-use types::{Entropy, Task, TaskId, TaskState};
+use types::{Entropy, NodeId, Task, TaskId, TaskState};
 
 use crate::restart::{Candidate, start_at};
 use crate::service_view::ServiceView;
 use crate::slot::Slot;
+use crate::standby;
 
 /// The step for one slot under construction.
 pub(crate) struct SlotStep<'a, 'g> {
@@ -44,22 +45,32 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     /// The task shall stop and its record stay as history. A task that no node has seen is
     /// ended on the spot.
     pub(crate) fn stop(&mut self, task: &Task) {
+        self.stop_because(task, "");
+    }
+
+    /// The same, with a reason for its status unless it has ended.
+    pub(crate) fn stop_because(&mut self, task: &Task, why: &str) {
         self.guard(task);
         if task.desired_state < TaskState::Shutdown {
             self.desire(task, TaskState::Shutdown);
         }
-        if task.status.state < TaskState::Assigned {
-            let status = TaskStatus {
+        let status = if task.status.state < TaskState::Assigned {
+            TaskStatus {
                 timestamp: self.service_view.now,
                 state: TaskState::Shutdown,
                 message: message("stopped before it was placed"),
                 ..TaskStatus::default()
-            };
-            self.step.actions.push(Action::Report {
-                task: task.id,
-                status: Box::new(status),
-            });
-        }
+            }
+        } else if task.is_active() && !why.is_empty() {
+            task.status.clone()
+        } else {
+            return;
+        };
+        let err = why.into();
+        self.step.actions.push(Action::Report {
+            task: task.id,
+            status: Box::new(TaskStatus { err, ..status }),
+        });
     }
 
     /// The task shall stop and its record be deleted.
@@ -122,7 +133,24 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         self.create_as(spec_version, self.service_view.goal());
     }
 
+    /// A new task of the present spec that is prepared while `old` keeps running.
+    pub(crate) fn create_standby(&mut self, old: &Task) {
+        self.create_standby_on(old, standby::node(self.service_view, old));
+    }
+
+    /// The same for a given node; `None` leaves the choice to the scheduler.
+    pub(crate) fn create_standby_on(&mut self, old: &Task, node: Option<NodeId>) {
+        self.guard(old);
+        let node = self.slot.key.node().or(node);
+        let version = self.service_view.service.spec_version;
+        self.create_on(node, version, TaskState::Ready);
+    }
+
     fn create_as(&mut self, spec_version: u64, desired_state: TaskState) {
+        self.create_on(self.slot.key.node(), spec_version, desired_state);
+    }
+
+    fn create_on(&mut self, node: Option<NodeId>, spec_version: u64, desired_state: TaskState) {
         debug_assert!(
             !self
                 .step
@@ -138,7 +166,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
             service: service.id,
             spec_version,
             slot: self.slot.key.number(),
-            node: self.slot.key.node(),
+            node,
             desired_state,
             job_iteration: self.service_view.run,
         }));

@@ -15,11 +15,12 @@ use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, Updat
 
 use crate::needs;
 use crate::restart::wait_max;
-use crate::schedule;
+use crate::schedule::{self, RunState};
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, fits_nowhere};
 use crate::slot_index::SlotIndex;
 use crate::slot_step::SlotStep;
+use crate::standby;
 
 /// How long a new task of an update may wait for a node. SwarmKit waits for ever; ten minutes
 /// are what Kubernetes gives a rollout.
@@ -108,12 +109,11 @@ pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Tu
 }
 
 /// The same for a job, which has no slots to roll: another run with the spec asked for is all there
-/// is to an update. Without an end, clients that watch a rollback would wait for ever. `over` is
-/// whether the present run is over.
-pub(crate) fn next_of_job(service_view: &ServiceView<'_>, over: bool) -> Turn {
+/// is to an update. Without an end, clients that watch a rollback would wait for ever.
+pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> Turn {
     match service_view.update_state() {
         UpdateState::Updating | UpdateState::RollbackStarted => end(service_view),
-        _ => schedule::next(service_view, over),
+        _ => schedule::next(service_view, run),
     }
 }
 
@@ -374,7 +374,11 @@ pub(crate) fn replace(
     let mut step = SlotStep::new(service_view, slot, entropy);
     let old: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
     let running = old.iter().find(|t| t.status.state == TaskState::Running);
-    let kept = running.filter(|t| service_view.starts_first() && !service_view.is_lost(t));
+    let starts_first = service_view.starts_first();
+    let kept = running.filter(|t| match starts_first {
+        true => !service_view.is_lost(t),
+        false => standby::is_needed(service_view, t),
+    });
     for task in &old {
         if kept.is_none_or(|k| k.id != task.id) {
             step.stop(task);
@@ -382,7 +386,8 @@ pub(crate) fn replace(
     }
     let version = service_view.service.spec_version;
     match kept {
-        Some(old) => step.create_beside(old, version),
+        Some(old) if starts_first => step.create_beside(old, version),
+        Some(old) => step.create_standby(old),
         None => step.create(version),
     }
     step.finish()

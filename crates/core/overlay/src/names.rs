@@ -85,7 +85,8 @@ pub enum Next {
 impl Attached {
     /// The addresses that a name means to the task that has `asker` as its address on `network`:
     /// none while a service has no task that serves, `None` if nothing in the cluster goes by it.
-    /// It is looked for on all networks of the task.
+    /// It is looked for on all networks of the task. To a task of such a service its name means
+    /// the task itself, whose health check could otherwise never pass.
     pub fn resolve(
         &self,
         network: NetworkId,
@@ -104,7 +105,9 @@ impl Attached {
                 let is_idle_host = is_host && !found.entry.serves;
                 let is_other_kind = found.entry.is_attachment() != is_attached;
                 let rank = (is_foreign, is_host, is_idle_host, is_other_kind, order);
-                (rank, found.answer())
+                let is_asker = own.is_some_and(|own| own.task == found.entry.task);
+                let means_asker = is_asker && found.meaning == Meaning::Service;
+                (rank, (found.answer(), means_asker.then_some(found.address)))
             }));
         }
         let best = ranked.iter().map(|(rank, _)| *rank).min();
@@ -118,8 +121,12 @@ impl Attached {
         }
         let best = best?;
         let meant = ranked.into_iter().filter(|(rank, _)| *rank == best);
-        let meant: BTreeSet<_> = meant.filter_map(|(_, address)| address).collect();
-        Some(meant.into_iter().collect())
+        let (serving, own): (Vec<_>, Vec<_>) = meant.map(|(_, answers)| answers).unzip();
+        let serving: BTreeSet<_> = serving.into_iter().flatten().collect();
+        Some(match serving.is_empty() {
+            true => own.into_iter().flatten().collect(),
+            false => serving.into_iter().collect(),
+        })
     }
 
     /// Whom the task at `asker` may ask about all else. Whoever is not known on an internal network

@@ -194,6 +194,24 @@ fn a_service_goes_by_its_virtual_address_and_its_tasks_by_their_own() {
 }
 
 #[test]
+fn a_task_reaches_itself_by_the_name_of_its_service_while_no_task_serves() {
+    let mut bench = Bench::new();
+    for n in [1, 2] {
+        let mut starting = bench.task(n, "web", HERE, &[0], Some("10.0.0.2"));
+        starting.status.state = TaskState::Starting;
+        bench.apply(Action::Create(Object::from(starting)));
+    }
+    bench.run(3, "client", HERE, &[0], None);
+    for name in ["web", "web-alias"] {
+        assert_eq!(bench.resolve("10.0.0.11", name), addresses(&["10.0.0.11"]));
+        assert_eq!(bench.resolve("10.0.0.12", name), addresses(&[]));
+    }
+    assert_eq!(bench.resolve("10.0.0.11", "tasks.web"), addresses(&[]));
+    bench.report(1, TaskState::Running);
+    assert_eq!(bench.resolve("10.0.0.11", "web"), addresses(&["10.0.0.2"]));
+}
+
+#[test]
 fn tasks_that_do_not_serve_are_found_by_their_own_names_only() {
     let mut bench = Bench::new();
     bench.run(1, "web", HERE, &[0], Some("10.0.0.2"));

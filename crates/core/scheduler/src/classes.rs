@@ -100,6 +100,7 @@ pub(crate) struct Classes {
 struct Recent {
     spec: Arc<ServiceSpec>,
     endpoint: Option<Arc<Endpoint>>,
+    log_driver: Option<Arc<types::Driver>>,
     id: ClassId,
 }
 
@@ -375,7 +376,7 @@ impl Classes {
 
     /// The class of a task, whether or not it waits.
     pub(crate) fn id_of(&mut self, task: &Task) -> ClassId {
-        let shared = task.networks.is_empty() && task.log_driver.is_none();
+        let shared = task.networks.is_empty();
         if let Some(recent) = self.last.as_ref().filter(|r| shared && r.is_like(task)) {
             return recent.id;
         }
@@ -388,6 +389,7 @@ impl Classes {
             self.last = Some(Recent {
                 spec: task.service_spec.clone(),
                 endpoint: task.endpoint.clone(),
+                log_driver: task.log_driver.clone(),
                 id,
             });
         }
@@ -483,6 +485,8 @@ impl Recent {
             (Some(a), Some(b)) => Arc::ptr_eq(a, b),
             _ => false,
         };
-        endpoint && Arc::ptr_eq(&self.spec, &task.service_spec)
+        endpoint
+            && Arc::ptr_eq(&self.spec, &task.service_spec)
+            && self.log_driver == task.log_driver
     }
 }

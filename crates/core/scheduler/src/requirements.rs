@@ -114,6 +114,15 @@ impl Requirements {
     pub(crate) fn takes_units(&self) -> bool {
         !self.generic.is_empty() || self.gpus().is_some()
     }
+
+    /// Whether it needs no more resources and no other ports than `other`.
+    pub(crate) fn fits_in(&self, other: &Self) -> bool {
+        self.nano_cpus <= other.nano_cpus
+            && self.memory_bytes <= other.memory_bytes
+            && self.generic == other.generic
+            && self.gpus() == other.gpus()
+            && self.ports.iter().all(|port| other.ports.contains(port))
+    }
 }
 
 /// What a task takes on its node while it has one.

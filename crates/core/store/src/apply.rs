@@ -299,7 +299,7 @@ impl<'a> Applying<'a> {
             return None;
         }
         let cluster = self.state.cluster()?;
-        cluster.spec.default_log_driver.clone().map(Arc::new)
+        cluster.spec.default_log_driver.clone()
     }
 
     fn attach(&mut self, id: TaskId, given: &[(NetworkId, String)]) -> Result<(), ApplyError> {

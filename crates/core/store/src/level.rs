@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use types::claim::VolumePolicy;
 use types::level::{
-    NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
+    JOB_DEADLINES, NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS,
+    VOLUME_CLAIMS,
 };
 use types::task::{DISPLACED, Eviction};
 use types::{Task, TaskStatus};
@@ -60,6 +61,11 @@ impl State {
                 if task.eviction.is_some() =>
             {
                 TYPED_EVICTIONS..=NEWEST
+            }
+            Action::Create(Object::Service(service)) | Action::Update(Object::Service(service))
+                if service.spec.options.job_deadline.is_some() =>
+            {
+                JOB_DEADLINES..=NEWEST
             }
             _ if states_reason(action) => TYPED_REASONS..=NEWEST,
             Action::Create(Object::Node(node)) | Action::Update(Object::Node(node))

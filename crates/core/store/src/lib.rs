@@ -24,6 +24,7 @@ mod plan;
 mod ports;
 mod record;
 mod speculative;
+mod standby;
 mod state;
 mod table;
 mod tasks;

@@ -56,6 +56,8 @@ pub struct Inventory {
     pub local: BTreeSet<String>,
     /// Volumes of plugins or with options, such as NFS mounts.
     pub shared: BTreeSet<String>,
+    /// Whether the disk that holds the node's images and volumes is almost full.
+    pub is_disk_full: bool,
 }
 
 impl Inventory {

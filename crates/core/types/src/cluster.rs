@@ -1,6 +1,7 @@
 //! The cluster object: settings, root of trust, join tokens.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::claim::VolumePolicy;
@@ -27,7 +28,7 @@ pub struct ClusterSpec {
     /// Settings of the certificate authority.
     pub ca: CaConfig,
     /// Log driver of tasks that name none.
-    pub default_log_driver: Option<Driver>,
+    pub default_log_driver: Option<Arc<Driver>>,
     /// Managers need the unlock key after a restart.
     pub auto_lock_managers: bool,
     /// What SwarmKit's spec has no place for.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster::RaftConfig;
+use crate::meta::Driver;
 use crate::service::{FailureAction, UpdateConfig, UpdateOrder};
 use crate::task::{RestartCondition, RestartPolicy};
 
@@ -28,6 +29,18 @@ pub const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Old tasks kept per slot.
 pub const TASK_HISTORY_RETENTION_LIMIT: i64 = 5;
+
+/// The log driver of a new cluster; SwarmKit has none. The limits are those of Docker's `local`
+/// driver. An engine that does not log to JSON files by default keeps its own driver instead.
+pub fn log_rotation() -> Driver {
+    let options = [("max-size", "20m"), ("max-file", "5")];
+    Driver {
+        name: "json-file".to_owned(),
+        options: options
+            .map(|(key, value)| (key.into(), value.into()))
+            .into(),
+    }
+}
 
 /// Time between heartbeats. SwarmKit has 5 s; a third of the detection time users ask for
 /// (tasks of a dead worker run elsewhere within 8 s) allows no more than 2 s.

@@ -65,6 +65,12 @@ pub const SEEDED_VOLUMES: u32 = 3;
 /// The managers store images.
 pub const STORED_IMAGES: u32 = 3;
 
+/// An update prepares a task with a new image while the old task still runs.
+pub const STANDBY_TASKS: u32 = 3;
+
+/// A run of a job may have a deadline.
+pub const JOB_DEADLINES: u32 = 3;
+
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = VOLUME_CLAIMS;
 

@@ -320,6 +320,9 @@ pub const MANAGER_TIME_KEY: &str = "swarm-time";
 /// executor does not answer; the value is the reason. Such a node is listed as down with it.
 pub const EXECUTOR_TROUBLE_LABEL: &str = "swarm.executor-trouble";
 
+/// How engines quote a registry that has a repository, but not the tag that was asked for.
+pub const UNKNOWN_TAG: &str = "manifest unknown";
+
 /// What the stand-in of a stopped daemon names as its session in heartbeats while the node's tasks
 /// run on. A manager that knows no stand-ins refuses it as any unknown session.
 pub const ABSENCE_TASKS_RUN: &str = "absent.tasks-run";

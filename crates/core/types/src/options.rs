@@ -41,6 +41,8 @@ pub struct ServiceOptions {
     pub rebalance: Rebalance,
     /// Longest time an update may go without progress; `None` takes the default, zero is forever.
     pub progress_deadline: Option<Duration>,
+    /// Longest time that a run of the job may take, with all its attempts; `None` is forever.
+    pub job_deadline: Option<Duration>,
 }
 
 /// What a cluster is set to beyond SwarmKit's spec.
@@ -169,6 +171,9 @@ mod key {
     pub(super) const HISTORY: &str = "swarm.schedule.history";
     pub(super) const REBALANCE: &str = "swarm.rebalance";
     pub(super) const PROGRESS_DEADLINE: &str = "swarm.update.progress-deadline";
+    /// Also for jobs without a schedule: released managers refuse unknown keys below this word, and
+    /// would store one below a new word as a plain label.
+    pub(super) const JOB_DEADLINE: &str = "swarm.schedule.deadline";
     pub(super) const PREEMPTION: &str = "swarm.preemption";
     pub(super) const REBALANCING: &str = "swarm.rebalancing";
 }
@@ -196,6 +201,9 @@ impl ServiceOptions {
             schedule: schedule(&mut reader)?,
             rebalance: reader.word(key::REBALANCE)?.unwrap_or_default(),
             progress_deadline: reader.with(key::PROGRESS_DEADLINE, millis)?,
+            job_deadline: reader
+                .with(key::JOB_DEADLINE, millis)?
+                .filter(|deadline| !deadline.is_zero()),
         };
         reader.nothing_left()?;
         Ok(options)
@@ -225,6 +233,9 @@ impl ServiceOptions {
                 key::PROGRESS_DEADLINE,
                 format!("{}ms", deadline.as_millis()),
             );
+        }
+        if let Some(deadline) = self.job_deadline {
+            put(key::JOB_DEADLINE, format!("{}ms", deadline.as_millis()));
         }
         if let Some(schedule) = &self.schedule {
             put(key::SCHEDULE, schedule.cron.clone());
@@ -513,6 +524,7 @@ mod tests {
             }),
             rebalance: Rebalance::Auto,
             progress_deadline: Some(Duration::from_secs(90)),
+            job_deadline: Some(Duration::from_secs(600)),
         };
         let mut carried = labels(&[("tier", "front"), ("swarmed", "yes")]);
         options.put(&mut carried);

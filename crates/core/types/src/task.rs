@@ -302,6 +302,10 @@ pub const DISPLACED: &str = "displaced by ";
 /// words. It stays as that of a displaced one does.
 pub const EVICTED: &str = "assigned node no longer meets constraints";
 
+/// How the reason begins, in `status.err`, of a task that was stopped at the deadline of its job.
+/// It stays as that of a displaced one does.
+pub const DEADLINE_EXCEEDED: &str = "the run exceeded its deadline";
+
 impl TaskStatus {
     /// Whether the error is the sentence of an eviction.
     pub fn tells_of_eviction(&self) -> bool {
@@ -311,7 +315,8 @@ impl TaskStatus {
     /// What an agent reports of a task of which this is `known`. The agent does not know why the
     /// task was told to leave, and people want to.
     pub fn with_reason_of(mut self, known: &Self) -> Self {
-        if self.err.is_empty() && known.tells_of_eviction() {
+        let is_explained = known.tells_of_eviction() || known.err.starts_with(DEADLINE_EXCEEDED);
+        if self.err.is_empty() && is_explained {
             self.err.clone_from(&known.err);
         }
         self

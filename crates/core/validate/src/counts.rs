@@ -121,7 +121,8 @@ impl Counted for NetworkSpec {
 impl Counted for ClusterSpec {
     fn count(&self, counts: &mut Counts) {
         self.annotations.count(counts);
-        counts.options("default_log_driver.options", &self.default_log_driver);
+        let log_options = self.default_log_driver.as_ref().map(|d| d.options.len());
+        counts.add("default_log_driver.options", log_options.unwrap_or(0));
         for authority in &self.ca.external_cas {
             counts.add("ca.external_cas", 1 + authority.options.len());
         }

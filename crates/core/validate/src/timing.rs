@@ -17,7 +17,7 @@ pub const SCHEDULE_HISTORY_MAX: u32 = 1_000;
 /// Most services that one service can wait for.
 pub const DEPENDENCIES_MAX: usize = 64;
 
-/// Checks schedule, start order and progress deadline.
+/// Checks schedule, start order and deadlines.
 pub(crate) fn check_timing(check: &mut Check, spec: &ServiceSpec) {
     if let Some(schedule) = &spec.options.schedule {
         check.require(
@@ -36,6 +36,11 @@ pub(crate) fn check_timing(check: &mut Check, spec: &ServiceSpec) {
         !spec.mode.is_job() || spec.options.progress_deadline.is_none(),
         "options.progress_deadline",
         "a job is not updated slot by slot, so there is no progress to wait for; leave this out",
+    );
+    check.require(
+        spec.mode.is_job() || spec.options.job_deadline.is_none(),
+        "options.job_deadline",
+        "only a job can have a deadline: use mode replicated-job or global-job",
     );
 }
 

@@ -1,4 +1,5 @@
-//! Reports the named volumes of this node's engine, so that tasks are placed where their data is.
+//! Reports the named volumes of this node's engine, so that tasks are placed where their data is,
+//! and whether the disk that holds them is full.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +49,10 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor) {
     let mut sent: Option<(ReportVolumesRequest, Instant)> = None;
     loop {
         let inventory = match timeout(LIST_TIMEOUT, list(executor)).await {
-            Ok(Ok(inventory)) => Some(inventory),
+            Ok(Ok(inventory)) => Some(ReportVolumesRequest {
+                disk_full: executor.is_disk_full(),
+                ..inventory
+            }),
             // This executor has no engine.
             Ok(Err(ExecError::Rejected(_))) => return std::future::pending().await,
             Ok(Err(_)) | Err(_) => None,

@@ -17,9 +17,10 @@ use run_options::{Pull, RunOptions};
 use tokio::time::timeout_at;
 use types::ContainerSpec;
 use types::container::PullOptions;
-use types::node::Platform;
+use types::node::{Platform, UNKNOWN_TAG};
 
 use crate::engine::{Engine, is_not_found, words};
+use crate::pulled::PulledImages;
 
 /// How long a registry is waited for by somebody who is about to create a service, and can do
 /// without.
@@ -54,7 +55,7 @@ pub enum PullPolicy {
 }
 
 /// Pulls images, each at most once at a time.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Images {
     /// One lock per image that is being pulled: ten tasks of one service make one pull.
     pulls: Mutex<HashMap<String, Arc<Turn>>>,
@@ -63,6 +64,7 @@ pub(crate) struct Images {
     pub(crate) loader: crate::stored::Loader,
     /// The file with the node's own registry credentials.
     pub(crate) registry_config: OnceLock<std::path::PathBuf>,
+    pulled: Arc<PulledImages>,
 }
 
 /// Held while an image is pulled; tells those who waited for it how the last pull went.
@@ -78,6 +80,16 @@ struct Pulled {
 }
 
 impl Images {
+    pub(crate) fn new(pulled: Arc<PulledImages>) -> Self {
+        Self {
+            pulls: Mutex::default(),
+            architecture: OnceLock::new(),
+            loader: crate::stored::Loader::default(),
+            registry_config: OnceLock::new(),
+            pulled,
+        }
+    }
+
     /// Notes the architecture of the engine's machine, as its kernel names it.
     pub(crate) fn runs_on(&self, machine: &str) {
         // Of other machines the kernel's name does not tell that of their images.
@@ -177,7 +189,8 @@ impl Images {
         if policy == PullPolicy::Missing && takes_any && is_present(engine, &spec.image).await {
             return Ok(());
         }
-        let result = Box::pin(self.obtain(engine, spec)).await;
+        let pull = Box::pin(self.obtain(engine, spec));
+        let result = self.pulled.track(engine, &spec.image, pull).await;
         *last = Some(Pulled {
             at: Instant::now(),
             login: spec.pull_options.clone(),
@@ -353,8 +366,14 @@ async fn resolve(
     let silent = || format!("no answer within {} seconds", RESOLVE_MAX.as_secs());
     let found = answer
         .map_err(|_| silent())
-        .and_then(|answer| answer.map_err(|error| words(&error)))
-        .map_err(ExecError::retry)?;
+        .and_then(|answer| answer.map_err(|error| words(&error)));
+    // Clients refuse an unknown tag unless a node has it, and this node's report may be stale.
+    if matches!(&found, Err(why) if why.contains(UNKNOWN_TAG)) && is_present(engine, image).await {
+        return Err(ExecError::retry(
+            "this node has it, but its registry does not",
+        ));
+    }
+    let found = found.map_err(ExecError::retry)?;
     let digest = found.descriptor.digest;
     let digest = digest.ok_or_else(|| ExecError::rejected("the registry names no digest"))?;
     let (name, tag) = split_reference(image);

@@ -32,6 +32,12 @@ struct State {
 }
 
 impl Info {
+    /// What the engine said last.
+    pub(crate) fn last(&self) -> Option<Arc<SystemInfo>> {
+        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.last.clone()
+    }
+
     /// What the engine says now, or what it said last if it is slow but alive.
     pub(crate) async fn get(&self, engine: &Engine) -> Answer {
         let (call, last) = {

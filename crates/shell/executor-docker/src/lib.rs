@@ -15,6 +15,7 @@ mod address;
 mod attach;
 mod command;
 mod describe;
+mod disk;
 mod engine;
 mod files;
 mod held;
@@ -28,6 +29,7 @@ mod networks;
 mod patient;
 mod places;
 mod plugins;
+mod pulled;
 mod release;
 mod request;
 mod search;
@@ -65,11 +67,13 @@ pub use patient::PatientDocker;
 pub use request::header_pairs;
 
 use crate::attach::Proxy;
+use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::held::Held;
 use crate::lifecycle::Lifecycle;
 use crate::networks::Networks;
 use crate::plugins::Plugins;
+use crate::pulled::PulledImages;
 
 /// Where secrets and configs of tasks are kept unless told otherwise; `/run` is a tmpfs.
 const FILES_DIR_DEFAULT: &str = "/run/swarmd/files";
@@ -89,6 +93,8 @@ pub struct DockerConfig {
     pub registry_config: Option<PathBuf>,
     /// The run options that tasks may use, and the GPUs.
     pub offer: Offer,
+    /// The file that lists the images pulled for tasks. Without it, none is ever removed.
+    pub pulled_images_file: Option<PathBuf>,
 }
 
 impl Default for DockerConfig {
@@ -100,6 +106,7 @@ impl Default for DockerConfig {
             plugin_dir: PathBuf::from(PLUGIN_DIR),
             registry_config: None,
             offer: Offer::default(),
+            pulled_images_file: None,
         }
     }
 }
@@ -112,6 +119,7 @@ pub struct DockerExecutor {
     held: Held,
     plugins: Plugins,
     networks: Arc<Networks>,
+    disk: Disk,
     _tasks: [AbortOnDropHandle<()>; 4],
 }
 
@@ -125,12 +133,14 @@ impl DockerExecutor {
     pub async fn connect(config: DockerConfig) -> Result<Self, ConnectError> {
         let engine = Engine::connect(config.address).await?;
         let networks = Arc::new(Networks::start(&engine, &config.plugin_dir).await);
+        let pulled = Arc::new(PulledImages::open(config.pulled_images_file));
         let lifecycle = Arc::new(Lifecycle::new(
             engine.clone(),
             config.files_dir,
             config.pull,
             config.offer,
             networks.clone(),
+            pulled.clone(),
         ));
         if let Some(file) = config.registry_config {
             lifecycle.images.registry_config.get_or_init(|| file);
@@ -140,6 +150,7 @@ impl DockerExecutor {
         let tidy = tokio::spawn(networks::tidy(networks.clone(), engine.clone()));
         let attached = tokio::spawn(attach::follow(networks.clone(), engine.clone()));
         Ok(Self {
+            disk: Disk::watch(engine.clone(), lifecycle.clone(), pulled),
             lifecycle,
             engine,
             held: Held::default(),
@@ -270,6 +281,10 @@ impl Executor for DockerExecutor {
         login: &'a PullOptions,
     ) -> BoxFuture<'a, Result<Option<ResolvedImage>, ExecError>> {
         Box::pin(self.lifecycle.images.resolve(&self.engine, image, login))
+    }
+
+    fn is_disk_full(&self) -> bool {
+        self.disk.is_full()
     }
 
     fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {

@@ -41,6 +41,7 @@ use crate::info::Info;
 use crate::inspect::{Phase, task_of};
 use crate::networks::Networks;
 use crate::places::Places;
+use crate::pulled::PulledImages;
 use crate::tasks::{Entry, Seen, TaskTable};
 use crate::{command, describe, logs, seed, spec, volumes};
 
@@ -107,11 +108,12 @@ impl Lifecycle {
         pull: PullPolicy,
         offer: Offer,
         networks: Arc<Networks>,
+        pulled: Arc<PulledImages>,
     ) -> Self {
         Self {
             engine,
             tasks: Arc::default(),
-            images: Images::default(),
+            images: Images::new(pulled),
             info: Info::default(),
             pull,
             offer,
@@ -126,6 +128,10 @@ impl Lifecycle {
 
     pub(crate) fn tasks(&self) -> Arc<TaskTable> {
         Arc::clone(&self.tasks)
+    }
+
+    pub(crate) fn last_info(&self) -> Option<Arc<SystemInfo>> {
+        self.info.last()
     }
 
     pub(crate) async fn info(&self) -> Result<SystemInfo, ExecError> {
@@ -189,6 +195,7 @@ impl Lifecycle {
         spec::run::add(&mut body, run, &options)?;
         spec::search_networks(&mut body, run, &crate::search::of_node());
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
+        spec::keep_log_driver(&mut body, run, self.info.last().as_deref());
         self.check_files(run)?;
         let pull_error = self
             .images

@@ -153,6 +153,10 @@ impl Executor for PatientDocker {
         Box::pin(async { self.get().await?.resolve(image, login).await })
     }
 
+    fn is_disk_full(&self) -> bool {
+        self.connected.get().is_some_and(Executor::is_disk_full)
+    }
+
     fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
         Box::pin(async {
             let absent = match self.get().await {

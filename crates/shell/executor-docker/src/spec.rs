@@ -15,6 +15,7 @@ use types::{ContainerSpec, Labels, defaults};
 use crate::engine::ApiVersion;
 use crate::files::PlacedFile;
 
+pub(crate) use host::keep_log_driver;
 pub(crate) use network::{Endpoint, endpoints, host_ports, port_key, search_networks};
 
 /// The kernel's limit.

@@ -330,7 +330,9 @@ fn ulimits(spec: &ContainerSpec) -> Result<Vec<(String, u64, u64)>, ExecError> {
 
 /// Size and number of log files, from the options of Docker's drivers that keep files.
 fn log_limits(run: &TaskRun) -> Result<(u64, u64), ExecError> {
+    // The default of a new cluster is meant for engines, which have no limits of their own.
     let allocated = run.task.log_driver.as_deref();
+    let allocated = allocated.filter(|driver| **driver != types::defaults::log_rotation());
     let Some(driver) = allocated.or(run.task.spec().log_driver.as_ref()) else {
         return Ok((LOG_FILE_BYTES_MAX, LOG_FILES_MAX));
     };

@@ -222,6 +222,11 @@ pub trait Executor: Send + Sync + 'static {
         login: &'a PullOptions,
     ) -> BoxFuture<'a, Result<Option<ResolvedImage>, ExecError>>;
 
+    /// Whether the disk that holds images and volumes was almost full at the last check.
+    fn is_disk_full(&self) -> bool {
+        false
+    }
+
     /// Removes what was set up on this machine for the cluster as a whole, by this process or an
     /// earlier one: the node leaves. Comes after the removal of the tasks, and nothing follows it.
     ///

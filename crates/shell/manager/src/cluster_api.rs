@@ -209,6 +209,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
             feature_level: state.cluster().map_or(0, |c| c.feature_level),
             feature_level_waits_for: level::waits_for(&state, &*self.quorum),
             volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
+            nodes_with_full_disk: control::volume::nodes_with_full_disk(&state),
             members: members.iter().map(shown).collect(),
             disk,
             version: env!("CARGO_PKG_VERSION").to_owned(),

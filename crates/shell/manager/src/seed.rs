@@ -76,7 +76,7 @@ pub(crate) fn cluster(seed: &Seed) -> Cluster {
             node_cert_expiry: Some(defaults::NODE_CERT_EXPIRY),
             ..Default::default()
         },
-        default_log_driver: None,
+        default_log_driver: Some(defaults::log_rotation().into()),
         auto_lock_managers: false,
         options: ClusterOptions::default(),
     };

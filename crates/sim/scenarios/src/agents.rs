@@ -9,6 +9,8 @@ use types::{NodeState, Task, TaskId, TaskState, TaskStatus, Timestamp};
 /// How tasks of an image behave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Behaviour {
+    /// From having a node until it is prepared.
+    pub pull: Duration,
     /// From being allowed to start until it runs.
     pub start: Duration,
     /// From being told to stop until it has.
@@ -33,6 +35,7 @@ pub enum Fate {
 impl Default for Behaviour {
     fn default() -> Self {
         Self {
+            pull: Duration::ZERO,
             start: Duration::from_secs(1),
             stop: Duration::from_secs(1),
             fate: Fate::Runs,
@@ -86,7 +89,12 @@ impl Agents {
 
     fn next_of(&self, task: &Task) -> Option<(TaskState, Duration, String)> {
         let image = task.spec().container().map_or("", |c| &c.image);
-        let Behaviour { start, stop, fate } = self.behaviour(image);
+        let Behaviour {
+            pull,
+            start,
+            stop,
+            fate,
+        } = self.behaviour(image);
         let none = String::new;
         match (task.desired_state, task.status.state, fate) {
             (desired, ..) if desired >= TaskState::Shutdown => {
@@ -97,9 +105,7 @@ impl Agents {
                 Duration::ZERO,
                 format!("No such image: {image}"),
             )),
-            (_, state, _) if state < TaskState::Ready => {
-                Some((TaskState::Ready, Duration::ZERO, none()))
-            }
+            (_, state, _) if state < TaskState::Ready => Some((TaskState::Ready, pull, none())),
             (desired, TaskState::Ready, _) if desired >= TaskState::Running => {
                 Some((TaskState::Running, start, none()))
             }

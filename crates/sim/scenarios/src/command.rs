@@ -190,6 +190,7 @@ fn image(world: &mut World, words: &[String]) -> Outcome {
     let mut behaviour = Behaviour::default();
     for word in words {
         match pair(word) {
+            ("pull", time) => behaviour.pull = span(time)?,
             ("start", time) => behaviour.start = span(time)?,
             ("stop", time) => behaviour.stop = span(time)?,
             ("missing", _) => behaviour.fate = Fate::Missing,

@@ -224,6 +224,7 @@ fn set_option(options: &mut ServiceOptions, key: &str, value: &str) -> Result<bo
         "priority" => options.priority = number(value)?,
         "affinity" => options.affinities.push(value.to_owned()),
         "depends-on" => options.depends_on.push(value.parse()?),
+        "job-deadline" => options.job_deadline = Some(span(value)?),
         "rebalance" => options.rebalance = value.parse()?,
         _ => return Ok(false),
     }

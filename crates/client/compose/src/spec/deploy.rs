@@ -34,6 +34,7 @@ pub(super) fn deploy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
             "resources" => resources(b, value)?,
             "placement" => placement(b, value)?,
             "x-schedule" => schedule(b, value)?,
+            "x-job-deadline" => b.args.options.job_deadline = b.duration("job-deadline", value)?,
             _ if key.starts_with("x-") => {}
             _ => b.context.leave_out(value, REMOVE_HINT),
         }

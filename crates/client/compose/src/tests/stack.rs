@@ -505,6 +505,10 @@ fn what_docker_takes_means_the_same() {
         ),
         ("environment: ['END=a$']", "--env=END=a$"),
         (
+            "deploy: {mode: global-job, x-job-deadline: 1m30s}",
+            "--mode=global-job --job-deadline=1m30s",
+        ),
+        (
             "deploy: {mode: global-job, x-schedule: '@daily'}",
             "--mode=global-job --schedule=@daily",
         ),

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{escape, human, object};
 
 /// Fields that hold nanoseconds.
-const DURATIONS: [&str; 12] = [
+const DURATIONS: [&str; 13] = [
     "Delay",
     "Monitor",
     "Window",
@@ -20,6 +20,7 @@ const DURATIONS: [&str; 12] = [
     "HeartbeatPeriod",
     "Since",
     "ProgressDeadline",
+    "JobDeadline",
 ];
 
 /// The lines of an object; what is empty is left out.

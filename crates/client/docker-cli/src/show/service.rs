@@ -48,9 +48,7 @@ fn service_options(options: &ServiceOptions) -> Value {
     let texts = |items: Vec<String>| Value::from(items);
     let depends_on = options.depends_on.iter().map(ToString::to_string).collect();
     let moves_by_itself = options.rebalance != Rebalance::default();
-    let deadline = options
-        .progress_deadline
-        .map(|d| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX));
+    let nanos = |d: std::time::Duration| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX).into();
     Fields::default()
         .maybe("Strategy", options.strategy.map(|s| s.to_string().into()))
         .unless_empty("Priority", options.priority)
@@ -61,7 +59,8 @@ fn service_options(options: &ServiceOptions) -> Value {
             "Rebalance",
             moves_by_itself.then(|| options.rebalance.to_string().into()),
         )
-        .maybe("ProgressDeadline", deadline.map(Value::from))
+        .maybe("ProgressDeadline", options.progress_deadline.map(nanos))
+        .maybe("JobDeadline", options.job_deadline.map(nanos))
         .done()
 }
 

@@ -59,6 +59,10 @@ pub struct OptionArgs {
     /// Number of finished runs to keep (default 3)
     #[arg(long, value_name = "N", help_heading = "Schedule of a job")]
     pub schedule_history: Option<u32>,
+    /// Stop a run of the job that takes longer than this, including retries (0s for no deadline)
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    #[arg(help_heading = "Schedule of a job")]
+    pub job_deadline: Option<Duration>,
     /// Fail an update that makes no progress for this long (0s for no deadline)
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     #[arg(help_heading = "Update and rollback")]
@@ -86,6 +90,9 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
     if let Some(deadline) = args.update_progress_deadline {
         options.progress_deadline = Some(deadline);
     }
+    if let Some(deadline) = args.job_deadline {
+        options.job_deadline = job_deadline(deadline, is_job)?;
+    }
     schedule(&mut options.schedule, args, is_job)?;
     options.put(labels);
     Ok(())
@@ -110,6 +117,20 @@ pub fn lists(labels: &mut Labels, edits: &Edits) -> Result<ServiceOptions> {
 
 fn word<T: std::str::FromStr<Err = String>>(flag: &str, text: &str) -> Result<T> {
     text.parse().map_err(|why| SpecError::flag(flag, text, why))
+}
+
+fn job_deadline(deadline: Duration, is_job: bool) -> Result<Option<Duration>> {
+    let why = match deadline {
+        Duration::ZERO => return Ok(None),
+        _ if !is_job => "only a job can have a deadline: use mode replicated-job or global-job",
+        _ if deadline < Duration::from_millis(1) => "must be at least 1ms",
+        _ => return Ok(Some(deadline)),
+    };
+    Err(SpecError::flag(
+        "job-deadline",
+        &format!("{deadline:?}"),
+        why,
+    ))
 }
 
 fn schedule(schedule: &mut Option<Schedule>, args: &OptionArgs, is_job: bool) -> Result<()> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use orchestrator::Judge;
 use store::State;
-use types::task::RestartCondition;
+use types::task::{DEADLINE_EXCEEDED, RestartCondition};
 use types::{Service, SlotKey, Task, TaskId, TaskState};
 
 /// The tasks of a service, counted.
@@ -32,6 +32,8 @@ pub(super) struct Tally {
     pub(super) finished: u64,
     /// Slots that stay empty for lack of attempts, with their last tasks.
     pub(super) given_up: BTreeMap<SlotKey, Arc<Task>>,
+    /// Outdated tasks that keep running, with the failed tasks that were to replace them.
+    pub(super) left_behind: BTreeMap<TaskId, Arc<Task>>,
 }
 
 /// Whether tasks are put into a tally or taken out of it.
@@ -102,7 +104,14 @@ impl Tally {
         }
         sign.count(&mut self.running, true);
         sign.count(&mut self.up_to_date, !judge.is_outdated(task));
-        sign.count(&mut self.settled, !judge.awaits_update(task));
+        let awaits_update = judge.awaits_update(task);
+        sign.count(&mut self.settled, !awaits_update);
+        let failed = awaits_update.then(|| judge.failed_successor(task));
+        match (sign, failed.flatten()) {
+            (_, None) => {}
+            (Sign::Plus, Some(failed)) => _ = self.left_behind.insert(task.id, failed.clone()),
+            (Sign::Minus, Some(_)) => _ = self.left_behind.remove(&task.id),
+        }
     }
 
     fn count_reason(&mut self, sign: Sign, reason: String) {
@@ -137,7 +146,7 @@ impl Slot<'_> {
     /// Whether a task failed with what the service asks for now. A change of the number of
     /// replicas makes a new spec version and leaves tasks as they are.
     fn is_failure(&self, task: &Task) -> bool {
-        task.status.has_failed()
+        (task.status.has_failed() || task.status.err.starts_with(DEADLINE_EXCEEDED))
             && (task.spec_version == Some(self.service.spec_version)
                 || task.service_spec.task == self.service.spec.task)
     }

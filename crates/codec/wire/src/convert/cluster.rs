@@ -1,6 +1,7 @@
 //! The cluster object.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use types::Timestamp;
 use types::cluster::{
@@ -33,7 +34,7 @@ impl TryFrom<api::ClusterSpec> for ClusterSpec {
             default_log_driver: spec
                 .task_defaults
                 .and_then(|t| t.log_driver)
-                .map(Into::into),
+                .map(|driver| Arc::new(driver.into())),
             auto_lock_managers: spec.encryption_config.is_some_and(|e| e.auto_lock_managers),
             options,
         })
@@ -54,7 +55,7 @@ impl From<&ClusterSpec> for api::ClusterSpec {
             }),
             ca_config: Some((&spec.ca).into()),
             task_defaults: Some(api::TaskDefaults {
-                log_driver: spec.default_log_driver.as_ref().map(Into::into),
+                log_driver: spec.default_log_driver.as_deref().map(Into::into),
             }),
             encryption_config: Some(api::EncryptionConfig {
                 auto_lock_managers: spec.auto_lock_managers,

@@ -676,6 +676,8 @@ pub struct InventoryRecord {
     pub local: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "4")]
     pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "50")]
+    pub disk_full: bool,
 }
 /// A place that holds backups.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2473,6 +2475,9 @@ pub struct StatusResponse {
     pub feature_level_waits_for: ::prost::alloc::string::String,
     #[prost(enumeration = "VolumePolicy", tag = "30")]
     pub volume_policy: i32,
+    /// Names of the nodes that are not down and whose engine's disk is almost full.
+    #[prost(string, repeated, tag = "50")]
+    pub nodes_with_full_disk: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Member {
@@ -9792,6 +9797,9 @@ pub struct ReportVolumesRequest {
     /// Volumes of plugins or with options.
     #[prost(string, repeated, tag = "2")]
     pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The disk that holds the engine's images and volumes is almost full.
+    #[prost(bool, tag = "50")]
+    pub disk_full: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportVolumesResponse {}

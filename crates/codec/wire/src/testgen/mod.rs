@@ -225,7 +225,7 @@ impl Gen {
                 signing_ca_key: self.secret_bytes(),
                 force_rotate: self.number(),
             },
-            default_log_driver: self.maybe(Self::driver),
+            default_log_driver: self.maybe(Self::driver).map(Arc::new),
             auto_lock_managers: self.flip(),
             options: ClusterOptions {
                 strategy: self.strategy(),
@@ -325,6 +325,7 @@ impl Gen {
             meta: self.meta(),
             local: self.texts().into_iter().collect(),
             shared: self.texts().into_iter().collect(),
+            is_disk_full: self.pick(&[false, true]),
         }
     }
 

@@ -112,6 +112,7 @@ impl Gen {
             }),
             rebalance: self.pick(&[Rebalance::Manual, Rebalance::Auto]),
             progress_deadline: self.maybe(|g| Duration::from_millis(u64::from(g.half()))),
+            job_deadline: self.maybe(|g| Duration::from_millis(1 + u64::from(g.half()))),
         }
     }
 

@@ -55,6 +55,8 @@ pub(super) struct Cluster {
     pub stop_time: Duration,
     /// Every task ever created, with the time and the slot.
     pub created: Vec<(Timestamp, SlotKey, TaskId)>,
+    /// Runs of the job in which a task has failed.
+    pub failed_runs: BTreeSet<u64>,
     side_by_side: bool,
     stopping: BTreeMap<TaskId, Timestamp>,
     /// Tasks that may run beside their replacement: their node was down, or they do not stop.
@@ -134,6 +136,7 @@ impl Cluster {
             gives_generic: Vec::new(),
             stop_time: Duration::ZERO,
             created: Vec::new(),
+            failed_runs: BTreeSet::new(),
             side_by_side: false,
             stopping: BTreeMap::new(),
             lost: BTreeSet::new(),
@@ -239,9 +242,15 @@ impl Cluster {
 
     /// Old tasks kept per slot.
     pub(super) fn set_history(&mut self, limit: i64) {
+        self.set_history_and_level(limit, types::level::OLDEST);
+    }
+
+    /// The same in a cluster of a feature level.
+    pub(super) fn set_history_and_level(&mut self, limit: i64, feature_level: u32) {
         let id = types::ClusterId::random(&mut self.entropy);
         let object = ClusterObject {
             subnet_size: 24,
+            feature_level,
             ..ClusterObject::new(
                 id,
                 types::ClusterSpec {
@@ -354,7 +363,10 @@ impl Cluster {
                 }
             }
             if let store::Change::Task(diff) = change {
-                self.note_arrival(diff.latest());
+                let task = diff.latest();
+                self.note_arrival(task);
+                let failed = task.job_iteration.filter(|_| task.status.has_failed());
+                self.failed_runs.extend(failed);
             }
             self.orchestrator.observe(change);
             self.reaper.observe(change);

@@ -84,6 +84,11 @@ fn update() -> impl Strategy<Value = UpdateConfig> {
     })
 }
 
+/// Without standbys and with them.
+fn level() -> impl Strategy<Value = u32> {
+    prop::sample::select(vec![types::level::OLDEST, types::level::NEWEST])
+}
+
 fn happen(c: &mut Cluster, event: &Event) {
     match event {
         Event::Fail(n) => {
@@ -226,6 +231,7 @@ proptest! {
         mode in mode(),
         config in update(),
         history in -1..6i64,
+        level in level(),
         events in prop::collection::vec(event(), 1..40),
     ) {
         let mut spec = spec(mode);
@@ -233,7 +239,7 @@ proptest! {
         spec.rollback = spec.update;
         spec.task.restart = restart(RestartCondition::Any, 0);
         let mut c = Cluster::new(NODES, spec);
-        c.set_history(history);
+        c.set_history_and_level(history, level);
         c.settle();
         for event in &events {
             happen(&mut c, event);
@@ -249,6 +255,7 @@ proptest! {
     fn one_update_never_has_more_slots_in_flight_than_its_parallelism(
         config in update(),
         global in any::<bool>(),
+        level in level(),
         history in 0..6i64,
         events in prop::collection::vec(event(), 1..30),
     ) {
@@ -257,7 +264,7 @@ proptest! {
         let mut spec = spec(mode);
         spec.update = Some(config);
         let mut c = Cluster::new(NODES, spec);
-        c.set_history(history);
+        c.set_history_and_level(history, level);
         c.settle();
         c.update(|s| set_image(s, "v9"));
         for event in events.iter().filter(|e| !matches!(e, Event::Update(_) | Event::Scale(_))) {

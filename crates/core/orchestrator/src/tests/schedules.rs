@@ -453,8 +453,8 @@ fn happen(c: &mut Cluster, event: u8, which: usize) {
     }
 }
 
-/// Each slot of a run completed once; where runs go on beside one another, each of them is whole (a
-/// node that was away during an earlier run of a global job had no part in it).
+/// Each slot of a run completed once; where runs go on beside one another, each of them is whole
+/// unless it failed (a node that was away during an earlier run of a global job had no part in it).
 fn check_completions(c: &Cluster, concurrency: Concurrency, slots: usize) {
     let mut done: BTreeMap<(u64, SlotKey), usize> = BTreeMap::new();
     for task in c.in_state(TaskState::Complete) {
@@ -466,6 +466,7 @@ fn check_completions(c: &Cluster, concurrency: Concurrency, slots: usize) {
     assert!(whole(iteration(c)), "{done:?}");
     let is_global = c.get().spec.mode.is_global();
     if concurrency == Concurrency::Allow && !is_global {
-        assert!((1..=iteration(c)).all(whole), "{done:?}");
+        let mut sound = (1..=iteration(c)).filter(|run| !c.failed_runs.contains(run));
+        assert!(sound.all(whole), "{done:?}");
     }
 }

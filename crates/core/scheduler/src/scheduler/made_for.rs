@@ -1,13 +1,15 @@
-//! Tasks that were made for a node, which are those of services with a task per node, and tasks
-//! that are anchored to one by a volume: each is placed there or says why not. An urgent one
-//! displaces others there and nowhere else.
+//! Tasks that were made for a node, which are those of services with a task per node and standbys,
+//! and tasks that are anchored to one by a volume: each is placed there or says why not. An urgent
+//! one displaces others there and nowhere else.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use types::{NodeId, Task};
+use types::{Node, NodeId, NodeState, Task};
 
 use super::{Run, Scheduler};
+use crate::account::Account;
 use crate::filter::{self, Constraints, Filter};
 use crate::index::Place;
 use crate::preempt::{Preemption, Promise, ROOMS_PER_PLAN_MAX, WAITS};
@@ -73,8 +75,19 @@ impl Scheduler {
             self.settle_in(&applicant, place, run);
             return false;
         };
+        let is_standby = run.view.predecessor(task).is_some();
+        let state = self
+            .index
+            .entry(place)
+            .node
+            .as_ref()
+            .map(|n| n.status.state);
+        if is_standby && state == Some(NodeState::Unknown) {
+            // A new leader has not heard from the node yet. A refusal would stop the predecessor.
+            return true;
+        }
         let room = match failed {
-            Filter::Resources | Filter::HostPorts => {
+            Filter::Resources | Filter::HostPorts if !is_standby => {
                 self.room_for(&applicant, place, promised, run)
             }
             _ => {
@@ -103,14 +116,26 @@ impl Scheduler {
         let node = entry.node.as_ref()?;
         let asked = &applicant.asked;
         let here = u64::from(self.index.service_tasks(applicant.task.service_id, place));
-        let bound = || !applicant.affinities.hold(&self.index, run.view, place);
+        // A standby takes its predecessor's place, so only what it asks beyond that is checked.
+        let old = predecessor_on(node, applicant.task, run);
+        let had = old.map(Requirements::of);
+        let is_new = |same: fn(&Requirements, &Requirements) -> bool| {
+            had.as_ref().is_none_or(|had| !same(asked, had))
+        };
+        let bound = || {
+            is_new(|asked, had| asked.affinities == had.affinities)
+                && !applicant.affinities.hold(&self.index, run.view, place)
+        };
+        let room = || filter::check_room(asked, node, &without(&entry.account, old));
+        let reached = || {
+            is_new(|asked, had| asked.max_replicas == had.max_replicas)
+                && asked.max_replicas > 0
+                && here.saturating_sub(old.is_some().into()) >= asked.max_replicas
+        };
         filter::check_node(asked, &applicant.constraints, node)
             .or_else(|| bound().then_some(Filter::Affinity))
-            .or_else(|| filter::check_room(asked, node, &entry.account))
-            .or_else(|| {
-                let reached = asked.max_replicas > 0 && here >= asked.max_replicas;
-                reached.then_some(Filter::MaxReplicas)
-            })
+            .or_else(|| is_new(Requirements::fits_in).then(room).flatten())
+            .or_else(|| reached().then_some(Filter::MaxReplicas))
     }
 
     fn settle_in(&mut self, applicant: &Applicant, place: Place, run: &mut Run) {
@@ -119,10 +144,11 @@ impl Scheduler {
         let Some(node) = entry.node.as_ref().filter(|_| run.take()) else {
             return;
         };
+        let old = predecessor_on(node, task, run);
         let load = Load {
             nano_cpus: asked.nano_cpus,
             memory_bytes: asked.memory_bytes,
-            generic: entry.account.claim(asked, node),
+            generic: without(&entry.account, old).claim(asked, node),
             ports: asked.ports.clone(),
             active: true,
             promised: false,
@@ -182,6 +208,21 @@ impl Scheduler {
             }
         }
     }
+}
+
+/// The task that a standby replaces, if that runs on this node.
+fn predecessor_on<'a>(node: &Node, task: &Task, run: &Run<'a>) -> Option<&'a Task> {
+    let old = run.view.predecessor(task)?;
+    (old.node_id == Some(node.id)).then_some(old.as_ref())
+}
+
+/// An account as it will be when a task has ended.
+fn without<'a>(account: &'a Account, task: Option<&Task>) -> Cow<'a, Account> {
+    let mut account = Cow::Borrowed(account);
+    if let Some(task) = task {
+        account.to_mut().remove(&Load::of(task));
+    }
+    account
 }
 
 impl<'a> Applicant<'a> {

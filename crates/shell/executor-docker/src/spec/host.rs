@@ -120,3 +120,19 @@ pub(super) fn log_config(run: &TaskRun) -> Option<HostConfigLogConfig> {
         config: Some(map(&driver.options)),
     })
 }
+
+/// The log rotation of a new cluster must not divert logs from where an administrator sends them.
+pub(crate) fn keep_log_driver(
+    body: &mut bollard::models::ContainerCreateBody,
+    run: &TaskRun,
+    engine: Option<&bollard::models::SystemInfo>,
+) {
+    let rotation = types::defaults::log_rotation();
+    let is_default =
+        run.task.spec().log_driver.is_none() && run.task.log_driver.as_deref() == Some(&rotation);
+    let own = engine.and_then(|info| info.logging_driver.as_ref());
+    let is_other = own.is_some_and(|own| *own != rotation.name);
+    if let Some(host) = body.host_config.as_mut().filter(|_| is_default && is_other) {
+        host.log_config = None;
+    }
+}

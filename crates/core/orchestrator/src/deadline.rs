@@ -1,0 +1,66 @@
+//! The deadline of a run of a job.
+//!
+//! It is read from the run's first task: when that was made, and what its spec allows. So an update
+//! changes the deadline of later runs only, and a run that has expired stays so. Each node of a
+//! global job counts from its own first task.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::State;
+use types::task::DEADLINE_EXCEEDED;
+use types::{Service, SlotKey, Task, Timestamp};
+
+use crate::service_view::ServiceView;
+use crate::slot::{age, records};
+
+/// When the tasks of a run are stopped.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Deadline {
+    /// The moment.
+    pub(crate) at: Timestamp,
+    allowed: Duration,
+}
+
+impl Deadline {
+    /// The deadline for a slot, in the run that is looked at.
+    pub(crate) fn of(service_view: &ServiceView<'_>, key: SlotKey) -> Option<Self> {
+        let run = service_view.run?;
+        // The lowest slot is filled first.
+        let key = key.node().map_or(SlotKey::Number(0), SlotKey::Node);
+        let all = records(service_view.view, service_view.service.id, key).into_iter();
+        let of_run = all.filter(|t| t.job_iteration == Some(run));
+        Self::after(of_run.min_by_key(|t| age(t))?)
+    }
+
+    /// The same, if it has passed.
+    pub(crate) fn passed(service_view: &ServiceView<'_>, key: SlotKey) -> Option<Self> {
+        Self::of(service_view, key).filter(|deadline| deadline.at <= service_view.now)
+    }
+
+    /// The deadline of a run that begins with this task.
+    pub(crate) fn after(first: &Task) -> Option<Self> {
+        let allowed = first.service_spec.options.job_deadline?;
+        let at = first.meta.created_at.plus(allowed);
+        Some(Self { at, allowed })
+    }
+
+    /// Why the tasks were stopped.
+    pub(crate) fn reason(self) -> String {
+        format!("{DEADLINE_EXCEEDED} of {:?}", self.allowed)
+    }
+}
+
+/// Whether a run of a replicated job has passed its deadline, so that it gets no more tasks.
+pub(crate) fn has_expired(service_view: &ServiceView<'_>) -> bool {
+    !service_view.mode.is_global() && Deadline::passed(service_view, SlotKey::Number(0)).is_some()
+}
+
+/// Says so if the present run of a replicated job has passed its deadline, as of the last change of
+/// the cluster state.
+pub fn exceeded_deadline(view: &State, service: &Arc<Service>) -> Option<String> {
+    let service_view = ServiceView::new(view, service, view.time());
+    let is_replicated = !service.spec.mode.is_global();
+    let passed = is_replicated.then(|| Deadline::passed(&service_view, SlotKey::Number(0)));
+    passed.flatten().map(Deadline::reason)
+}

@@ -1,0 +1,90 @@
+//! Stop-first updates to another image: the new task is prepared, which pulls the image, before the
+//! old one is told to stop. Until then it is a standby, see [`store::State::predecessor`].
+
+use types::level::STANDBY_TASKS;
+use types::service::PublishMode;
+use types::{
+    Availability, Node, NodeId, NodeState, Resources, ServiceSpec, Task, TaskReason, TaskState,
+};
+
+use crate::fit;
+use crate::service_view::ServiceView;
+use crate::slot::Slot;
+
+fn image(spec: &ServiceSpec) -> Option<&str> {
+    spec.task.container().map(|container| &*container.image)
+}
+
+/// Whether a task of this spec may have been a standby for `old`.
+pub(crate) fn may_follow(service_view: &ServiceView<'_>, old: &Task, spec: &ServiceSpec) -> bool {
+    service_view.view.feature_level() >= STANDBY_TASKS
+        && !spec.mode.is_job()
+        && image(&old.service_spec) != image(spec)
+}
+
+/// Whether the task that replaces `old` is to be a standby.
+pub(crate) fn is_needed(service_view: &ServiceView<'_>, old: &Task) -> bool {
+    old.status.state == TaskState::Running
+        && !service_view.is_lost(old)
+        && may_follow(service_view, old, &service_view.service.spec)
+}
+
+/// The node that the standby for `old` is made for: that of `old`, because the scheduler would
+/// count both tasks and spread them apart. `None` leaves it to the scheduler, if the update is
+/// meant to move the task or its volumes decide.
+pub(crate) fn node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId> {
+    let (had, has) = (&old.service_spec, &service_view.service.spec);
+    let preferences = |spec: &ServiceSpec| {
+        let placement = spec.task.placement.as_ref();
+        placement.map(|p| p.preferences.clone()).unwrap_or_default()
+    };
+    let wishes_hold = had.options.affinities == has.options.affinities
+        && had.options.strategy == has.options.strategy
+        && preferences(had) == preferences(has);
+    let mounts = |spec: &ServiceSpec| volumes::named_volumes(spec).cloned().collect::<Vec<_>>();
+    let volumes_decide = volumes::has_claims(has) || mounts(had) != mounts(has);
+    let takes_it = |node: &&Node| {
+        node.spec.availability == Availability::Active
+            && matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
+            && fit::constraints_hold(node, &has.task)
+    };
+    let node = service_view.node_of(old).filter(takes_it)?;
+    (wishes_hold && !volumes_decide).then_some(node.id)
+}
+
+/// Whether the predecessor has to keep running for now. It gives way to a standby that is prepared,
+/// and to one that may need its room, unless that version has already been rejected in this slot.
+pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
+    let was_rejected = || {
+        let mut alike = slot.tasks().filter(|t| t.spec() == standby.spec());
+        alike.any(|t| t.status.state == TaskState::Rejected)
+    };
+    let holds_devices = || {
+        slot.tasks()
+            .any(|t| !t.assigned_generic_resources.is_empty())
+    };
+    let needs_room =
+        is_unplaceable(standby) && (competes(&standby.service_spec) || holds_devices());
+    standby.status.state < TaskState::Ready && (!needs_room || was_rejected())
+}
+
+/// Whether the other tasks of a node can keep a task of this spec away from it.
+fn competes(spec: &ServiceSpec) -> bool {
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let placement = spec.task.placement.as_ref();
+    spec.task
+        .reservations()
+        .is_some_and(|r| *r != Resources::default())
+        || placement.is_some_and(|p| p.max_replicas > 0)
+        || !spec.options.affinities.is_empty()
+        || ports.any(|port| port.publish_mode == PublishMode::Host)
+}
+
+/// Whether a replica that was made for a node does not fit there. Another node may take a new one.
+pub(crate) fn is_misdirected(task: &Task) -> bool {
+    is_unplaceable(task) && task.node_id.is_some() && !task.service_spec.mode.is_global()
+}
+
+fn is_unplaceable(task: &Task) -> bool {
+    task.status.reason() == Some(TaskReason::Unplaceable)
+}

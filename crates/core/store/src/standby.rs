@@ -1,0 +1,34 @@
+//! Standby tasks: an update prepares one, held back, while the task that it replaces still runs.
+//!
+//! Nothing is stored about this. A task is a standby for as long as the slot shows the pair.
+
+use std::sync::Arc;
+
+use types::level::STANDBY_TASKS;
+use types::{SlotKey, Task, TaskState};
+
+use crate::state::State;
+
+impl State {
+    /// The running task that a standby is going to replace; `None` if `task` is not a standby.
+    ///
+    /// The two never run at the same time, so the standby may take over its addresses, and its
+    /// ports and reservations if both are on one node.
+    pub fn predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
+        let is_held = task.desired_state == TaskState::Ready && !task.status.state.is_terminal();
+        let service = task.service_id.filter(|_| is_held)?;
+        if self.feature_level() < STANDBY_TASKS {
+            return None;
+        }
+        let serves = |old: &&Arc<Task>| {
+            old.desired_state == TaskState::Running && old.status.state == TaskState::Running
+        };
+        match SlotKey::of(task) {
+            SlotKey::Number(slot) => self.tasks().of_slot(service, slot).find(serves),
+            SlotKey::Node(node) => {
+                let there = self.tasks().of_service_on_node(service, node);
+                there.into_iter().find(serves)
+            }
+        }
+    }
+}

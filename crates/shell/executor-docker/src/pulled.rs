@@ -1,0 +1,243 @@
+//! The images that this node pulled for tasks, which are the only ones that it ever removes.
+//!
+//! The engine does not know who pulled an image, so the list is a file. Losing it is safe: the
+//! images then stay.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+
+use bollard::errors::Error;
+use bollard::query_parameters::{ListContainersOptionsBuilder, RemoveImageOptionsBuilder};
+use executor::ExecError;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+
+use crate::engine::{Engine, is_not_found, words};
+
+/// An image has no container for a moment after its pull.
+const AGE_MIN: Duration = Duration::from_secs(60);
+
+/// Most images on the list. Beyond that the oldest are forgotten, and stay on the node.
+const IMAGES_MAX: usize = 10_000;
+
+/// How engines report a full disk.
+const NO_SPACE: &str = "no space left on device";
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Image {
+    id: String,
+    /// The tags that it was pulled by. Another tag means that someone else wants it too.
+    tags: BTreeSet<String>,
+    pulled_at: SystemTime,
+}
+
+/// The list, oldest pull first.
+#[derive(Debug)]
+pub(crate) struct PulledImages {
+    file: Option<PathBuf>,
+    images: Mutex<Vec<Image>>,
+}
+
+impl PulledImages {
+    /// Reads the list. Without a file, nothing is tracked.
+    pub(crate) fn open(file: Option<PathBuf>) -> Self {
+        let images = match file.as_deref().map(read) {
+            Some(Ok(images)) => images,
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
+                tracing::warn!(%error, "cannot read the list of pulled images; they are kept");
+                Vec::new()
+            }
+            _ => Vec::new(),
+        };
+        Self {
+            file,
+            images: Mutex::new(images),
+        }
+    }
+
+    /// Runs a pull and notes the image that it adds. If the disk is too full for it, unused images
+    /// are removed, and the pull may be retried.
+    pub(crate) async fn track(
+        &self,
+        engine: &Engine,
+        reference: &str,
+        pull: impl Future<Output = Result<(), ExecError>>,
+    ) -> Result<(), ExecError> {
+        if self.file.is_none() {
+            return pull.await;
+        }
+        let before = inspect(engine, reference).await;
+        if let Err(error) = pull.await {
+            let is_full = error.to_string().contains(NO_SPACE);
+            if is_full && self.collect(engine, || std::future::ready(true)).await > 0 {
+                return Err(ExecError::retry(format!(
+                    "the disk was too full for image {reference:?}; retrying after removing \
+                     unused images"
+                )));
+            }
+            return Err(error);
+        }
+        if let (Ok(before), Ok(Some(after))) = (before, inspect(engine, reference).await)
+            && before.is_none_or(|before| before.id != after.id)
+        {
+            let mut images = self.images.lock().await;
+            note(&mut images, after, !reference.contains('@'));
+            self.save(&images).await;
+        }
+        Ok(())
+    }
+
+    /// Removes images that no container uses, oldest first, for as long as space is short. Returns
+    /// how many it has removed.
+    pub(crate) async fn collect<F: Future<Output = bool>>(
+        &self,
+        engine: &Engine,
+        is_short: impl Fn() -> F,
+    ) -> usize {
+        let mut images = self.images.lock().await;
+        if images.is_empty() {
+            return 0;
+        }
+        let options = ListContainersOptionsBuilder::default().all(true).build();
+        let Ok(containers) = engine.docker().list_containers(Some(options)).await else {
+            return 0;
+        };
+        let used: BTreeSet<_> = containers.into_iter().filter_map(|c| c.image_id).collect();
+        let is_new = |image: &Image| image.pulled_at.elapsed().is_ok_and(|age| age < AGE_MIN);
+        let unused = images
+            .iter()
+            .filter(|i| !used.contains(&i.id) && !is_new(i));
+        let (unused, listed) = (unused.cloned().collect::<Vec<_>>(), images.len());
+        let mut removed = 0;
+        for image in unused {
+            if !is_short().await {
+                break;
+            }
+            match remove(engine, &image).await {
+                Ok(was_removed) => {
+                    removed += usize::from(was_removed);
+                    images.retain(|other| other.id != image.id);
+                }
+                Err(error) => {
+                    tracing::debug!(image.id, error = words(&error), "cannot remove an image");
+                }
+            }
+        }
+        if images.len() != listed {
+            self.save(&images).await;
+        }
+        removed
+    }
+
+    async fn save(&self, images: &[Image]) {
+        let Some(file) = self.file.clone() else {
+            return;
+        };
+        let images = images.to_vec();
+        let saved = tokio::task::spawn_blocking(move || write(&file, &images)).await;
+        if let Ok(Err(error)) = saved {
+            tracing::warn!(%error, "cannot save the list of pulled images; continuing");
+        }
+    }
+}
+
+/// Adds an image, unless it has tags that no pull for a task gave it.
+fn note(images: &mut Vec<Image>, new: Image, is_by_tag: bool) {
+    let known = images.iter().position(|image| image.id == new.id);
+    let known = known.map(|at| images.remove(at).tags).unwrap_or_default();
+    if new.tags.difference(&known).count() <= usize::from(is_by_tag) {
+        images.push(new);
+    }
+    images.drain(..images.len().saturating_sub(IMAGES_MAX));
+}
+
+async fn inspect(engine: &Engine, reference: &str) -> Result<Option<Image>, Error> {
+    let found = match engine.docker().inspect_image(reference).await {
+        Err(error) if is_not_found(&error) => return Ok(None),
+        found => found?,
+    };
+    // The containerd image store lists digests among the tags.
+    let tags = found.repo_tags.into_iter().flatten();
+    Ok(found.id.map(|id| Image {
+        id,
+        tags: tags.filter(|tag| !tag.contains('@')).collect(),
+        pulled_at: SystemTime::now(),
+    }))
+}
+
+/// Removes an image; `false` if it is gone already, or someone has tagged it since.
+async fn remove(engine: &Engine, image: &Image) -> Result<bool, Error> {
+    let now = inspect(engine, &image.id).await?;
+    let Some(now) = now.filter(|now| now.tags.is_subset(&image.tags)) else {
+        return Ok(false);
+    };
+    // Without force, the engine refuses the ID of an image with several tags, and any last name of
+    // an image that a container has begun to use.
+    for name in now.tags.iter().chain([&image.id]) {
+        let options = RemoveImageOptionsBuilder::default().force(false).build();
+        match engine
+            .docker()
+            .remove_image(name, Some(options), None)
+            .await
+        {
+            Err(error) if !is_not_found(&error) => return Err(error),
+            _ => {}
+        }
+    }
+    tracing::info!(image.id, tags = ?now.tags, "removed an unused image to free disk space");
+    Ok(true)
+}
+
+fn read(file: &Path) -> io::Result<Vec<Image>> {
+    Ok(serde_json::from_slice(&fs::read(file)?)?)
+}
+
+fn write(file: &Path, images: &[Image]) -> io::Result<()> {
+    let partial = file.with_extension("partial");
+    fs::write(&partial, serde_json::to_vec(images)?)?;
+    fs::File::open(&partial)?.sync_all()?;
+    fs::rename(partial, file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn image(id: &str, tags: &[&str]) -> Image {
+        Image {
+            id: id.to_owned(),
+            tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
+            pulled_at: SystemTime::UNIX_EPOCH,
+        }
+    }
+
+    fn ids(images: &[Image]) -> Vec<&str> {
+        images.iter().map(|image| &*image.id).collect()
+    }
+
+    #[test]
+    fn an_image_that_was_on_the_node_under_another_name_is_not_ours() {
+        let mut images = Vec::new();
+        note(&mut images, image("a", &["app:1"]), true);
+        note(&mut images, image("b", &[]), false);
+        note(&mut images, image("c", &["app:3", "mine:1"]), true);
+        note(&mut images, image("d", &["mine:2"]), false);
+        assert_eq!(ids(&images), ["a", "b"]);
+        note(&mut images, image("a", &["app:1", "app:1.0"]), true);
+        assert_eq!(ids(&images), ["b", "a"], "pulled again by a second tag");
+    }
+
+    #[test]
+    fn the_list_survives_a_restart_and_a_damaged_one_is_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("pulled-images.json");
+        let open = || PulledImages::open(Some(file.clone())).images.into_inner();
+        assert!(open().is_empty());
+        write(&file, &[image("a", &["app:1"])]).unwrap();
+        assert_eq!(ids(&open()), ["a"]);
+        fs::write(&file, "[{").unwrap();
+        assert!(open().is_empty());
+    }
+}
