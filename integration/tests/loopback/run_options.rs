@@ -67,6 +67,35 @@ fn a_task_waits_for_consent_and_the_engine_api_never_drops_its_options_silently(
 }
 
 #[test]
+fn an_update_takes_over_the_gpus_of_the_task_that_it_replaces() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form_with(1, 0, &["--allow=devices", "--gpus=0,1"])?;
+    ctl(&cluster, "service create -d --name train --gpus 1 a")?.ok()?;
+    let mut task = cluster.wait_running(0, "train", 1, SOON)?.remove(0).id;
+    for (flags, expected) in [
+        ("--image b --gpus 3", None),
+        ("--image c --gpus 2", Some("01")),
+        ("--image d", Some("01")),
+        ("--image e --strategy binpack", Some("01")),
+    ] {
+        ctl(&cluster, &format!("service update -d {flags} train"))?.ok()?;
+        let Some(expected) = expected else {
+            wait_explained(&cluster, "train.1", "gpu: 3 wanted")?;
+            continue;
+        };
+        task = cluster.wait("the task to be replaced", SOON, |cluster| {
+            let tasks = cluster.list_tasks(0, "train")?.into_iter();
+            let mut running = tasks.filter(|it| it.is_running() && it.id != task);
+            Ok(running.next().map(|it| it.id))
+        })?;
+        let format = "{{range .GenericResources}}{{.NamedResourceSpec.Value}}{{end}}";
+        let held = cluster.ctl_ok(0, &["task", "inspect", "-f", format, &task])?;
+        assert_eq!(held.trim(), expected, "{flags}");
+    }
+    Ok(())
+}
+
+#[test]
 #[ignore = "soak: upgrades a manager"]
 fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
     let (Some(old), new) = (Release::V0_2_0.programs()?, Binaries::built()?) else {

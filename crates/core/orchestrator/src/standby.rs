@@ -72,9 +72,11 @@ pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
 fn competes(spec: &ServiceSpec) -> bool {
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let placement = spec.task.placement.as_ref();
+    let options = run_options::RunOptions::of(&spec.task).ok().flatten();
     spec.task
         .reservations()
         .is_some_and(|r| *r != Resources::default())
+        || options.is_some_and(|options| options.gpus.is_some())
         || placement.is_some_and(|p| p.max_replicas > 0)
         || !spec.options.affinities.is_empty()
         || ports.any(|port| port.publish_mode == PublishMode::Host)
