@@ -2,6 +2,7 @@
 //! cannot make such hosts; see `integration/rig/hosts.sh`.
 
 mod addresses;
+mod applications;
 mod attachable;
 mod backups;
 mod cluster_view;

@@ -1,0 +1,3 @@
+services:
+  proxy:
+    ports: ["8080:80"]
