@@ -179,11 +179,11 @@ fn volume(b: &mut Builder<'_>, bind: &Bind<'_>, content: Option<&Path>) -> Resul
         }
     };
     let warning = match parts {
-        Some(_) => format!(
+        Some(_) if !bind.is_read_only => format!(
             "{shown} is copied to volume {name} once, when the volume is created; add :ro to \
              deploy every change of its files"
         ),
-        None => format!("the data of {shown} is kept in volume {name}, on the node of the task"),
+        _ => format!("the data of {shown} is kept in volume {name}, on the node of the task"),
     };
     context.warn(&bind.field, warning);
     let mut pairs = vec![
