@@ -44,17 +44,18 @@ const READERS_MAX: usize = 16;
 /// A connection has one request, and this long for it.
 const READER_LIFE: Duration = Duration::from_secs(10);
 
-/// Takes the address for metrics.
+/// Takes the address for metrics, if there is one.
 ///
 /// # Errors
 /// If it cannot be listened on.
-pub(crate) async fn bind(addr: SocketAddr) -> Result<TcpListener, NodeError> {
+pub(crate) async fn bind(addr: Option<SocketAddr>) -> Result<Option<TcpListener>, NodeError> {
+    let Some(addr) = addr else { return Ok(None) };
     let bad = |e: std::io::Error| NodeError::Address {
         flag: "--metrics-addr",
         value: addr.to_string(),
         why: e.to_string(),
     };
-    TcpListener::bind(addr).await.map_err(bad)
+    TcpListener::bind(addr).await.map(Some).map_err(bad)
 }
 
 /// Serves `/metrics` until it is dropped, which frees the port: the next node of this process may

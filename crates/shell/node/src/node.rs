@@ -353,10 +353,7 @@ impl Node {
         let resumed = matches!(config.start, Start::Run { .. });
         let (dir, mut memory) = open(&config)?;
         let addresses = Addresses::settle(&config, &memory)?;
-        let metrics = match config.metrics_addr {
-            Some(addr) => Some(metrics::bind(addr).await?),
-            None => None,
-        };
+        let metrics = metrics::bind(config.metrics_addr).await?;
         drop(LocalListener::bind(&config.control_socket).await?);
         note(&mut memory, &config, &addresses);
         // Boxed, for the sake of those who wait for a whole node.
