@@ -253,7 +253,7 @@ impl Cli {
             Command::Completion { shell } => return completion::print(shell),
             Command::Man { dir } => return completion::manual(&dir),
             Command::Doctor(args) => {
-                let is_local = self.host.is_none();
+                let is_local = !selection.is_remote()?;
                 return Box::pin(crate::doctor::run(connect().await, is_local, &args)).await;
             }
             Command::Version(args) => return version::run(connect().await, &args).await,
