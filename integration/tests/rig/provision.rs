@@ -402,7 +402,7 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
     std::fs::copy("/bin/true", Path::new(&from).join("restic"))?;
     let said = lab.ok(&format!("{INIT} --from '{from}'"))?;
     assert!(said.contains("install nftables"));
-    assert_eq!(lab.sh(1, "command -v restic")?, "/usr/bin/restic");
+    lab.sh(1, "test -x /usr/bin/restic -a ! -e /usr/local/bin/restic")?;
 
     // On a manager, the command uses the local socket and checks the ports from there.
     let environment = format!("PATH={dir}/bin:$PATH SWARMCTL_CONFIG=/run/contexts");
