@@ -1,8 +1,10 @@
 //! Requests that dockerd accepts, in forms that the docker command does not send.
 
 use anyhow::Result;
-use integration::{Cluster, Docker};
+use integration::{Cluster, Docker, wait_for};
 use serde_json::{Value, json};
+
+use crate::support::SOON;
 
 fn formed() -> Result<(Cluster, Docker)> {
     let mut cluster = Cluster::loopback("sim")?;
@@ -18,12 +20,14 @@ fn post(api: &Docker, path: &str, body: &Value) -> Result<Value> {
 }
 
 fn update(api: &Docker, spec: &Value) -> Result<Value> {
-    let version = &api.http("GET /services/web", "")?.1["Version"]["Index"];
-    post(
-        api,
-        &format!("/services/web/update?version={version}"),
-        spec,
-    )?;
+    // The cluster changes the service too, which makes a version stale.
+    wait_for("the update to be accepted", SOON, || {
+        let version = &api.http("GET /services/web", "")?.1["Version"]["Index"];
+        let request = format!("POST /services/web/update?version={version}");
+        let (status, answer) = api.http(&request, &spec.to_string())?;
+        anyhow::ensure!(status == 200, "{answer}");
+        Ok(Some(()))
+    })?;
     Ok(api.http("GET /services/web", "")?.1["Spec"].take())
 }
 
