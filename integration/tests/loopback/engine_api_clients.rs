@@ -17,7 +17,7 @@ const RECORDED: &str = include_str!("engine_api_recorded.jsonl");
 
 /// Status, a part of the message, request and body.
 const BAD: &str = r#"
-400 | no JSON | POST /services/create | {"Name":
+400 | not valid JSON | POST /services/create | {"Name":
 400 | the body: expected an object | POST /services/create | []
 400 | Spec.Image: expected | POST /services/create | {"TaskTemplate":{"ContainerSpec":{"Image":1}}}
 400 | image | POST /services/create | {"Name":"a"}
