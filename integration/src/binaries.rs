@@ -63,7 +63,11 @@ impl Binaries {
         &self.dir
     }
 
-    pub(crate) fn in_dir(dir: PathBuf) -> anyhow::Result<Self> {
+    /// Those in a directory.
+    ///
+    /// # Errors
+    /// If they are not there.
+    pub fn in_dir(dir: PathBuf) -> anyhow::Result<Self> {
         for name in ["swarmd", "swarmctl"] {
             ensure!(
                 dir.join(name).is_file(),

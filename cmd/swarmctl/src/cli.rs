@@ -108,6 +108,12 @@ pub(crate) enum Command {
     /// Manage overlay networks
     #[command(subcommand)]
     Network(network::Command),
+    /// Manage HTTP and HTTPS access to services
+    #[command(subcommand)]
+    Ingress(crate::ingress::Command),
+    /// List the HTTPS routes of services
+    #[command(subcommand)]
+    Route(crate::ingress::RouteCommand),
     /// Manage volumes and the nodes that hold their data
     #[command(subcommand)]
     Volume(crate::volume::Command),
@@ -284,6 +290,8 @@ impl Cli {
             Command::Stack(command) => Box::pin(stack::run(&client, command)).await,
             Command::Image(command) => Box::pin(crate::image::run(&client, command)).await,
             Command::Network(command) => Box::pin(network::run(&client, command)).await,
+            Command::Ingress(command) => Box::pin(crate::ingress::run(&client, command)).await,
+            Command::Route(command) => Box::pin(crate::ingress::run_route(&client, command)).await,
             Command::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
             Command::Backup(command) => Box::pin(crate::backup::run(&client, command)).await,
             Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,

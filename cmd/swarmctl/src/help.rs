@@ -36,6 +36,7 @@ stack deploy -c compose.yaml -c production.yaml shop
 stack deploy --dry-run --prune shop
 image push shop/web:1.4
 image push --file web.tar.gz
+ingress enable --acme-email ops@example.com
 secret create password ./password.txt
 config create site ./nginx.conf
 network create --subnet 10.1.0.0/24 backend

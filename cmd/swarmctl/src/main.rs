@@ -11,6 +11,7 @@ mod exec;
 mod help;
 mod hints;
 mod image;
+mod ingress;
 mod join_token;
 #[cfg(test)]
 mod manual;

@@ -76,6 +76,9 @@ pub(crate) enum Command {
     /// Watch the tasks of a daemon that has stopped; started by that daemon
     #[command(hide = true)]
     StandIn(StandInArgs),
+    /// Serve the routes of the ingress; started by the daemon
+    #[command(hide = true)]
+    Proxy,
     /// Print completions for a shell
     #[command(hide = true)]
     Completion {

@@ -27,6 +27,7 @@ mod unlock;
 
 use std::process::ExitCode;
 
+use anyhow::Context;
 use clap::Parser;
 
 use cli::{Cli, Command, Common, NodeArgs};
@@ -111,6 +112,12 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Leave(args) => leave::leave(&args),
         Command::Dev(args) => dev::dev(&args),
         Command::StandIn(args) => stand_in::main(&args),
+        Command::Proxy => {
+            // The files of the Raft log stay open across `exec`.
+            executor_process::inherited::close();
+            proxy::process::main().context("cannot run the ingress proxy")?;
+            Ok(exit::DONE)
+        }
         Command::Completion { shell } => completion::completion(shell),
         Command::Man { dir } => completion::man(&dir),
     }

@@ -5,6 +5,7 @@
 //! that no test quotes.
 
 mod backups;
+mod ingress;
 mod nodes;
 mod services;
 mod sources;

@@ -17,6 +17,7 @@ mod exec;
 mod hosts;
 mod images;
 mod import;
+mod ingress;
 mod machines;
 mod mixed_engines;
 mod network;

@@ -20,10 +20,10 @@ const PROBLEMS_MAX: usize = 10;
 /// The health needs a leader, and the commands that warn must not wait for one.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
-type Columns = &'static [(&'static str, &'static str)];
+pub(crate) type Columns = &'static [(&'static str, &'static str)];
 
 /// Prints rows, each of which is an object with the field `ID`.
-pub(super) fn table(
+pub(crate) fn table(
     columns: Columns,
     rows: impl Iterator<Item = Value>,
     args: &ListArgs,

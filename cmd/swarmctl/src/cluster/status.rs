@@ -34,6 +34,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
         crate::node::trouble::warn_of_disks(&status.nodes_with_full_disk);
         crate::volume::warn::of_cluster(client, pins_volumes(&status)).await;
         crate::backup::show::warn(&crate::backup::show::health(client).await);
+        crate::ingress::warn(client).await;
     }
     Ok(())
 }

@@ -80,6 +80,7 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
         let attempt = format!("plan service {name}");
         return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
     }
+    crate::ingress::warn_if_disabled(client, &spec).await;
     let created = manager_client::service::create(client, spec).await;
     let service = created.map_err(hints::with_flags)?;
     out::print(&service.id)?;
@@ -162,7 +163,9 @@ impl CreateArgs {
             image: self.image(),
             args: self.command(),
         };
-        Ok(build::create(&new, &changes)?)
+        let mut spec = build::create(&new, &changes)?;
+        docker_cli::spec::routes::default_order(&mut spec, changes.policies);
+        Ok(spec)
     }
 }
 

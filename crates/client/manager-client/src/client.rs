@@ -20,6 +20,7 @@ use wire::swarm::v1::doctor_client::DoctorClient;
 use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::image_store_client::ImageStoreClient;
 use wire::swarm::v1::images_client::ImagesClient;
+use wire::swarm::v1::ingress_client::IngressClient;
 use wire::swarm::v1::lock_client::LockClient;
 use wire::swarm::v1::volumes_client::VolumesClient;
 
@@ -115,6 +116,11 @@ impl Client {
     /// Local volumes and their claims.
     pub fn volumes(&self) -> VolumesClient<Channel> {
         VolumesClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The HTTP ingress and its routes.
+    pub fn ingress(&self) -> IngressClient<Channel> {
+        IngressClient::new(self.channel.clone())
     }
 
     /// Backup targets, and operations on volumes.

@@ -7,6 +7,7 @@
 //! - [`volume`]: the claims and inventories of local volumes.
 //! - [`image`]: the names and the use of stored images.
 //! - [`backup`]: backup targets, and the operations that back up and restore.
+//! - [`ingress`]: routes, the tables of proxies, and certificates.
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
@@ -26,6 +27,7 @@ pub mod error;
 pub mod explain;
 pub mod filter;
 pub mod image;
+pub mod ingress;
 pub mod lock;
 mod network_advice;
 pub mod node;

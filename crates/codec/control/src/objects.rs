@@ -71,6 +71,8 @@ pub fn remove_secret(draft: &mut Draft, id: &str) -> Result<()> {
     let secret = crud::find(draft.state().secrets(), id)?.clone();
     let users = names(draft.state().services_using_secret(secret.id));
     unused("secret", secret.name(), &users)?;
+    let users = names(crate::ingress::users(draft.state(), secret.name()));
+    unused("secret", secret.name(), &users)?;
     crud::remove(draft, Key::Secret(secret.id))
 }
 

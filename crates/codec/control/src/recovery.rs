@@ -84,6 +84,9 @@ pub fn restored(
         target.is_read_only = true;
         crud::run(&mut draft, Action::Update(target.into()))?;
     }
+    if drill.is_some() {
+        crate::ingress::stop_orders(&mut draft)?;
+    }
     if let Some((old, (id, root_ca))) = backup.cluster().zip(drill) {
         let cluster = Cluster {
             id,

@@ -54,6 +54,7 @@ pub fn create(
     validate::service_policies(draft.state(), None, &spec)?;
     volume::check(draft.state(), None, &spec)?;
     crate::image::check(draft.state(), &spec)?;
+    crate::ingress::check(draft.state(), None, &spec)?;
     warn(draft.state(), None, &spec);
     let job = JobStatus {
         iteration: 0,
@@ -129,6 +130,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
     validate::service_refs(state, Some(old.id), spec)?;
     volume::check(state, Some(old), spec)?;
     crate::image::check(state, spec)?;
+    crate::ingress::check(state, Some(old.id), spec)?;
     Ok(validate::service_policies(state, Some(old), spec)?)
 }
 
@@ -167,6 +169,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let problems = validate::service_warnings(spec).into_iter();
     let problems = problems.chain(validate::doubtful(state, id, spec));
     let problems = problems.map(|p| p.to_string());
+    let problems = problems.chain(crate::ingress::warning(state, spec));
     problems.chain(volume::warnings(state, id, spec)).collect()
 }
 
@@ -195,6 +198,7 @@ fn take_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
             service.spec.annotations.name
         ))
     })?;
+    crate::ingress::check(state, Some(service.id), &previous)?;
     service.previous_spec = Some(std::mem::replace(&mut service.spec, previous));
     service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, version));
     service.update_status = Some(UpdateStatus {

@@ -153,6 +153,7 @@ fn shown(change: &Change) -> (Option<Shown>, Option<Shown>) {
         // SwarmKit's messages have no form for these.
         Change::Claim(_) | Change::Inventory(_) | Change::StoredImage(_) => (None, None),
         Change::Target(_) | Change::Operation(_) => (None, None),
+        Change::Ingress(_) | Change::Proxy(_) | Change::HostCertificate(_) => (None, None),
     }
 }
 
@@ -186,6 +187,9 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::Resource(d) => of(d),
         Change::Claim(d) => of(d),
         Change::Inventory(d) => of(d),
+        Change::Ingress(d) => of(d),
+        Change::Proxy(d) => of(d),
+        Change::HostCertificate(d) => of(d),
         Change::StoredImage(d) => of(d),
         Change::Target(d) => of(d),
         Change::Operation(d) => of(d),

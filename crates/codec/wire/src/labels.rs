@@ -5,6 +5,7 @@
 
 use types::Labels;
 use types::options::PREFIX;
+use types::route::{self, Route};
 
 /// Stands in front of an escaped key.
 const ESCAPE: &str = "escaped.";
@@ -24,6 +25,14 @@ const OPTIONS: [&str; 9] = [
 
 /// Gives the labels of other tools the keys under which they are stored.
 pub fn escape(labels: &mut Labels) {
+    // `swarmctl` 0.2.0 takes a route for a label of another tool, and escapes it.
+    let is_escaped_route = |key: &String, value: &mut String| {
+        key.strip_prefix(ESCAPE)
+            .is_some_and(|key| is_route(key, value))
+    };
+    for (key, value) in labels.extract_if(.., is_escaped_route).collect::<Vec<_>>() {
+        labels.insert(key[ESCAPE.len()..].to_owned(), value);
+    }
     let foreign: Vec<_> = labels.extract_if(.., |key, _| is_foreign(key)).collect();
     for (key, value) in foreign {
         labels.insert(format!("{ESCAPE}{key}"), value);
@@ -44,7 +53,13 @@ fn is_foreign(key: &str) -> bool {
     let word = key
         .strip_prefix(PREFIX)
         .and_then(|rest| rest.split('.').next());
-    word.is_some_and(|word| !OPTIONS.iter().any(|option| is_typo_of(word, option)))
+    // Other tools have words that are close to this one, so only itself is taken.
+    !key.starts_with(route::LABEL_PREFIX)
+        && word.is_some_and(|word| !OPTIONS.iter().any(|option| is_typo_of(word, option)))
+}
+
+fn is_route(key: &str, value: &str) -> bool {
+    key.starts_with(route::LABEL_PREFIX) && value.parse::<Route>().is_ok()
 }
 
 /// Whether two words differ in at most two neighbouring letters.
@@ -63,10 +78,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_malformed_route_is_refused() {
+        let mut labels = Labels::from([("swarm.route.web".to_owned(), "1".to_owned())]);
+        escape(&mut labels);
+        assert!(ServiceOptions::take(&mut labels).is_err());
+    }
+
+    #[test]
+    fn a_route_that_an_older_client_has_escaped_stays_a_route() {
+        let key = "escaped.swarm.route.web".to_owned();
+        let mut labels = Labels::from([(key, "host=a.test,port=80".to_owned())]);
+        escape(&mut labels);
+        assert_eq!(ServiceOptions::take(&mut labels).unwrap().routes.len(), 1);
+    }
+
+    #[test]
     fn labels_of_other_tools_pass_and_misspelt_options_do_not() {
         for (key, passes) in [
             ("swarm.cronjob.schedule", true),
             ("swarm.autoscaler", true),
+            ("swarm.router.rule", true),
             ("escaped.other", true),
             ("swarm.stratgy", false),
             ("swarm.depends_on", false),

@@ -9,6 +9,7 @@ pub mod backup;
 mod claim;
 pub mod convert;
 mod image;
+mod ingress;
 pub mod labels;
 pub mod log;
 pub mod operation;

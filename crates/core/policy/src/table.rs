@@ -183,6 +183,12 @@ pub const TABLE: &[Row] = rows! {
         // It makes this machine connect to the addresses that the caller names.
         MACHINE Local: Survey Examine;
     }
+    "swarm.v1.Ingress" {
+        OPERATORS Read: Get ListRoutes;
+        OPERATORS Leader: Enable Disable;
+        // A node gets its own table, which has private keys only if it is an entry node.
+        MEMBERS Leader: Watch Report;
+    }
     "swarm.v1.Images" {
         // It makes the engine of this machine speak to a registry.
         MACHINE Local: Resolve;

@@ -503,6 +503,10 @@ impl<'a> Look<'a> {
             .iter()
             .filter(|p| node.description.as_ref().is_some_and(|d| !has_plugin(d, p)))
             .map(|p| match p.kind {
+                types::ingress::PLUGIN_KIND => {
+                    "support for routes, which needs swarmd 0.3.0 on the machine of its tasks"
+                        .to_owned()
+                }
                 types::image::PLUGIN_KIND => {
                     "access to pushed images, which needs swarmd 0.3.0 with Docker".to_owned()
                 }

@@ -258,7 +258,11 @@ fn on_platform(asked: &Requirements, described: &NodeDescription) -> bool {
 /// where the node says so.
 pub(crate) fn has_plugin(described: &NodeDescription, wanted: &Plugin) -> bool {
     let engine = &described.engine;
-    let says_nothing = engine.version.is_empty() && engine.plugins.is_empty();
+    let says_nothing = engine.version.is_empty()
+        && engine
+            .plugins
+            .iter()
+            .all(|p| p.kind == types::ingress::PLUGIN_KIND);
     if says_nothing && matches!(wanted.kind, "Volume" | "Log") {
         return true;
     }

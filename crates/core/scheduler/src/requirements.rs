@@ -11,7 +11,7 @@ use types::options::{Concurrency, Strategy};
 use types::resources::count_by_kind;
 use types::service::{Protocol, PublishMode};
 use types::task::RestartCondition;
-use types::{GenericResource, Task, TaskState, image, seed, standalone};
+use types::{GenericResource, Task, TaskState, image, ingress, seed, standalone};
 
 use crate::constraint::Key;
 use crate::spread::spread_keys;
@@ -223,12 +223,15 @@ fn plugins(task: &Task) -> Vec<Plugin> {
     let container = task.spec().container();
     let is_stored = container.is_some_and(|c| image::is_stored(&c.image));
     let store = is_stored.then(|| (image::PLUGIN_KIND, image::PLUGIN_NAME.to_owned()));
+    let is_routed = !task.service_spec.options.routes.is_empty();
+    let proxy = is_routed.then(|| (ingress::PLUGIN_KIND, ingress::PLUGIN_NAME.to_owned()));
     let mut all: Vec<Plugin> = volumes
         .chain(seeds)
         .chain(networks)
         .chain(log)
         .chain(store)
         .chain(sysctls)
+        .chain(proxy)
         .chain(runtime)
         .map(|(kind, name)| Plugin { kind, name })
         .collect();

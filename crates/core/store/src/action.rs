@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::task::VolumeAttachment;
+use types::{CertificateId, IngressId};
 use types::{
     Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId, GenericResource,
     ImageId, Inventory, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret, SecretId,
@@ -206,6 +208,9 @@ objects! {
     Resource(ResourceId),
     Claim(ClaimId),
     Inventory(NodeId),
+    Ingress(IngressId),
+    Proxy(NodeId),
+    HostCertificate(CertificateId),
     StoredImage(ImageId),
     Target(TargetId),
     Operation(OperationId),

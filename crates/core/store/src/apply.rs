@@ -188,6 +188,9 @@ impl<'a> Applying<'a> {
                 created(&mut state.claims, row, stamp)?
             }
             Object::Inventory(row) => created(&mut state.inventories, row, stamp)?,
+            Object::Ingress(row) => created(&mut state.ingresses, row, stamp)?,
+            Object::Proxy(row) => created(&mut state.proxies, row, stamp)?,
+            Object::HostCertificate(row) => created(&mut state.host_certificates, row, stamp)?,
             Object::StoredImage(row) => created(&mut state.stored_images, row, stamp)?,
             Object::Target(row) => created(&mut state.targets, row, stamp)?,
             Object::Operation(row) => created(&mut state.operations, row, stamp)?,
@@ -223,6 +226,9 @@ impl<'a> Applying<'a> {
                 updated(&mut state.claims, row, stamp)?
             }
             Object::Inventory(row) => updated(&mut state.inventories, row, stamp)?,
+            Object::Ingress(row) => updated(&mut state.ingresses, row, stamp)?,
+            Object::Proxy(row) => updated(&mut state.proxies, row, stamp)?,
+            Object::HostCertificate(row) => updated(&mut state.host_certificates, row, stamp)?,
             Object::StoredImage(row) => updated(&mut state.stored_images, row, stamp)?,
             Object::Target(row) => updated(&mut state.targets, row, stamp)?,
             Object::Operation(row) => updated(&mut state.operations, row, stamp)?,
@@ -257,6 +263,9 @@ impl<'a> Applying<'a> {
             Key::Resource(id) => removed(&mut state.resources, id)?,
             Key::Claim(id) => removed(&mut state.claims, id)?,
             Key::Inventory(id) => removed(&mut state.inventories, id)?,
+            Key::Ingress(id) => removed(&mut state.ingresses, id)?,
+            Key::Proxy(id) => removed(&mut state.proxies, id)?,
+            Key::HostCertificate(id) => removed(&mut state.host_certificates, id)?,
             Key::StoredImage(id) => removed(&mut state.stored_images, id)?,
             Key::Target(id) => removed(&mut state.targets, id)?,
             Key::Operation(id) => removed(&mut state.operations, id)?,

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::{
     Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service,
     StoredImage, Task, Timestamp, Volume,
@@ -104,6 +105,9 @@ changes! {
     Resource,
     Claim,
     Inventory,
+    Ingress,
+    Proxy,
+    HostCertificate,
     StoredImage,
     Target,
     Operation,
@@ -116,6 +120,7 @@ impl Change {
         let bytes = match self {
             Self::Secret(diff) => diff.latest().spec.data.len(),
             Self::Config(diff) => diff.latest().spec.data.len(),
+            Self::HostCertificate(diff) => diff.latest().issued.as_ref().map_or(0, |i| i.pem.len()),
             Self::Resource(diff) => diff.latest().payload.len(),
             Self::StoredImage(diff) => size_of_val(&diff.latest().manifest.layers[..]),
             Self::Operation(diff) => size_of_val(&diff.latest().outcome.snapshots[..]),

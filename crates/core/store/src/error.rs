@@ -31,6 +31,12 @@ pub enum Kind {
     Claim,
     /// The volumes of a node.
     Inventory,
+    /// The HTTP ingress.
+    Ingress,
+    /// The ingress proxy of a node.
+    Proxy,
+    /// The certificate of a routed host.
+    HostCertificate,
     /// An image that the managers store.
     StoredImage,
     /// A backup target.
@@ -55,6 +61,9 @@ impl Kind {
             Self::Resource => "resource",
             Self::Claim => "volume claim",
             Self::Inventory => "volume inventory",
+            Self::Ingress => "ingress",
+            Self::Proxy => "ingress proxy",
+            Self::HostCertificate => "certificate",
             Self::StoredImage => "image",
             Self::Target => "backup target",
             Self::Operation => "operation",

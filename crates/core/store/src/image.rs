@@ -60,6 +60,14 @@ impl State {
             .chain(self.resources.iter().cloned().map(Object::Resource))
             .chain(self.claims.iter().cloned().map(Object::Claim))
             .chain(self.inventories.iter().cloned().map(Object::Inventory))
+            .chain(self.ingresses.iter().cloned().map(Object::Ingress))
+            .chain(self.proxies.iter().cloned().map(Object::Proxy))
+            .chain(
+                self.host_certificates
+                    .iter()
+                    .cloned()
+                    .map(Object::HostCertificate),
+            )
             .chain(self.stored_images.iter().cloned().map(Object::StoredImage))
             .chain(self.targets.iter().cloned().map(Object::Target))
             .chain(self.operations.iter().cloned().map(Object::Operation))
@@ -131,6 +139,9 @@ impl Image {
                 load!(claims, row);
             }
             Object::Inventory(row) => load!(inventories, row),
+            Object::Ingress(row) => load!(ingresses, row),
+            Object::Proxy(row) => load!(proxies, row),
+            Object::HostCertificate(row) => load!(host_certificates, row),
             Object::StoredImage(row) => load!(stored_images, row),
             Object::Target(row) => load!(targets, row),
             Object::Operation(row) => load!(operations, row),

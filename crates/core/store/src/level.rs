@@ -74,6 +74,9 @@ impl State {
                 PREVIOUS_KEYS..=NEWEST
             }
             Action::Create(Object::Claim(_) | Object::Inventory(_)) => VOLUME_CLAIMS..=NEWEST,
+            Action::Create(Object::Ingress(_) | Object::Proxy(_) | Object::HostCertificate(_)) => {
+                types::level::INGRESS..=NEWEST
+            }
             Action::Create(Object::Target(_) | Object::Operation(_)) => {
                 types::level::BACKUPS..=NEWEST
             }

@@ -18,6 +18,7 @@ mod claims;
 mod digest;
 mod error;
 mod image;
+mod ingress;
 mod level;
 mod operations;
 mod plan;

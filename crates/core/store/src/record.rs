@@ -2,11 +2,13 @@
 
 use std::fmt::Display;
 
+use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::{
     Annotations, Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId,
     ImageId, Inventory, Meta, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret,
     SecretId, Service, ServiceId, StoredImage, Task, TaskId, Volume, VolumeId,
 };
+use types::{CertificateId, IngressId};
 use types::{Operation, OperationId, Target, TargetId};
 
 use crate::error::Kind;
@@ -97,6 +99,15 @@ record!(Extension, ExtensionId, Extension, true, annotations);
 record!(Resource, ResourceId, Resource, true, annotations);
 record!(Claim, ClaimId, Claim, false);
 record!(Inventory, NodeId, Inventory, false);
+record!(Ingress, IngressId, Ingress, false);
+record!(Proxy, NodeId, Proxy, false);
+record!(
+    HostCertificate,
+    CertificateId,
+    HostCertificate,
+    true,
+    annotations
+);
 record!(StoredImage, ImageId, StoredImage, false);
 record!(Target, TargetId, Target, true, annotations);
 record!(Operation, OperationId, Operation, false);

@@ -173,6 +173,10 @@ ids! {
     ResourceId,
     /// Names a volume claim.
     ClaimId,
+    /// Names the ingress of a cluster.
+    IngressId,
+    /// Names the certificate of a routed host.
+    CertificateId,
     /// Names the record of a stored image.
     ImageId,
     /// Names a backup target.

@@ -59,6 +59,9 @@ pub const LENIENT_SPECS: u32 = 3;
 /// A task on a node that is down is kept if no other node can replace it.
 pub const KEPT_TASKS: u32 = 3;
 
+/// Services may have routes, and the cluster stores its ingress, proxies and certificates.
+pub const INGRESS: u32 = 3;
+
 /// A task whose volume has initial content is placed only on a node that can seed it.
 pub const SEEDED_VOLUMES: u32 = 3;
 

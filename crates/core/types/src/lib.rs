@@ -14,6 +14,7 @@ pub mod defaults;
 pub mod entropy;
 pub mod id;
 pub mod image;
+pub mod ingress;
 pub mod level;
 pub mod meta;
 pub mod naming;
@@ -24,6 +25,7 @@ pub mod operation;
 pub mod options;
 pub mod reason;
 pub mod resources;
+pub mod route;
 pub mod secret;
 pub mod seed;
 pub mod service;
@@ -44,11 +46,11 @@ pub use cluster::{Cluster, ClusterSpec};
 pub use config::{Config, ConfigSpec};
 pub use container::ContainerSpec;
 pub use entropy::Entropy;
+pub use id::{CertificateId, IngressId, OperationId, TargetId};
 pub use id::{
     ClaimId, ClusterId, ConfigId, ExtensionId, ImageId, NetworkId, NodeId, ParseIdError,
     ResourceId, SecretId, ServiceId, TaskId, VolumeId,
 };
-pub use id::{OperationId, TargetId};
 pub use image::StoredImage;
 pub use meta::{Annotations, Driver, IndexEntry, Labels, Meta};
 pub use network::{Network, NetworkSpec};

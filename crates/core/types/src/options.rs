@@ -5,6 +5,7 @@
 //! back what it read. [`ServiceOptions::take`] and [`ServiceOptions::put`] are the two directions;
 //! what a valid label says is judged here, what options mean together by the crate `validate`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use thiserror::Error;
 
 use crate::id::ServiceId;
 use crate::meta::Labels;
+use crate::route::{self, Route};
 use crate::time::Timestamp;
 
 /// Beginning of the keys of labels that carry options; no other label may begin with it.
@@ -43,6 +45,8 @@ pub struct ServiceOptions {
     pub progress_deadline: Option<Duration>,
     /// Longest time that a run of the job may take, with all its attempts; `None` is forever.
     pub job_deadline: Option<Duration>,
+    /// Routes, by the names that their labels give them.
+    pub routes: BTreeMap<String, Route>,
 }
 
 /// What a cluster is set to beyond SwarmKit's spec.
@@ -204,9 +208,21 @@ impl ServiceOptions {
             job_deadline: reader
                 .with(key::JOB_DEADLINE, millis)?
                 .filter(|deadline| !deadline.is_zero()),
+            routes: routes(&mut reader)?,
         };
         reader.nothing_left()?;
         Ok(options)
+    }
+
+    /// How long a stopping task may finish the requests of its routes; `None` without routes.
+    pub fn drain(&self) -> Option<Duration> {
+        let routes = self
+            .routes
+            .values()
+            .filter(|route| route.redirect.is_none());
+        routes
+            .map(|route| route.drain.unwrap_or(route::DRAIN_DEFAULT))
+            .max()
     }
 
     /// Puts the options that differ from the default into a service's labels.
@@ -236,6 +252,9 @@ impl ServiceOptions {
         }
         if let Some(deadline) = self.job_deadline {
             put(key::JOB_DEADLINE, format!("{}ms", deadline.as_millis()));
+        }
+        for (name, route) in &self.routes {
+            put(&format!("{}{name}", route::LABEL_PREFIX), route.to_string());
         }
         if let Some(schedule) = &self.schedule {
             put(key::SCHEDULE, schedule.cron.clone());
@@ -462,6 +481,19 @@ fn schedule(reader: &mut Reader<'_>) -> Result<Option<Schedule>, OptionError> {
     Ok(Some(schedule))
 }
 
+fn routes(reader: &mut Reader<'_>) -> Result<BTreeMap<String, Route>, OptionError> {
+    let keys = reader
+        .labels
+        .keys()
+        .filter(|key| key.starts_with(route::LABEL_PREFIX));
+    let mut routes = BTreeMap::new();
+    for key in keys.cloned().collect::<Vec<_>>() {
+        let name = key[route::LABEL_PREFIX.len()..].to_owned();
+        routes.extend(reader.word(&key)?.map(|route| (name, route)));
+    }
+    Ok(routes)
+}
+
 fn lines(text: &str) -> Vec<String> {
     let lines = text.lines().map(str::trim);
     lines.filter(|l| !l.is_empty()).map(str::to_owned).collect()
@@ -511,6 +543,7 @@ mod tests {
     #[test]
     fn options_survive_the_labels_and_leave_those_of_the_user() {
         let options = ServiceOptions {
+            routes: [("web".to_owned(), "a.test:80".parse().unwrap())].into(),
             strategy: Some(Strategy::Binpack),
             priority: 70,
             affinities: vec!["service==web".into(), "image!=~/db.*/".into()],

@@ -384,7 +384,12 @@ impl Machine {
             return (Doing::Kill, Command::Kill);
         }
         let grace = self.stop_grace_period();
+        let drain = self
+            .order
+            .as_ref()
+            .and_then(|task| task.service_spec.options.drain());
         let until = now
+            .plus(drain.unwrap_or_default())
             .plus(grace.unwrap_or(defaults::STOP_GRACE_PERIOD))
             .plus(defaults::STOP_SLACK);
         (Doing::Stop { until }, Command::Stop)

@@ -23,6 +23,7 @@ use crate::limits::{OWNER_QUEUE_MAX, TAKE_DOWN_TIMEOUT};
 use crate::owner::{Message, Owner};
 use crate::peers::{Peer, Peers};
 use crate::sessions::{AgentState, Connect, SessionFacts, Sessions};
+use crate::traffic::Traffic;
 
 /// What an agent is made from.
 #[derive(Clone)]
@@ -92,6 +93,17 @@ impl Agent {
     /// # Errors
     /// [`StartError`].
     pub fn start(config: Config) -> Result<Self, StartError> {
+        Self::start_with(config, None)
+    }
+
+    /// As [`Self::start`], on a node whose tasks may have routes.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start_with(
+        config: Config,
+        traffic: Option<Arc<dyn Traffic>>,
+    ) -> Result<Self, StartError> {
         let (worker, writer) = restore(config.database)?;
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(StartError::Entropy)?;
@@ -111,6 +123,7 @@ impl Agent {
                 executor: config.executor.clone(),
                 facts: known_facts,
                 keeps_data: true,
+                traffic,
             },
             writer,
             inbox,

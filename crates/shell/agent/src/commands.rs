@@ -11,11 +11,19 @@ use types::task::RestartCondition;
 use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 use worker::{Command, CommandOutcome, Ended, Failure, Run, Started};
 
+use crate::traffic::{self, Traffic};
+
+/// How long a task may finish its requests if it got its routes after it had started. The worker
+/// allows for a drain only by the task's own spec, so this must be less than `STOP_SLACK`.
+const LATE_ROUTE_DRAIN: Duration = Duration::from_secs(20);
+
 /// What a command needs to know of its task's spec.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Terms {
     /// How long it may take to stop.
     grace: Option<Duration>,
+    /// How long it may finish its requests before that.
+    drain: Option<Duration>,
     /// Whether to report its end without waiting for an absent engine to tell the exit code.
     ends_early: bool,
 }
@@ -23,12 +31,14 @@ pub(crate) struct Terms {
 impl Terms {
     pub(crate) fn of(task: &Task) -> Self {
         let has_ports = task.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
-        let gets_requests = has_ports || !task.networks.is_empty();
+        let drain = task.service_spec.options.drain();
+        let gets_requests = has_ports || drain.is_some() || !task.networks.is_empty();
         // A task that ends early is replaced, so it must not be one that is to run only once.
         let restart = task.spec().restart.as_ref().map(|policy| policy.condition);
         let runs_once = task.job_iteration.is_some() || restart == Some(RestartCondition::None);
         Self {
             grace: Some(task.spec().stop_grace_period()),
+            drain,
             ends_early: gets_requests && !runs_once && !task.is_unmanaged(),
         }
     }
@@ -42,6 +52,8 @@ pub(crate) struct CommandRunner {
     pub(crate) facts: watch::Receiver<Option<NodeFacts>>,
     /// Whether a removal must leave the task's volumes; see [`crate::removals`].
     pub(crate) keeps_data: bool,
+    /// `None` on a node whose tasks have no routes.
+    pub(crate) traffic: Option<Arc<dyn Traffic>>,
 }
 
 impl CommandRunner {
@@ -69,11 +81,7 @@ impl CommandRunner {
                 exit = self.executor.vanished(task) => Ok(ended(exit)),
             },
             Command::Wait => self.executor.wait(task).await.map(ended),
-            Command::Stop => self
-                .executor
-                .stop_within(task, terms.grace)
-                .await
-                .map(|()| CommandOutcome::Stopped),
+            Command::Stop => self.stop(task, terms).await,
             Command::Kill => self
                 .executor
                 .kill(task)
@@ -105,10 +113,27 @@ impl CommandRunner {
     async fn start(&mut self, run: Run) -> Result<CommandOutcome, ExecError> {
         let run = self.resolve(run).await?;
         let started = self.executor.start(&run).await?;
+        if let Some(traffic) = &self.traffic {
+            traffic::ready(&**traffic, &*self.executor, &run.task, &started.container).await?;
+        }
         Ok(CommandOutcome::Started(Started {
             container: started.container,
             ports: started.ports,
         }))
+    }
+
+    async fn stop(&self, task: TaskId, terms: Terms) -> Result<CommandOutcome, ExecError> {
+        if let Some(traffic) = &self.traffic {
+            let limit = terms.drain.unwrap_or(LATE_ROUTE_DRAIN);
+            if tokio::time::timeout(limit, traffic.drain(task))
+                .await
+                .is_err()
+            {
+                tracing::warn!(%task, "stopping a task that still has open requests");
+            }
+        }
+        self.executor.stop_within(task, terms.grace).await?;
+        Ok(CommandOutcome::Stopped)
     }
 
     /// Templates name facts of the node, so it must have been described.

@@ -282,6 +282,8 @@ impl Writer {
 
 fn encode(task: &Arc<Task>, assigned: bool) -> Vec<u8> {
     let mut message = api::Task::from(task.as_ref());
+    let labels = &mut message.service_annotations.get_or_insert_default().labels;
+    task.service_spec.options.put(labels);
     let mut flags = if assigned { ASSIGNED } else { 0 };
     if has_credentials(task) {
         flags |= INCOMPLETE;
@@ -311,6 +313,7 @@ fn strip_credentials(message: &mut api::Task) {
 fn decode(record: &[u8], status: Option<&[u8]>) -> Option<StoredTask> {
     let (flags, message) = record.split_first()?;
     let task = Task::try_from(api::Task::decode(message).ok()?).ok()?;
+    let task = crate::traffic::with_routes(task);
     Some(StoredTask {
         task: Arc::new(task),
         status: status.and_then(wire::reason::decode_status),

@@ -29,6 +29,7 @@ mod peers;
 mod removals;
 mod session;
 mod sessions;
+mod traffic;
 
 pub use agent::{Agent, Config, Processes, StartError};
 pub use database::DatabaseError;
@@ -38,3 +39,4 @@ pub use fleet::Fleet;
 pub use peers::Peer;
 pub use session::SessionError;
 pub use sessions::{AgentState, Connect, ConnectError, SessionFacts};
+pub use traffic::Traffic;

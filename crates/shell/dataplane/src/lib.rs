@@ -42,6 +42,7 @@ mod trouble;
 
 pub use diagnosis::{KernelSettings, PathProbe, probe_paths};
 pub use host::routes;
+pub use mesh::address_of;
 pub use namespace::CommandError;
 pub use plane::{Plane, PlaneError, Stage, take_down};
 pub use plugin::{

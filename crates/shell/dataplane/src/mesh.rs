@@ -195,7 +195,7 @@ pub(crate) async fn forget_connections(pid: i32) {
 
 /// The address by which a container is reached from its node; `None` if it has ended or has no way
 /// out.
-async fn address_of(pid: i32) -> Option<Ipv4Addr> {
+pub async fn address_of(pid: i32) -> Option<Ipv4Addr> {
     let ask = || Tool::Ip.run(&["-4", "route", "get", SOMEWHERE_ELSE]);
     let route = Namespace::of_process(pid).within(ask).await.ok()?;
     host::word_after(&route, "src")?.parse().ok()

@@ -188,6 +188,11 @@ impl Leader {
             crate::rotation::run(ledger).await;
             "rotation of the root"
         });
+        let ledger = self.ledger.clone();
+        parts.spawn(async move {
+            Box::pin(crate::ingress::certificates::run(ledger)).await;
+            "certificates of routes"
+        });
         let logs = self.logs.clone();
         parts.spawn(async move {
             logs.watch_removals().await;

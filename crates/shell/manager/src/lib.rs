@@ -26,6 +26,7 @@ pub mod force;
 pub mod former;
 pub mod health;
 pub mod images;
+mod ingress;
 mod keys;
 pub mod leader;
 pub mod ledger;

@@ -489,12 +489,14 @@ impl Manager {
         use pb::cluster_server as cluster;
         use pb::exec_server as exec;
         use pb::image_store_server as images;
+        use pb::ingress_server;
         use pb::networks_server as networks;
         use pb::raft_transport_server as raft_transport;
         use pb::volumes_server as volumes;
         let volumes_api = crate::volumes::VolumesApi(s.control.clone());
         let (control, ledger) = (s.control.clone(), self.ledger.clone());
         let backups = crate::backups::BackupsApi { control, ledger };
+        let ingress = crate::ingress::IngressApi::new(&s.control, &self.ledger);
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
         let (small, usual) = (CERTIFICATE_BYTES_MAX, MESSAGE_BYTES_MAX);
@@ -520,6 +522,7 @@ impl Manager {
             .with(server!(networks::NetworksServer, s.networks, usual))
             .with(server!(volumes::VolumesServer, volumes_api, usual))
             .with(server!(backups_server::BackupsServer, backups, usual))
+            .with(server!(ingress_server::IngressServer, ingress, usual))
             .with(server!(
                 raft_transport::RaftTransportServer,
                 s.raft,

@@ -72,6 +72,7 @@ pub async fn leave(
     if let (Some(credentials), Some(machine)) = (credentials(&dir), connect::machine(dir.root())) {
         absence::say_goodbye(credentials, &others, machine).await;
     }
+    proxy::dismiss(&crate::ingress::dir(&dir.worker()));
     files::remove_logs(&dir)?;
     forget(&dir, tasks_left.is_none())?;
     Ok(Left {

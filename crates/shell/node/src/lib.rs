@@ -22,6 +22,7 @@ mod handle;
 mod image_copies;
 mod image_source;
 mod images;
+mod ingress;
 mod key_files;
 mod leave;
 mod locked;

@@ -30,7 +30,7 @@ use crate::handle::Handle;
 use crate::restore::{Backup, Restored};
 use crate::supervisor::{Bearing, Supervisor};
 use crate::waiting::{IF_MOVED, no_leader, no_session};
-use crate::{comeback, enroll, files, found, key_files, locked, metrics, repair, skew};
+use crate::{comeback, enroll, files, found, ingress, key_files, locked, metrics, repair, skew};
 
 /// How long a new node may take to serve.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -340,6 +340,9 @@ fn amend(
         }
         let labels = &mut description.engine.labels;
         labels.extend(config.labels.iter().map(|(k, v)| (k.clone(), v.clone())));
+        if config.executor.is_local() {
+            description.engine.plugins.push(types::ingress::plugin());
+        }
         description.tls_info = stored_tls.borrow().clone();
     })
 }
@@ -350,7 +353,6 @@ impl Node {
     /// # Errors
     /// In one sentence: what was attempted, what is wrong, what to do.
     pub async fn start(mut config: NodeConfig) -> Result<Self, NodeError> {
-        let resumed = matches!(config.start, Start::Run { .. });
         let (dir, mut memory) = open(&config)?;
         let addresses = Addresses::settle(&config, &memory)?;
         let metrics = metrics::bind(config.metrics_addr).await?;
@@ -372,7 +374,8 @@ impl Node {
         let mut supervisor = Supervisor::new(dir, shared, creds, addrs, memory);
         Box::pin(supervisor.begin(beginning.origin, beginning.port)).await?;
         let identity = credentials.identity();
-        let agent = Agent::start(agent::Config {
+        let routed = ingress::Tasks::new(&worker, &*config.executor);
+        let agent = agent::Config {
             node: identity.node_id,
             executor: config.executor.clone(),
             database,
@@ -380,8 +383,8 @@ impl Node {
             managers: beginning.managers,
             amend: amend(&config, supervisor.stored_tls()),
             examiner: Some(Arc::new(supervisor.doctor())),
-        });
-        let agent = match agent {
+        };
+        let agent = match Agent::start_with(agent, Some(routed.clone())) {
             Ok(agent) => agent,
             Err(error) => {
                 supervisor.stop_manager().await;
@@ -394,13 +397,13 @@ impl Node {
         config.executor.fetch_images_from(images);
         let subject = metrics::Subject { cluster, node };
         let metrics = metrics::serve(metrics, subject, supervisor.tables(), supervisor.bearing());
-        let stop = CancellationToken::new();
+        let (stop, departure) = (CancellationToken::new(), agent.departure());
         let (state, bearing) = (agent.state(), supervisor.bearing());
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
-        let departure = agent.departure();
         let backups = Backups::start(&config, &worker, &agent, &stop);
+        let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
         let supervised = Box::pin(supervisor.run(agent, stop.clone()));
-        let task = tokio::spawn(beside(backups.during(supervised), metrics));
+        let task = tokio::spawn(beside(beside(backups.during(supervised), ingress), metrics));
         Ok(Self {
             stop,
             task,
@@ -415,7 +418,7 @@ impl Node {
             processes,
             departure,
             founded: matches!(config.start, Start::Init),
-            resumed,
+            resumed: matches!(config.start, Start::Run { .. }),
             restored: beginning.restored,
         })
     }

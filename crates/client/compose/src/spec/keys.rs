@@ -184,6 +184,13 @@ const KEYS: &[Key] = &[
 pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) -> Result<()> {
     let context = builder.context;
     let is_cleared = name == "entrypoint" && !value.is_null();
+    match name {
+        "x-routes" if !value.is_empty() => return super::routes::convert(builder, value),
+        "x-scale" if !value.is_empty() && builder.field.get("x-routes")?.is_some() => {
+            return value.fail("autoscaling is not supported; remove the key");
+        }
+        _ => {}
+    }
     if name.starts_with("x-") || (value.is_empty() && !is_cleared) {
         return Ok(());
     }

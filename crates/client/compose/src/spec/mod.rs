@@ -15,6 +15,7 @@ mod names;
 mod networks;
 mod owned;
 mod ports;
+mod routes;
 mod run;
 mod security;
 mod seed;

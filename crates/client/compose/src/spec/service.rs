@@ -212,6 +212,7 @@ impl Builder<'_> {
         container.mounts = own.mounts;
         container.secrets = own.secrets;
         container.configs.extend(own.configs);
+        docker_cli::spec::routes::default_order(&mut spec, &self.policies);
         Ok(spec)
     }
 }

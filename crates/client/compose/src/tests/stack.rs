@@ -59,7 +59,9 @@ fn assert_flags_give_the_spec(service: &Service) {
         edits: &line.lists.0,
         ids: &<_>::default(),
     };
-    assert_eq!(build::create(&new, &changes).unwrap(), service.spec);
+    let mut spec = build::create(&new, &changes).unwrap();
+    docker_cli::spec::routes::default_order(&mut spec, &line.policies);
+    assert_eq!(spec, service.spec);
 }
 
 /// A stack in `/srv/shop`, without the labels that every part has.
@@ -567,6 +569,34 @@ fn a_dollar_in_a_default_is_text_unless_the_default_can_be_expanded() {
         "0.yml:2: c: ${1} is not a valid variable"
     );
     assert!(problem.hint.unwrap().contains("$$"));
+}
+
+#[test]
+fn routes_become_labels_and_a_stateless_service_updates_start_first() {
+    let spec = |keys: &str| {
+        let file = format!("services: {{web: {{image: a, {keys}}}}}\nvolumes: {{data: }}");
+        stack(&[&file]).ok().map(|s| s.services[0].spec.clone())
+    };
+    let routes = "x-routes: [A.test:80, {host: a.test, path: /api, port: 81, strip: true}]";
+    let routed = spec(routes).unwrap();
+    let labels = routed.annotations.unwrap().labels;
+    assert_eq!(labels["swarm.route.a.test"], "host=a.test,port=80");
+    assert_eq!(
+        labels["swarm.route.a.test/api"],
+        "host=a.test,path=/api,port=81,strip=true"
+    );
+    assert_eq!(routed.update.unwrap().order().as_str_name(), "START_FIRST");
+    assert_eq!(
+        spec(&format!("{routes}, volumes: ['data:/d']"))
+            .unwrap()
+            .update,
+        None
+    );
+    assert_eq!(spec(&format!("{routes}, x-scale: {{max: 3}}")), None);
+    assert_eq!(
+        spec("x-routes: [{host: a.test, port: 80, weight: 1}]"),
+        None
+    );
 }
 
 #[test]

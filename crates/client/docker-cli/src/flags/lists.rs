@@ -24,6 +24,8 @@ pub enum List {
     Affinity,
     /// Services to wait for.
     DependsOn,
+    /// Routes of the ingress.
+    Route,
     /// Placement preferences.
     Preference,
     /// Generic resources set aside.
@@ -102,7 +104,7 @@ const fn both_ways(flag: Flag) -> Flag {
     }
 }
 
-const FLAGS: [Flag; 25] = [
+const FLAGS: [Flag; 26] = [
     short(
         'e',
         flag(
@@ -146,6 +148,13 @@ const FLAGS: [Flag; 25] = [
             "TARGET-PORT",
             "published port, such as 8080:80 or target=80,mode=host",
         ),
+    ),
+    flag(
+        List::Route,
+        "route",
+        "HOST[/PATH]:PORT",
+        "HOST[/PATH]",
+        "HTTPS route, such as shop.example.com:8000 or host=…,path=…,port=…",
     ),
     flag(
         List::Constraint,

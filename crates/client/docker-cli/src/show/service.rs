@@ -54,6 +54,10 @@ fn service_options(options: &ServiceOptions) -> Value {
         .unless_empty("Priority", options.priority)
         .unless_empty("Affinities", texts(options.affinities.clone()))
         .unless_empty("DependsOn", texts(depends_on))
+        .unless_empty(
+            "Routes",
+            texts(options.routes.values().map(ToString::to_string).collect()),
+        )
         .maybe("Schedule", options.schedule.as_ref().map(schedule))
         .maybe(
             "Rebalance",

@@ -7,6 +7,7 @@ pub mod edit;
 pub mod error;
 pub mod mode;
 pub mod options;
+pub mod routes;
 pub mod run;
 #[cfg(test)]
 mod tests;

@@ -112,6 +112,7 @@ pub fn lists(labels: &mut Labels, edits: &Edits) -> Result<ServiceOptions> {
     })?;
     affinities(&mut options.affinities, edits)?;
     dependencies(&mut options.depends_on, edits)?;
+    super::routes::edit(&mut options.routes, edits)?;
     Ok(options)
 }
 

@@ -12,6 +12,7 @@ use types::options::{
     Concurrency, Dependency, DependencyCondition, MissedRuns, Rebalance, Schedule,
 };
 use types::resources::ResourceRequirements;
+use types::route::Route;
 use types::service::{
     Endpoint, EndpointSpec, FailureAction, JobStatus, PortConfig, Protocol, PublishMode,
     ResolutionMode, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus, VirtualIp,
@@ -111,6 +112,20 @@ impl Gen {
                 ..Schedule::of("*/5 * * * *")
             }),
             rebalance: self.pick(&[Rebalance::Manual, Rebalance::Auto]),
+            routes: self
+                .maybe(|g| {
+                    (
+                        format!("r{}", g.number()),
+                        Route {
+                            host: "a.test".to_owned(),
+                            port: 80,
+                            strip: g.flip(),
+                            ..Route::default()
+                        },
+                    )
+                })
+                .into_iter()
+                .collect(),
             progress_deadline: self.maybe(|g| Duration::from_millis(u64::from(g.half()))),
             job_deadline: self.maybe(|g| Duration::from_millis(1 + u64::from(g.half()))),
         }

@@ -13,7 +13,7 @@ use crate::swarm::v1;
 use crate::testgen::Gen;
 
 fn object(g: &mut Gen) -> Object {
-    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45, 55, 56]);
+    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45, 55, 56, 75, 76, 77]);
     match kind {
         0 => {
             let mut cluster = g.cluster();
@@ -38,6 +38,9 @@ fn object(g: &mut Gen) -> Object {
         45 => g.stored_image().into(),
         55 => g.target().into(),
         56 => g.operation().into(),
+        75 => g.ingress().into(),
+        76 => g.proxy().into(),
+        77 => g.host_certificate().into(),
         _ => g.resource().into(),
     }
 }

@@ -41,7 +41,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
             .into(),
         ));
     }
-    let others: [Object; 15] = [
+    let others: [Object; 18] = [
         g.cluster().into(),
         g.node().into(),
         service.into(),
@@ -57,6 +57,9 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.stored_image().into(),
         g.target().into(),
         g.operation().into(),
+        g.ingress().into(),
+        g.proxy().into(),
+        g.host_certificate().into(),
     ];
     others
         .into_iter()

@@ -85,6 +85,14 @@ fn given(item: &Item) -> Choice {
 /// itself and never look for them in its spec.
 fn order(task: &Task) -> api::Task {
     let (mut order, spec) = (api::Task::from(task), task.spec());
+    // Routes are the only options that a node needs: it probes and drains the task for them.
+    let labels = &mut order.service_annotations.get_or_insert_default().labels;
+    for (name, route) in &task.service_spec.options.routes {
+        labels.insert(
+            format!("{}{name}", types::route::LABEL_PREFIX),
+            route.to_string(),
+        );
+    }
     if order.log_driver.is_none() {
         order.log_driver = spec.log_driver.as_ref().map(Into::into);
     }

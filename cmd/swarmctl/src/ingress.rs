@@ -1,0 +1,301 @@
+//! `ingress …` and `route …`: HTTP and HTTPS on the nodes of the cluster.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, value_parser};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Response, Status};
+use types::Timestamp;
+use wire::swarm::v1::{
+    DisableIngressRequest, EnableIngressRequest, GetIngressRequest, IngressSettings, IngressStatus,
+    ListRoutesRequest, ProxyStatus, RouteStatus,
+};
+
+use crate::backup::show::table;
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out;
+use crate::out::listing::ListArgs;
+
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// How long `enable` waits for the proxies.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_PERIOD: Duration = Duration::from_millis(250);
+
+/// Nodes that already run a proxy need this long to report on new settings.
+const REPORT_TIME: Duration = Duration::from_secs(2);
+
+/// The commands that warn must not wait for a leader.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(2);
+const WARNINGS_MAX: usize = 10;
+
+/// Commands for the ingress.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Serve routes over HTTP and HTTPS, or change the settings; omitted settings are kept
+    Enable(Box<EnableArgs>),
+    /// Stop serving routes; settings and certificates are kept
+    Disable,
+    /// Show the proxy of each node
+    Status(ListArgs),
+    /// Print the certificate of the local CA, which signs private names and addresses
+    Ca,
+}
+
+/// Commands for routes.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RouteCommand {
+    /// List routes with their tasks and certificates
+    #[command(alias = "list")]
+    Ls(ListArgs),
+}
+
+/// The settings of the ingress.
+#[derive(Debug, Args)]
+pub(crate) struct EnableArgs {
+    /// Order certificates by ACME with this contact address, and accept the CA's terms of service
+    #[arg(long, value_name = "EMAIL")]
+    acme_email: Option<String>,
+    /// Directory URL of the ACME CA (default: Let's Encrypt; "" turns ACME off)
+    #[arg(long, value_name = "URL")]
+    acme_directory: Option<String>,
+    /// PEM file with the root certificate of a private ACME CA's HTTPS server
+    #[arg(long, value_name = "FILE")]
+    acme_ca: Option<PathBuf>,
+    /// Accept clients only on nodes that match, such as node.labels.edge==true ("" for all nodes)
+    #[arg(long, value_name = "CONSTRAINT")]
+    constraint: Option<Vec<String>>,
+    /// Address or CIDR network of a load balancer whose X-Forwarded headers are kept ("" for none)
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
+    trusted_proxy: Option<Vec<String>>,
+    /// Port for HTTP (default 80)
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
+    http_port: Option<u16>,
+    /// Port for HTTPS (default 443)
+    #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
+    https_port: Option<u16>,
+}
+
+impl EnableArgs {
+    fn apply(self, old: IngressSettings) -> Result<IngressSettings> {
+        let list = |given: Vec<String>| {
+            let trimmed = given.iter().map(|text| text.trim().to_owned());
+            trimmed.filter(|text| !text.is_empty()).collect()
+        };
+        let begins_acme = self
+            .acme_email
+            .as_ref()
+            .is_some_and(|email| !email.is_empty());
+        let acme_directory = match self.acme_directory {
+            Some(url) => url.trim().to_owned(),
+            None if begins_acme && old.acme_directory.is_empty() => LETS_ENCRYPT.to_owned(),
+            None => old.acme_directory.clone(),
+        };
+        let acme_roots = match &self.acme_ca {
+            Some(path) => std::fs::read_to_string(path).map_err(|why| {
+                CliError::Failed(format!("cannot read {}: {why}", path.display()))
+            })?,
+            None if acme_directory == old.acme_directory => old.acme_roots,
+            None => String::new(),
+        };
+        Ok(IngressSettings {
+            http_port: self.http_port.map_or(old.http_port, u32::from),
+            https_port: self.https_port.map_or(old.https_port, u32::from),
+            constraints: self.constraint.map_or(old.constraints, list),
+            trusted_proxies: self.trusted_proxy.map_or(old.trusted_proxies, list),
+            acme_directory,
+            acme_email: self.acme_email.unwrap_or(old.acme_email).trim().to_owned(),
+            acme_roots: acme_roots.trim_start_matches('\u{feff}').to_owned(),
+        })
+    }
+}
+
+async fn status(client: &Client) -> Result<IngressStatus> {
+    call(
+        "read the ingress",
+        client.ingress().get(GetIngressRequest {}),
+    )
+    .await
+}
+
+async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
+    let collect = async {
+        let opened = client.ingress().list_routes(ListRoutesRequest {}).await?;
+        let (mut stream, mut all) = (opened.into_inner(), Vec::new());
+        while let Some(route) = stream.message().await? {
+            all.push(route);
+        }
+        Ok::<_, Status>(Response::new(all))
+    };
+    call("list the routes", Box::pin(collect)).await
+}
+
+/// Runs one of the commands for the ingress.
+///
+/// # Errors
+/// If it cannot be done.
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
+    match command {
+        Command::Enable(args) => Box::pin(enable(client, *args)).await,
+        Command::Disable => {
+            let request = DisableIngressRequest {};
+            call("disable the ingress", client.ingress().disable(request)).await?;
+            out::print("the ingress is disabled")
+        }
+        Command::Status(list) => show(&status(client).await?, &list),
+        Command::Ca => match status(client).await?.local_ca.trim_end() {
+            "" => Err(CliError::Failed(
+                "the cluster has no local CA\nhint: run `swarmctl ingress enable` first".to_owned(),
+            )),
+            pem => pem.lines().try_for_each(out::print),
+        },
+    }
+}
+
+async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
+    let settings = args.apply(status(client).await?.settings.unwrap_or_default())?;
+    let request = EnableIngressRequest {
+        settings: Some(settings.clone()),
+    };
+    call("enable the ingress", client.ingress().enable(request)).await?;
+    let deadline = Instant::now() + START_TIMEOUT;
+    sleep(REPORT_TIME).await;
+    let now = loop {
+        let now = status(client).await?;
+        if now.nodes.iter().all(|node| node.state != "starting") || Instant::now() >= deadline {
+            break now;
+        }
+        sleep(POLL_PERIOD).await;
+    };
+    node_problems(&now).for_each(|text| out::note(&format!("warning: {text}")));
+    let count = now
+        .nodes
+        .iter()
+        .filter(|n| n.entry && n.state == "ready")
+        .count();
+    if count == 0 {
+        return Err(CliError::Failed(
+            "the ingress is enabled, but no entry node is ready\n\
+             hint: see `swarmctl ingress status`"
+                .to_owned(),
+        ));
+    }
+    let (http, https) = (settings.http_port, settings.https_port);
+    let nodes = if count == 1 { "node" } else { "nodes" };
+    out::print(&format!(
+        "the ingress listens on ports {http} and {https} of {count} {nodes}"
+    ))
+}
+
+fn node_problems(status: &IngressStatus) -> impl Iterator<Item = String> {
+    status.nodes.iter().flat_map(|proxy| {
+        let problems = proxy.problems.iter();
+        problems.map(|problem| format!("ingress on node {}: {problem}", proxy.node))
+    })
+}
+
+fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
+    let settings = status.settings.clone().unwrap_or_default();
+    let row = |proxy: &ProxyStatus| -> Value {
+        let ports = format!("{}, {}", settings.http_port, settings.https_port);
+        json!({
+            "ID": proxy.node,
+            "Ports": if proxy.entry { ports } else { String::new() },
+            "State": proxy.state,
+            "Problem": proxy.problems.join("; "),
+        })
+    };
+    let mut nodes: Vec<_> = status.nodes.iter().collect();
+    nodes.sort_by_key(|proxy| &proxy.node);
+    let columns = &[
+        ("ID", "NODE"),
+        ("Ports", "PORTS"),
+        ("State", "STATE"),
+        ("Problem", "PROBLEM"),
+    ];
+    table(columns, nodes.into_iter().map(row), list)?;
+    if !status.enabled {
+        out::note("the ingress is disabled");
+        return Ok(());
+    }
+    for (name, value) in [
+        ("ACME directory", settings.acme_directory),
+        ("ACME email", settings.acme_email),
+        ("Constraints", settings.constraints.join(", ")),
+        ("Trusted proxies", settings.trusted_proxies.join(", ")),
+    ] {
+        if !value.is_empty() {
+            out::note(&format!("{name}: {value}"));
+        }
+    }
+    Ok(())
+}
+
+/// Runs one of the commands for routes.
+///
+/// # Errors
+/// If it cannot be done.
+pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteCommand) -> Result<()> {
+    let row = |route: &RouteStatus| {
+        let until = Timestamp(route.not_after_ns).to_string();
+        let (target, tasks) = match route.target.starts_with(':') {
+            true => (route.target.clone(), route.ready_tasks.to_string()),
+            false => (format!("redirect to {}", route.target), String::new()),
+        };
+        json!({
+            "ID": route.route,
+            "Service": route.service,
+            "Target": target,
+            "Tasks": tasks,
+            "Certificate": match route.issuer.as_str() {
+                "" => "none".to_owned(),
+                issuer => format!("{issuer}, until {until:.10}"),
+            },
+            "Problem": route.problem,
+        })
+    };
+    let columns = &[
+        ("ID", "ROUTE"),
+        ("Service", "SERVICE"),
+        ("Target", "TARGET"),
+        ("Tasks", "TASKS"),
+        ("Certificate", "CERTIFICATE"),
+        ("Problem", "PROBLEM"),
+    ];
+    table(columns, routes(client).await?.iter().map(row), &list)?;
+    node_problems(&status(client).await?).for_each(|text| out::note(&format!("warning: {text}")));
+    Ok(())
+}
+
+/// Warns if a new service has routes that nothing serves.
+pub(crate) async fn warn_if_disabled(client: &Client, spec: &wire::api::ServiceSpec) {
+    let mut labels = spec.annotations.iter().flat_map(|a| a.labels.keys());
+    let is_routed = labels.any(|key| key.starts_with(types::route::LABEL_PREFIX));
+    if is_routed && status(client).await.is_ok_and(|status| !status.enabled) {
+        out::note("warning: the ingress is off; to serve routes, run `swarmctl ingress enable`");
+    }
+}
+
+/// Warns of proxies and certificates that need attention.
+pub(crate) async fn warn(client: &Client) {
+    let problems = async {
+        let status = status(client).await.ok().filter(|status| status.enabled)?;
+        let routes = routes(client)
+            .await
+            .ok()?
+            .into_iter()
+            .filter(|r| !r.problem.is_empty());
+        let routes = routes.map(|route| format!("route {}: {}", route.route, route.problem));
+        Some(node_problems(&status).chain(routes).collect::<Vec<_>>())
+    };
+    let problems = timeout(WARNING_TIMEOUT, Box::pin(problems))
+        .await
+        .ok()
+        .flatten();
+    for problem in problems.iter().flatten().take(WARNINGS_MAX) {
+        out::note(&format!("warning: {problem}"));
+    }
+}

@@ -1,0 +1,53 @@
+//! `x-routes` of a service.
+
+use docker_cli::flags::lists::List;
+use types::route::Route;
+
+use super::context::is_external;
+use super::files::{FileKind, name_in_cluster};
+use super::service::Builder;
+use crate::error::Result;
+use crate::field::Field;
+
+/// Reads a list of routes, each a text or a mapping.
+pub(super) fn convert(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    for item in field.items() {
+        let mut route: Route = text(&item)?.parse().or_else(|why: String| item.fail(why))?;
+        if let Some(name) = &route.certificate {
+            route.certificate = Some(secret(b, name, &item)?);
+        }
+        b.add(List::Route, [route.to_string()]);
+    }
+    Ok(())
+}
+
+fn text(item: &Field<'_>) -> Result<String> {
+    if !item.value.is_object() {
+        return item.text();
+    }
+    let mut pairs = Vec::new();
+    for (key, value) in item.map()? {
+        let text = match key {
+            "strip" => value.truth()?.to_string(),
+            _ => value.text()?,
+        };
+        if text.contains(',') {
+            return value.fail("the value must not contain a comma");
+        }
+        pairs.push(format!("{key}={text}"));
+    }
+    Ok(pairs.join(","))
+}
+
+/// A deployment replaces and removes its own secrets, so a certificate must be an external one.
+fn secret(b: &Builder<'_>, name: &str, item: &Field<'_>) -> Result<String> {
+    match b.context.declared("secrets", name)? {
+        None => Ok(name.to_owned()),
+        Some(declared) if is_external(&declared)? => {
+            name_in_cluster(b.context, FileKind::Secret, name, item)
+        }
+        Some(_) => item.fail(format!(
+            "the certificate \"{name}\" must be an external secret; create it before you deploy"
+        )),
+    }
+}

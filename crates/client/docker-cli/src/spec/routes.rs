@@ -1,0 +1,72 @@
+//! The routes of a service.
+
+use std::collections::BTreeMap;
+
+use types::route::{LABEL_PREFIX, Route};
+use wire::api::port_config::PublishMode;
+use wire::api::task_spec::Runtime;
+use wire::api::{ServiceSpec, mount};
+
+use super::error::{Result, SpecError};
+use super::mode;
+use crate::flags::lists::{Edits, List};
+use crate::flags::policy::{Policies, Policy};
+
+/// Removes and adds routes. A new route replaces one with the same host and path.
+pub(super) fn edit(routes: &mut BTreeMap<String, Route>, edits: &Edits) -> Result<()> {
+    for text in edits.removed(List::Route) {
+        let given = text
+            .parse::<Route>()
+            .or_else(|_| format!("{text}:1").parse());
+        let address = given
+            .map_err(|why| SpecError::flag("route-rm", text, why))?
+            .address();
+        routes.retain(|_, route| route.address() != address);
+    }
+    let mut added = Vec::new();
+    for text in edits.added(List::Route) {
+        let invalid = |why: String| SpecError::flag(&edits.flag(List::Route), text, why);
+        let route: Route = text.parse().map_err(invalid)?;
+        let address = route.address();
+        if added.contains(&address) {
+            return Err(invalid(format!("the route {address} is given twice")));
+        }
+        routes.retain(|_, other| other.address() != address);
+        routes.insert(address.clone(), route);
+        added.push(address);
+    }
+    Ok(())
+}
+
+/// Makes a new service with routes update start-first, unless an order was given, or two of its
+/// tasks may be unable to run side by side.
+pub fn default_order(spec: &mut ServiceSpec, policies: &Policies) {
+    let mut labels = spec.annotations.iter().flat_map(|a| a.labels.keys());
+    let is_routed = labels.any(|key| key.starts_with(LABEL_PREFIX));
+    if !is_routed || policies.update.order.is_some() || !may_overlap(spec) {
+        return;
+    }
+    let start_first = Policy {
+        order: Some("start-first".to_owned()),
+        ..Policy::default()
+    };
+    start_first.apply(&mut spec.update);
+    if policies.rollback.order.is_none() {
+        start_first.apply(&mut spec.rollback);
+    }
+}
+
+fn may_overlap(spec: &ServiceSpec) -> bool {
+    let Some(task) = &spec.task else {
+        return false;
+    };
+    let Some(Runtime::Container(container)) = &task.runtime else {
+        return false;
+    };
+    let mut mounts = container.mounts.iter();
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    mounts.all(|m| m.readonly || m.r#type() == mount::Type::Tmpfs)
+        && ports.all(|port| port.publish_mode() != PublishMode::Host)
+        && task.placement.as_ref().is_none_or(|p| p.max_replicas == 0)
+        && !mode::is_job(spec.mode.as_ref())
+}

@@ -1,0 +1,167 @@
+//! What operators are told about the ingress and its routes.
+
+use std::time::Duration;
+
+use store::State;
+use types::ingress::{PLUGIN_KIND, Settings};
+use types::{Node, NodeState, Timestamp};
+use wire::swarm::v1 as pb;
+
+use super::certificates::{row, source};
+use super::table::{is_entry, serving};
+use super::{all_routes, hosts, secret_certificate};
+
+/// A certificate from a secret is reported when it expires this soon.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+
+fn node_state(state: &State, node: &Node) -> &'static str {
+    let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
+    match state.proxies().get(node.id) {
+        _ if node.status.state == NodeState::Down => "down",
+        Some(proxy) if proxy.problems.is_empty() => "ready",
+        Some(_) => "failing",
+        None if plugins.any(|plugin| plugin.kind == PLUGIN_KIND) => "starting",
+        None => "unsupported",
+    }
+}
+
+/// The settings, and the proxy of each node.
+pub fn ingress(state: &State) -> pb::IngressStatus {
+    let unset = Settings {
+        http_port: 80,
+        https_port: 443,
+        ..Settings::default()
+    };
+    let nodes = state.enabled_ingress().into_iter().flat_map(|ingress| {
+        state.nodes().iter().map(move |node| {
+            let proxy = state.proxies().get(node.id);
+            pb::ProxyStatus {
+                node: state.node_name(node.id),
+                entry: is_entry(ingress, node),
+                state: node_state(state, node).to_owned(),
+                problems: proxy
+                    .map(|proxy| proxy.problems.clone())
+                    .unwrap_or_default(),
+            }
+        })
+    });
+    let stored = state.ingress();
+    pb::IngressStatus {
+        enabled: state.enabled_ingress().is_some(),
+        settings: Some(stored.map_or(&unset, |ingress| &ingress.settings).into()),
+        local_ca: stored
+            .map(|ingress| ingress.local_ca.clone())
+            .unwrap_or_default(),
+        nodes: nodes.collect(),
+    }
+}
+
+/// The certificate that the entry nodes serve for a host.
+#[derive(Default)]
+struct Served {
+    issuer: String,
+    not_after: Timestamp,
+    problem: String,
+}
+
+fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> Served {
+    let validity = match secret_certificate(state, name, host) {
+        Ok((_, validity)) => validity,
+        Err(problem) => {
+            return Served {
+                problem,
+                ..Served::default()
+            };
+        }
+    };
+    let not_after = Timestamp::from_secs(validity.not_after);
+    let problem = match not_after.since(now) {
+        Duration::ZERO => "the certificate has expired",
+        left if left < EXPIRY_NOTICE => "the certificate expires soon",
+        _ => "",
+    };
+    Served {
+        issuer: format!("secret {name}"),
+        not_after,
+        problem: problem.to_owned(),
+    }
+}
+
+fn automatic(state: &State, host: &str, now: Timestamp) -> Served {
+    let row = row(state, host);
+    let issued = row.and_then(|row| row.issued.as_ref());
+    let failure = row
+        .map(|row| &row.attempts)
+        .filter(|attempts| attempts.failures > 0);
+    let nobody = state
+        .ingress()
+        .and_then(|ingress| source(ingress, host).err());
+    let cause = nobody.map(str::to_owned).or_else(|| {
+        let (error, next) = failure.map(|attempts| (&attempts.error, attempts.next))?;
+        Some(format!(
+            "{error}; next attempt at {:.19}Z",
+            next.to_string()
+        ))
+    });
+    let problem = match (issued, cause) {
+        (None, None) => "no certificate yet".to_owned(),
+        (None, Some(cause)) => format!("no certificate: {cause}"),
+        (Some(issued), cause) if issued.not_after <= now => {
+            let cause = cause.unwrap_or_else(|| "it is being renewed".to_owned());
+            format!("the certificate has expired: {cause}")
+        }
+        (Some(_), Some(cause)) => format!("cannot renew the certificate: {cause}"),
+        (Some(_), None) => String::new(),
+    };
+    let issuer = issued.map_or("", |i| {
+        if i.directory.is_empty() {
+            "local CA"
+        } else {
+            "ACME"
+        }
+    });
+    Served {
+        issuer: issuer.to_owned(),
+        not_after: issued.map(|issued| issued.not_after).unwrap_or_default(),
+        problem,
+    }
+}
+
+/// All routes, by host and path.
+pub fn routes(state: &State, now: Timestamp) -> Vec<pb::RouteStatus> {
+    let hosts = hosts(state);
+    let served = |host: &str| match hosts.get(host).copied().flatten() {
+        Some(name) => of_secret(state, name, host, now),
+        None => automatic(state, host, now),
+    };
+    let all = all_routes(state).map(|(service, route)| {
+        let mut certificate = served(&route.host);
+        // A host without a certificate of its own is served with that of a wildcard.
+        let wildcard = routes::wildcard_of(&route.host).filter(|_| certificate.issuer.is_empty());
+        let wildcard = wildcard.filter(|wildcard| hosts.contains_key(wildcard.as_str()));
+        if let Some(other) = wildcard
+            .map(|host| served(&host))
+            .filter(|s| !s.issuer.is_empty())
+        {
+            certificate = other;
+        }
+        if state.enabled_ingress().is_none() {
+            "the ingress is disabled".clone_into(&mut certificate.problem);
+        }
+        pb::RouteStatus {
+            route: route.address(),
+            service: service.spec.annotations.name.clone(),
+            target: route
+                .redirect
+                .clone()
+                .unwrap_or_else(|| format!(":{}", route.port)),
+            ready_tasks: serving(state, service.id).count() as u32,
+            issuer: certificate.issuer,
+            not_after_ns: certificate.not_after.0,
+            problem: certificate.problem,
+        }
+    });
+    let mut all: Vec<_> = all.collect();
+    all.sort_by(|a, b| a.route.cmp(&b.route));
+    all
+}

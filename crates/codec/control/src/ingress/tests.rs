@@ -1,0 +1,46 @@
+//! The rules of the ingress, on a state without a cluster around it.
+
+use std::time::Duration;
+
+use types::Timestamp;
+use types::ingress::Attempts;
+
+use super::certificates::failed;
+use super::network;
+
+#[test]
+fn a_host_fails_at_most_four_times_in_an_hour_and_retry_after_is_honoured() {
+    let (mut attempts, mut count) = (Attempts::default(), 0);
+    while attempts.next < Timestamp::from_secs(3_600) {
+        attempts = failed(&attempts, String::new(), (false, None), attempts.next);
+        count += 1;
+    }
+    assert_eq!(count, 4);
+    let day = Some(Duration::from_secs(86_400));
+    let limited = failed(&attempts, String::new(), (true, day), Timestamp::ZERO);
+    assert_eq!(limited.next, Timestamp::from_secs(86_400));
+}
+
+#[test]
+fn an_order_is_resumed_after_temporary_failures_but_not_for_ever() {
+    let mut attempts = Attempts {
+        order_url: "order".to_owned(),
+        ..Attempts::default()
+    };
+    let after = |before: &Attempts, is_transient| {
+        failed(before, String::new(), (is_transient, None), Timestamp::ZERO)
+    };
+    assert_eq!(after(&attempts, false).order_url, "");
+    for _ in 0..7 {
+        attempts = after(&attempts, true);
+    }
+    assert_eq!(attempts.order_url, "order");
+    assert_eq!(after(&attempts, true).order_url, "");
+}
+
+#[test]
+fn a_trusted_proxy_is_an_address_or_a_network() {
+    assert_eq!(network("10.0.0.1").map(|(_, length)| length), Some(32));
+    assert_eq!(network("fd00::/8").map(|(_, length)| length), Some(8));
+    assert_eq!([network("10.0.0.0/33"), network("proxy")], [None, None]);
+}

@@ -1,0 +1,134 @@
+//! The records of the ingress, its proxies and its certificates.
+
+use prost::bytes::Bytes;
+use types::ingress::{Attempts, HostCertificate, Ingress, Issued, Proxy, Settings};
+use types::{Annotations, CertificateId, IngressId, NodeId, SecretBytes, Timestamp};
+
+use crate::claim::{meta, read_meta};
+use crate::record::{RecordError, Result, id, id_bytes};
+use crate::swarm::v1;
+
+fn bytes(secret: &SecretBytes) -> Bytes {
+    Bytes::copy_from_slice(secret.expose())
+}
+
+impl From<&Settings> for v1::IngressSettings {
+    fn from(settings: &Settings) -> Self {
+        Self {
+            http_port: settings.http_port.into(),
+            https_port: settings.https_port.into(),
+            constraints: settings.constraints.clone(),
+            trusted_proxies: settings.trusted_proxies.clone(),
+            acme_directory: settings.acme_directory.clone(),
+            acme_email: settings.acme_email.clone(),
+            acme_roots: settings.acme_roots.clone(),
+        }
+    }
+}
+
+/// A number that is not a port becomes 0, which no ingress may have.
+impl From<v1::IngressSettings> for Settings {
+    fn from(settings: v1::IngressSettings) -> Self {
+        Self {
+            http_port: settings.http_port.try_into().unwrap_or(0),
+            https_port: settings.https_port.try_into().unwrap_or(0),
+            constraints: settings.constraints,
+            trusted_proxies: settings.trusted_proxies,
+            acme_directory: settings.acme_directory,
+            acme_email: settings.acme_email,
+            acme_roots: settings.acme_roots,
+        }
+    }
+}
+
+pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
+    v1::IngressRecord {
+        id: id_bytes(row.id.to_bytes()),
+        meta: meta(&row.meta),
+        enabled: row.is_enabled,
+        settings: Some((&row.settings).into()),
+        account: bytes(&row.account),
+        thumbprint: row.thumbprint.clone(),
+        local_ca: row.local_ca.clone(),
+        local_ca_key: bytes(&row.local_ca_key),
+    }
+}
+
+pub(crate) fn read_ingress(record: v1::IngressRecord) -> Result<Ingress> {
+    Ok(Ingress {
+        id: id("id", &record.id, IngressId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        is_enabled: record.enabled,
+        settings: record.settings.unwrap_or_default().into(),
+        account: SecretBytes::new(&record.account[..]),
+        thumbprint: record.thumbprint,
+        local_ca: record.local_ca,
+        local_ca_key: SecretBytes::new(&record.local_ca_key[..]),
+    })
+}
+
+pub(crate) fn proxy(row: &Proxy) -> v1::ProxyRecord {
+    v1::ProxyRecord {
+        node_id: id_bytes(row.id.to_bytes()),
+        meta: meta(&row.meta),
+        report: Some(v1::ProxyReport {
+            address: row.address.to_string(),
+            fingerprint: row.fingerprint.clone(),
+            problems: row.problems.clone(),
+        }),
+    }
+}
+
+pub(crate) fn read_proxy(record: v1::ProxyRecord) -> Result<Proxy> {
+    let report = record.report.unwrap_or_default();
+    Ok(Proxy {
+        id: id("node_id", &record.node_id, NodeId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        address: report
+            .address
+            .parse()
+            .map_err(|_| RecordError::Unknown("address"))?,
+        fingerprint: report.fingerprint,
+        problems: report.problems,
+    })
+}
+
+pub(crate) fn certificate(row: &HostCertificate) -> v1::HostCertificateRecord {
+    v1::HostCertificateRecord {
+        id: id_bytes(row.id.to_bytes()),
+        meta: meta(&row.meta),
+        host: row.annotations.name.clone(),
+        issued: row.issued.as_ref().map(|issued| v1::IssuedCertificate {
+            pem: bytes(&issued.pem),
+            directory: issued.directory.clone(),
+            issued_at_ns: issued.at.0,
+            not_after_ns: issued.not_after.0,
+        }),
+        order_url: row.attempts.order_url.clone(),
+        order_key: bytes(&row.attempts.order_key),
+        failures: row.attempts.failures,
+        error: row.attempts.error.clone(),
+        next_attempt_ns: row.attempts.next.0,
+    }
+}
+
+pub(crate) fn read_certificate(record: v1::HostCertificateRecord) -> Result<HostCertificate> {
+    Ok(HostCertificate {
+        id: id("id", &record.id, CertificateId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        annotations: Annotations::named(record.host),
+        issued: record.issued.map(|issued| Issued {
+            pem: SecretBytes::new(&issued.pem[..]),
+            directory: issued.directory,
+            at: Timestamp(issued.issued_at_ns),
+            not_after: Timestamp(issued.not_after_ns),
+        }),
+        attempts: Attempts {
+            order_url: record.order_url,
+            order_key: SecretBytes::new(&record.order_key[..]),
+            failures: record.failures,
+            error: record.error,
+            next: Timestamp(record.next_attempt_ns),
+        },
+    })
+}

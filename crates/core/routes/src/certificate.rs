@@ -1,0 +1,80 @@
+//! Which names get which certificates, and what a PEM text holds.
+
+use std::net::IpAddr;
+
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+/// The domains that no public CA signs. The local CA is limited to them.
+pub const PRIVATE_DOMAINS: [&str; 6] =
+    ["localhost", "internal", "local", "lan", "home.arpa", "test"];
+
+/// Whether the local CA signs a host: an address, or a name in a private domain.
+pub fn is_private(host: &str) -> bool {
+    let is_within = |domain: &&str| {
+        let rest = host.strip_suffix(*domain);
+        rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    };
+    host.parse::<IpAddr>().is_ok() || PRIVATE_DOMAINS.iter().any(is_within)
+}
+
+/// The validity of a certificate, in seconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Validity {
+    /// Its start.
+    pub not_before: u64,
+    /// Its end.
+    pub not_after: u64,
+}
+
+/// Reads a PEM text that is to serve a host.
+///
+/// # Errors
+/// What it lacks, as the rest of a sentence about it.
+pub fn inspect(pem: &[u8], host: &str) -> Result<Validity, String> {
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+    let leaf = CertificateDer::from_pem_slice(pem).map_err(|_| "holds no PEM certificate")?;
+    PrivateKeyDer::from_pem_slice(pem).map_err(|_| "holds no unencrypted PEM private key")?;
+    let invalid = "holds an invalid certificate";
+    let (_, parsed) = X509Certificate::from_der(&leaf).map_err(|_| invalid)?;
+    let end_entity = webpki::EndEntityCert::try_from(&leaf).map_err(|_| invalid)?;
+    // Only a wildcard is valid for a label that nobody would list.
+    let name = ServerName::try_from(host.replace('*', "any-label-0"));
+    if !name.is_ok_and(|name| end_entity.verify_is_valid_for_subject_name(&name).is_ok()) {
+        return Err(format!("does not begin with a certificate for {host}"));
+    }
+    let seconds = |time: i64| u64::try_from(time).unwrap_or(0);
+    Ok(Validity {
+        not_before: seconds(parsed.validity().not_before.timestamp()),
+        not_after: seconds(parsed.validity().not_after.timestamp()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_names_end_in_a_whole_private_domain() {
+        for host in ["localhost", "a.localhost", "*.db.internal", "10.0.0.1"] {
+            assert!(is_private(host), "{host}");
+        }
+        for host in ["example.com", "a.milan", "internal.example.com"] {
+            assert!(!is_private(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn a_text_needs_a_key_and_a_certificate_for_the_host() {
+        let made = rcgen::generate_simple_self_signed(["*.a.test".to_owned()]).unwrap();
+        let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let saved = format!("\u{feff}{key}{chain}").replace('\n', "\r\n");
+        assert!(inspect(saved.as_bytes(), "w.a.test").is_ok());
+        assert!(inspect(saved.as_bytes(), "*.a.test").is_ok());
+        let why = |pem: &str, host| inspect(pem.as_bytes(), host).unwrap_err();
+        assert!(why(&saved, "a.test").contains("certificate for a.test"));
+        assert!(why(&chain, "w.a.test").contains("private key"));
+        assert!(why(&key, "w.a.test").contains("no PEM certificate"));
+    }
+}

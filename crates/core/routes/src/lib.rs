@@ -1,0 +1,13 @@
+//! What an ingress proxy is told, and the rules that it follows. See `design/ingress.md`.
+//!
+//! The leader computes a [`Table`] for each node, and the node's daemon forwards it to its proxy.
+//! Nothing here does I/O.
+
+pub mod certificate;
+mod matcher;
+pub mod path;
+pub mod retry;
+mod table;
+
+pub use matcher::{Matcher, wildcard_of};
+pub use table::{Backend, Entry, KeyedChain, LocalTask, Peer, Route, Table, Target};

@@ -1,0 +1,94 @@
+//! Finds the route of a request: exact host before wildcard, then the longest path prefix.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::path;
+use crate::table::Route;
+
+/// Routes by host, each with a value of the caller.
+#[derive(Debug)]
+pub struct Matcher<T>(BTreeMap<String, Vec<(Route, T)>>);
+
+/// The wildcard that covers a host. As in certificates, it stands for exactly one label.
+pub fn wildcard_of(host: &str) -> Option<String> {
+    let (label, parent) = host.split_once('.')?;
+    (!label.is_empty()).then(|| format!("*.{parent}"))
+}
+
+impl<T> Matcher<T> {
+    /// Indexes routes.
+    pub fn new(routes: impl IntoIterator<Item = (Route, T)>) -> Self {
+        let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for entry in routes {
+            hosts.entry(entry.0.host.clone()).or_default().push(entry);
+        }
+        for routes in hosts.values_mut() {
+            routes.sort_by_key(|(route, _)| Reverse(route.path.len()));
+        }
+        Self(hosts)
+    }
+
+    /// Whether a route has exactly this host.
+    pub fn has_host(&self, host: &str) -> bool {
+        self.0.contains_key(host)
+    }
+
+    /// The route for a host in lower case and a path.
+    pub fn find(&self, host: &str, path: &str) -> Option<&(Route, T)> {
+        let under = |host: &str| {
+            let mut routes = self.0.get(host)?.iter();
+            routes.find(|(route, _)| path::below(&route.path, path).is_some())
+        };
+        under(host).or_else(|| under(&wildcard_of(host)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::Target;
+
+    fn matcher<'a>(routes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Matcher<usize> {
+        Matcher::new(routes.into_iter().enumerate().map(|(at, (host, path))| {
+            let route = Route {
+                host: host.to_owned(),
+                path: path.to_owned(),
+                strip: false,
+                target: Target::Redirect(String::new()),
+            };
+            (route, at)
+        }))
+    }
+
+    #[test]
+    fn an_exact_host_wins_over_a_wildcard_with_a_longer_path() {
+        let routes = matcher([("*.a.test", "/x/y"), ("w.a.test", "/x"), ("*.a.test", "")]);
+        let found = |host, path| routes.find(host, path).map(|(_, at)| *at);
+        assert_eq!(found("w.a.test", "/x/y"), Some(1));
+        assert_eq!(found("w.a.test", "/xy"), Some(2));
+        assert_eq!(found("v.a.test", "/x/y/z"), Some(0));
+        for host in ["a.test", ".a.test", "u.v.a.test"] {
+            assert_eq!(found(host, "/"), None, "{host}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn the_longest_prefix_of_whole_segments_wins(
+            prefixes in prop::collection::btree_set("(/[ab]{1,2}){0,3}", 0..12),
+            path in "(/[ab]{0,2}){1,4}",
+        ) {
+            let segments: Vec<_> = path.split('/').collect();
+            let fits = |p: &&String| segments.starts_with(&p.split('/').collect::<Vec<_>>());
+            let expected = prefixes.iter().filter(fits).max_by_key(|prefix| prefix.len());
+            let routes = matcher(prefixes.iter().map(|prefix| ("h", prefix.as_str())));
+            prop_assert_eq!(routes.find("h", &path).map(|(route, _)| &route.path), expected);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The table of one proxy.
+//!
+//! It travels as JSON between programs of different releases: add only fields that have a default.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+/// Everything that the proxy of one node needs to know.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Table {
+    /// The ID of this node.
+    pub node: String,
+    /// The proxies of the cluster, by node ID.
+    pub peers: BTreeMap<String, Peer>,
+    /// The routed tasks of this node, by task ID.
+    pub tasks: BTreeMap<String, LocalTask>,
+    /// Present on entry nodes only, because it holds private keys.
+    pub entry: Option<Entry>,
+}
+
+/// The proxy of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    /// Where it accepts requests from other proxies.
+    pub address: SocketAddr,
+    /// SHA-256 of its certificate, in hexadecimal.
+    pub fingerprint: String,
+    /// Whether it may send requests to other proxies.
+    pub is_entry: bool,
+}
+
+/// A routed task of this node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalTask {
+    /// The ID of its container.
+    pub container: String,
+    /// The ID of its process.
+    pub pid: i32,
+    /// The ports that routes lead to. No other port can be reached through the proxy.
+    pub ports: BTreeSet<u16>,
+}
+
+/// What an entry node serves to clients.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// The port for HTTP.
+    pub http_port: u16,
+    /// The port for HTTPS.
+    pub https_port: u16,
+    /// Networks whose `X-Forwarded-*` headers are believed, each with its prefix length.
+    pub trusted_proxies: Vec<(IpAddr, u8)>,
+    /// The thumbprint of the ACME account; empty if there is none.
+    pub thumbprint: String,
+    /// The routes.
+    pub routes: Vec<Route>,
+    /// Certificates by host.
+    pub certificates: BTreeMap<String, KeyedChain>,
+}
+
+impl Entry {
+    /// Whether a client is a trusted proxy.
+    pub fn trusts(&self, client: IpAddr) -> bool {
+        let bits = |address: IpAddr| match address {
+            IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
+            IpAddr::V6(address) => address.to_bits(),
+        };
+        self.trusted_proxies.iter().any(|&(network, length)| {
+            let common = (bits(network) ^ bits(client)).leading_zeros();
+            network.is_ipv4() == client.is_ipv4() && common >= u32::from(length)
+        })
+    }
+}
+
+/// A certificate chain and its private key, in one PEM text.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedChain(pub String);
+
+impl fmt::Debug for KeyedChain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<certificate and key>")
+    }
+}
+
+/// Where the requests for a host and a path go.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    /// A name in lower case, `*.` and a name, or an address.
+    pub host: String,
+    /// A prefix of whole segments without a final slash; empty for all paths.
+    pub path: String,
+    /// Whether the prefix is removed from the path.
+    pub strip: bool,
+    /// What answers.
+    pub target: Target,
+}
+
+/// What answers the requests of a route.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Target {
+    /// A permanent redirect to this host.
+    Redirect(String),
+    /// The tasks of a service.
+    Tasks {
+        /// Their port.
+        port: u16,
+        /// Whether they speak HTTP/2 instead of HTTP/1.1.
+        h2c: bool,
+        /// Those that are ready.
+        backends: Vec<Backend>,
+    },
+}
+
+/// A task that is ready for requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backend {
+    /// The ID of the task.
+    pub task: String,
+    /// The ID of its node.
+    pub node: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_within_a_trusted_network_are_trusted() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let entry = Entry {
+            trusted_proxies: vec![(ip("10.1.0.0"), 16), (ip("fd00::1"), 128)],
+            ..Entry::default()
+        };
+        assert!(entry.trusts(ip("10.1.255.3")) && entry.trusts(ip("fd00::1")));
+        for other in ["10.0.0.1", "fd00::2", "a01::"] {
+            assert!(!entry.trusts(ip(other)), "{other}");
+        }
+    }
+}

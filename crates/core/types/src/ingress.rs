@@ -1,0 +1,121 @@
+//! The HTTP ingress of a cluster: its settings, its proxies and its certificates.
+
+use std::net::SocketAddr;
+
+use crate::id::{CertificateId, IngressId, NodeId};
+use crate::meta::{Annotations, Meta};
+use crate::node::PluginDescription;
+use crate::secret::SecretBytes;
+use crate::time::Timestamp;
+
+/// Kind of the plugin that a node lists if it can run tasks with routes.
+pub const PLUGIN_KIND: &str = "Ingress";
+
+/// Its name.
+pub const PLUGIN_NAME: &str = "routes";
+
+/// What a node lists if it can run tasks with routes.
+pub fn plugin() -> PluginDescription {
+    PluginDescription {
+        kind: PLUGIN_KIND.to_owned(),
+        name: PLUGIN_NAME.to_owned(),
+    }
+}
+
+/// The ingress. A cluster has one from the first time that it is enabled.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ingress {
+    /// ID.
+    pub id: IngressId,
+    /// Record facts.
+    pub meta: Meta,
+    /// Whether nodes run proxies.
+    pub is_enabled: bool,
+    /// What the operator chose.
+    pub settings: Settings,
+    /// The credentials of the ACME account; empty until there is one.
+    pub account: SecretBytes,
+    /// The thumbprint of that account.
+    pub thumbprint: String,
+    /// The certificate of the local CA, in PEM; empty until the leader has created it.
+    pub local_ca: String,
+    /// Its private key.
+    pub local_ca_key: SecretBytes,
+}
+
+/// What the operator chooses about the ingress.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// The port for HTTP.
+    pub http_port: u16,
+    /// The port for HTTPS.
+    pub https_port: u16,
+    /// Which nodes are entry nodes.
+    pub constraints: Vec<String>,
+    /// Addresses and networks whose `X-Forwarded-*` headers are believed.
+    pub trusted_proxies: Vec<String>,
+    /// The URL of the ACME CA; empty if no certificates are ordered.
+    pub acme_directory: String,
+    /// The contact address of the account.
+    pub acme_email: String,
+    /// The roots for the CA's own HTTPS server, in PEM; empty for those of the machine.
+    pub acme_roots: String,
+}
+
+/// What a node has reported of its proxy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proxy {
+    /// The node.
+    pub id: NodeId,
+    /// Record facts.
+    pub meta: Meta,
+    /// Where other proxies reach it. An unspecified IP address stands for that of the node.
+    pub address: SocketAddr,
+    /// SHA-256 of its certificate; empty if it does not run.
+    pub fingerprint: String,
+    /// What does not work.
+    pub problems: Vec<String>,
+}
+
+/// The automatic certificate of a host, and the attempts to get the next one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostCertificate {
+    /// ID.
+    pub id: CertificateId,
+    /// Record facts.
+    pub meta: Meta,
+    /// Its name is the host.
+    pub annotations: Annotations,
+    /// The certificate that is served.
+    pub issued: Option<Issued>,
+    /// The attempts since it was issued.
+    pub attempts: Attempts,
+}
+
+/// A certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Issued {
+    /// The chain and its private key, in PEM.
+    pub pem: SecretBytes,
+    /// The ACME directory that it came from; empty for the local CA.
+    pub directory: String,
+    /// When the cluster got it.
+    pub at: Timestamp,
+    /// When it expires.
+    pub not_after: Timestamp,
+}
+
+/// The attempts to get a certificate.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Attempts {
+    /// The URL of the order that is under way; empty if none is.
+    pub order_url: String,
+    /// The private key for that order.
+    pub order_key: SecretBytes,
+    /// How many have failed in a row.
+    pub failures: u32,
+    /// Why the last one did.
+    pub error: String,
+    /// When the next may begin.
+    pub next: Timestamp,
+}

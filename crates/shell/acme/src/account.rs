@@ -1,0 +1,161 @@
+//! An account at an ACME CA, and its orders.
+
+use std::time::Duration;
+
+use instant_acme::{
+    AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewAccount, NewOrder,
+    OrderStatus,
+};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+
+use crate::client::Client;
+use crate::error::Error;
+
+const POLL_PAUSE: Duration = Duration::from_secs(2);
+const POLLS_MAX: usize = 60;
+
+/// A new account, to be stored.
+pub struct Registration {
+    /// Its URL and its private key.
+    pub credentials: Vec<u8>,
+    /// What follows the token in the answer to a challenge.
+    pub thumbprint: String,
+}
+
+/// An order that was placed, to be stored.
+pub struct Order {
+    /// Its URL.
+    pub url: String,
+    /// The private key of the future certificate, in PEM.
+    pub key: String,
+}
+
+/// An account.
+pub struct Account {
+    inner: instant_acme::Account,
+    client: Client,
+}
+
+impl Account {
+    /// Creates an account, and so accepts the CA's terms. `roots` and `email` may be empty.
+    ///
+    /// # Errors
+    /// If the CA cannot be reached or refuses.
+    pub async fn register(
+        directory: &str,
+        roots: &str,
+        email: &str,
+    ) -> Result<Registration, Error> {
+        let client = Client::new(roots)?;
+        let contact = format!("mailto:{email}");
+        let contacts = [contact.as_str()];
+        let new = NewAccount {
+            contact: if email.is_empty() { &[] } else { &contacts },
+            terms_of_service_agreed: true,
+            only_return_existing: false,
+        };
+        let builder = instant_acme::Account::builder_with_http(Box::new(client.clone()));
+        let created = builder.create(&new, directory.to_owned(), None).await;
+        let (account, credentials) = created.map_err(|error| client.explain(error))?;
+        Ok(Registration {
+            credentials: serde_json::to_vec(&credentials).map_err(Error::fatal)?,
+            thumbprint: account.key_thumbprint().to_owned(),
+        })
+    }
+
+    /// Opens a stored account.
+    ///
+    /// # Errors
+    /// If the CA cannot be reached.
+    pub async fn open(credentials: &[u8], roots: &str) -> Result<Self, Error> {
+        let client = Client::new(roots)?;
+        let credentials = serde_json::from_slice(credentials).map_err(Error::fatal)?;
+        let builder = instant_acme::Account::builder_with_http(Box::new(client.clone()));
+        let opened = builder.from_credentials(credentials).await;
+        let inner = opened.map_err(|error| client.explain(error))?;
+        Ok(Self { inner, client })
+    }
+
+    /// Places an order. The CA issues nothing until it is completed.
+    ///
+    /// # Errors
+    /// If the CA cannot be reached or refuses.
+    pub async fn order(&self, host: &str) -> Result<Order, Error> {
+        let names = [Identifier::Dns(host.to_owned())];
+        let placed = self.inner.new_order(&NewOrder::new(&names)).await;
+        let placed = placed.map_err(|error| self.client.explain(error))?;
+        Ok(Order {
+            url: placed.url().to_owned(),
+            key: KeyPair::generate()?.serialize_pem(),
+        })
+    }
+
+    /// Continues an order from whichever step it has reached. Returns the chain and its key.
+    ///
+    /// # Errors
+    /// If the CA cannot be reached, refuses, or cannot validate the host.
+    pub async fn complete(&self, host: &str, order: &Order) -> Result<String, Error> {
+        let chain = Box::pin(self.advance(host, order)).await;
+        let chain = chain.map_err(|error| self.client.explain(error))?;
+        Ok(format!("{}\n{}", chain.trim_end(), order.key))
+    }
+
+    async fn advance(&self, host: &str, stored: &Order) -> Result<String, Error> {
+        for _ in 0..POLLS_MAX {
+            let mut order = self.inner.order(stored.url.clone()).await?;
+            let status = order.state().status;
+            match status {
+                OrderStatus::Pending => answer_challenges(&mut order).await?,
+                OrderStatus::Ready => order.finalize_csr(&request(host, &stored.key)?).await?,
+                OrderStatus::Processing => {}
+                OrderStatus::Valid => {
+                    if let Some(chain) = order.certificate().await? {
+                        return Ok(chain);
+                    }
+                }
+                OrderStatus::Invalid => return Err(why_invalid(&mut order).await),
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+        Err(Error::transient("the CA has not completed the order yet"))
+    }
+}
+
+/// Every proxy can answer every token, so there is nothing to prepare.
+async fn answer_challenges(order: &mut instant_acme::Order) -> Result<(), Error> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        if authorization.status != AuthorizationStatus::Pending {
+            continue;
+        }
+        let challenge = authorization.challenge(ChallengeType::Http01);
+        let mut challenge =
+            challenge.ok_or_else(|| Error::fatal("the CA offers no HTTP-01 challenge"))?;
+        if challenge.status == ChallengeStatus::Pending {
+            challenge.set_ready().await?;
+        }
+    }
+    Ok(())
+}
+
+async fn why_invalid(order: &mut instant_acme::Order) -> Error {
+    let mut problem = order.state().error.clone();
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(authorization)) = authorizations.next().await {
+        let mut challenges = authorization.challenges.iter();
+        problem = challenges.find_map(|c| c.error.clone()).or(problem);
+    }
+    let expired = || Error::fatal("the order has expired");
+    Error {
+        is_transient: false,
+        ..problem.as_ref().map_or_else(expired, Error::from)
+    }
+}
+
+fn request(host: &str, key: &str) -> Result<Vec<u8>, Error> {
+    let mut params = CertificateParams::new([host.to_owned()])?;
+    params.distinguished_name = DistinguishedName::new();
+    let request = params.serialize_request(&KeyPair::from_pem(key)?)?;
+    Ok(request.der().to_vec())
+}

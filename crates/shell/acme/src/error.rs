@@ -1,0 +1,101 @@
+//! Why there is no certificate, in words that say what to check.
+
+use std::time::Duration;
+
+use instant_acme::Problem;
+
+/// Most characters of a CA's own text that are kept.
+const DETAIL_CHARS_MAX: usize = 300;
+
+/// A step of an order that failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error {
+    /// The cause.
+    pub message: String,
+    /// Whether the order may still succeed, so that it should be resumed.
+    pub is_transient: bool,
+    /// Whether the CA no longer knows the account.
+    pub is_account_lost: bool,
+    /// How long the CA asked us to wait.
+    pub retry_after: Option<Duration>,
+}
+
+impl Error {
+    /// A failure after which the order is of no use.
+    pub fn fatal(message: impl ToString) -> Self {
+        Self {
+            message: message.to_string(),
+            is_transient: false,
+            is_account_lost: false,
+            retry_after: None,
+        }
+    }
+
+    /// A failure after which the order can be resumed.
+    pub fn transient(message: impl ToString) -> Self {
+        Self {
+            is_transient: true,
+            ..Self::fatal(message)
+        }
+    }
+}
+
+fn printable(text: &str) -> String {
+    let kept = text.chars().take(DETAIL_CHARS_MAX);
+    kept.map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+impl From<&Problem> for Error {
+    fn from(problem: &Problem) -> Self {
+        let kind = problem.r#type.as_deref().unwrap_or_default();
+        let kind = kind.rsplit(':').next().unwrap_or_default();
+        let cause = match kind {
+            "dns" => "the CA finds no DNS record for the host",
+            "connection" => "the CA cannot reach port 80; check the DNS record and the firewall",
+            "unauthorized" | "incorrectResponse" => {
+                "another server answered the CA; check that DNS points to the entry nodes"
+            }
+            "rateLimited" => "the CA's rate limit is reached",
+            "caa" => "a CAA record forbids this CA",
+            "rejectedIdentifier" => "the CA does not sign this name",
+            _ => "the CA refused the request",
+        };
+        let detail = printable(problem.detail.as_deref().unwrap_or(kind));
+        Self {
+            is_transient: matches!(kind, "rateLimited" | "serverInternal" | "badNonce"),
+            is_account_lost: kind == "accountDoesNotExist",
+            ..Self::fatal(format!("{cause} ({detail})"))
+        }
+    }
+}
+
+impl From<instant_acme::Error> for Error {
+    fn from(error: instant_acme::Error) -> Self {
+        match error {
+            instant_acme::Error::Api(problem) => Self::from(&problem),
+            other => {
+                let detail = printable(&other.to_string());
+                Self::transient(format!("no valid answer from the CA: {detail}"))
+            }
+        }
+    }
+}
+
+impl From<rcgen::Error> for Error {
+    fn from(error: rcgen::Error) -> Self {
+        Self::fatal(format!("cannot create a key or a certificate: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_limit_keeps_the_order_and_the_text_of_the_ca_stays_on_one_line() {
+        let problem = r#"{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "a\nb"}"#;
+        let error = Error::from(&serde_json::from_str::<Problem>(problem).unwrap());
+        assert_eq!(error.message, "the CA's rate limit is reached (a b)");
+        assert!(error.is_transient);
+    }
+}

@@ -1,0 +1,74 @@
+//! Ties the start and the stop of a task to the requests that routes send to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use executor::{BoxFuture, ExecError, Executor};
+use tokio::time::{Instant, sleep};
+use types::route::LABEL_PREFIX;
+use types::task::ContainerStatus;
+use types::{Task, TaskId};
+
+const PROBE_PERIOD: Duration = Duration::from_millis(250);
+
+/// After this time, a task's status says what it waits for. The worker then starts it again, which
+/// only continues the wait.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// What sends requests to the tasks of a node.
+pub trait Traffic: Send + Sync + 'static {
+    /// Checks once whether a task is ready for requests. The error says what is awaited.
+    fn probe<'a>(
+        &'a self,
+        task: &'a Task,
+        container: &'a ContainerStatus,
+    ) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Sends a task no new requests, and completes when its open ones have ended.
+    fn drain(&self, task: TaskId) -> BoxFuture<'_, ()>;
+}
+
+/// Turns the labels that carry a task's routes to its node into options again.
+pub(crate) fn with_routes(mut task: Task) -> Task {
+    let is_route = |key: &String| key.starts_with(LABEL_PREFIX);
+    if task.service_annotations().labels.keys().any(is_route) {
+        let spec = Arc::make_mut(&mut task.service_spec);
+        for (key, text) in spec
+            .annotations
+            .labels
+            .extract_if(.., |key, _| is_route(key))
+        {
+            let name = key[LABEL_PREFIX.len()..].to_owned();
+            spec.options
+                .routes
+                .extend(text.parse().ok().map(|route| (name, route)));
+        }
+    }
+    task
+}
+
+/// Waits until a task that was started is ready for its routes, or has ended.
+pub(crate) async fn ready(
+    traffic: &dyn Traffic,
+    executor: &dyn Executor,
+    task: &Task,
+    container: &ContainerStatus,
+) -> Result<(), ExecError> {
+    if task.service_spec.options.routes.is_empty() {
+        return Ok(());
+    }
+    let since = Instant::now();
+    let probes = async {
+        while let Err(why) = traffic.probe(task, container).await {
+            if since.elapsed() >= SILENCE_MAX {
+                return Err(ExecError::Retry(why));
+            }
+            sleep(PROBE_PERIOD).await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        probed = probes => probed,
+        exit = executor.wait(task.id) => Err(ExecError::Exited(exit?)),
+    }
+}

@@ -1,0 +1,181 @@
+//! Runs the node's ingress proxy beside its agent: gets its table, and reports on it.
+
+mod readiness;
+mod tasks;
+
+use std::convert::Infallible;
+use std::net::{Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use proxy::{Addresses, Supervisor, Wanted};
+use routes::Table;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tonic::transport::Channel;
+use wire::swarm::v1::ingress_client::IngressClient;
+use wire::swarm::v1::{ProxyReport, WatchProxyTableRequest};
+
+pub(crate) use self::tasks::Tasks;
+
+/// How often the proxy is checked, and a call to the managers is repeated.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Pause before managers that know no ingress are asked again.
+const OLD_MANAGER_PAUSE: Duration = Duration::from_secs(15);
+
+/// Pause after a proxy could not be started or reached.
+const FAILURE_PAUSE: Duration = Duration::from_secs(3);
+
+const TABLE_BYTES_MAX: usize = 128 << 20;
+
+type Session = watch::Receiver<Option<Channel>>;
+
+/// What the leader has said. Until it says anything, a running proxy is left as it is.
+#[derive(Clone)]
+enum Told {
+    Nothing,
+    Disabled,
+    Table(Arc<Table>),
+}
+
+/// The directory with the files of the proxies.
+pub(crate) fn dir(worker_dir: &Path) -> PathBuf {
+    worker_dir.join("proxy")
+}
+
+/// A node that is reachable only from its own machine keeps its ingress there too.
+fn addresses(listen: SocketAddr) -> Addresses {
+    let local = Some(listen.ip()).filter(|ip| ip.is_loopback());
+    Addresses {
+        public: local.unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
+        hop: SocketAddr::new(listen.ip(), listen.port().saturating_add(1)),
+    }
+}
+
+/// Runs until it is dropped. The proxy continues after that.
+pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
+    let (tell, told) = watch::channel(Told::Nothing);
+    let (report, reported) = watch::channel(None);
+    tokio::select! {
+        never = with_each_session(session.clone(), |channel| follow(channel, &tell)) => never,
+        never = with_each_session(session, |channel| announce(channel, reported.clone())) => never,
+        never = supervise(&tasks, addresses(listen), told, &report) => never,
+    }
+}
+
+/// Does work for as long as there is a session, and again after each failure.
+async fn with_each_session<F: Future<Output = Result<(), Status>>>(
+    mut session: Session,
+    work: impl Fn(Channel) -> F,
+) -> Infallible {
+    loop {
+        let channel = session.borrow_and_update().clone();
+        let attempt = async {
+            let Some(channel) = channel else {
+                return std::future::pending().await;
+            };
+            let code = Box::pin(work(channel))
+                .await
+                .err()
+                .map(|status| status.code());
+            let is_old = matches!(
+                code,
+                Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied)
+            );
+            sleep(if is_old { OLD_MANAGER_PAUSE } else { PERIOD }).await;
+        };
+        tokio::select! {
+            Ok(()) = session.changed() => {}
+            () = attempt => {}
+        }
+    }
+}
+
+async fn follow(channel: Channel, tell: &watch::Sender<Told>) -> Result<(), Status> {
+    let mut client = IngressClient::new(channel).max_decoding_message_size(TABLE_BYTES_MAX);
+    let mut tables = client.watch(WatchProxyTableRequest {}).await?.into_inner();
+    while let Some(message) = tables.message().await? {
+        match serde_json::from_slice(&message.json) {
+            _ if message.json.is_empty() => drop(tell.send_replace(Told::Disabled)),
+            Ok(table) => drop(tell.send_replace(Told::Table(Arc::new(table)))),
+            Err(_) => tracing::error!("cannot read the routes; upgrade this node"),
+        }
+    }
+    Ok(())
+}
+
+async fn announce(
+    channel: Channel,
+    mut reported: watch::Receiver<Option<ProxyReport>>,
+) -> Result<(), Status> {
+    let mut client = IngressClient::new(channel);
+    loop {
+        let report = reported.borrow_and_update().clone();
+        if let Some(report) = report {
+            client.report(report).await?;
+        }
+        if reported.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+async fn supervise(
+    tasks: &Tasks,
+    addresses: Addresses,
+    mut told: watch::Receiver<Told>,
+    report: &watch::Sender<Option<ProxyReport>>,
+) -> Infallible {
+    let supervisor = Arc::new(Mutex::new(Supervisor::new(tasks.dir.clone(), addresses)));
+    loop {
+        let order = told.borrow_and_update().clone();
+        let Told::Table(table) = &order else {
+            if matches!(order, Told::Disabled) {
+                supervisor
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .stop();
+                report.send_replace(None);
+            }
+            let _the_sender_outlives_this = told.changed().await;
+            continue;
+        };
+        let wanted = Wanted {
+            table: table.clone(),
+            addresses: tasks.addresses(table).await,
+        };
+        let shared = supervisor.clone();
+        let reconcile = move || {
+            shared
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .reconcile(&wanted)
+        };
+        let outcome = tokio::task::spawn_blocking(reconcile).await;
+        let outcome = outcome.unwrap_or_else(|panic| Err(panic.into()));
+        let has_failed = outcome.is_err();
+        let mut new = report.borrow().clone().unwrap_or_default();
+        new.address = addresses.hop.to_string();
+        match outcome {
+            Ok(found) => (new.fingerprint, new.problems) = (found.fingerprint, found.problems),
+            Err(error) => new.problems = vec![format!("the proxy does not answer: {error}")],
+        }
+        let is_new = report.borrow().as_ref() != Some(&new);
+        if is_new {
+            for problem in &new.problems {
+                tracing::warn!(problem, "the ingress proxy has a problem");
+            }
+        }
+        // The leader forgets all proxies when the ingress is disabled, however briefly.
+        if is_new || !table.peers.contains_key(&table.node) {
+            report.send_replace(Some(new));
+        }
+        if has_failed {
+            sleep(FAILURE_PAUSE).await;
+        }
+        let _either_way = timeout(PERIOD, told.changed()).await;
+    }
+}

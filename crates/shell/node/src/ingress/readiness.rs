@@ -1,0 +1,59 @@
+//! Whether a task is ready for the requests of a route.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http::{Request, StatusCode};
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+use types::route::Route;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Connects to the route's port, and fetches its check if it has one. The error says what is
+/// awaited.
+pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> {
+    let port = route.port;
+    let connected = timeout(PROBE_TIMEOUT, TcpStream::connect((address, port))).await;
+    let Ok(Ok(stream)) = connected else {
+        return Err(format!(
+            "waiting for port {port} to accept connections on all addresses"
+        ));
+    };
+    let Some(path) = &route.check else {
+        return Ok(());
+    };
+    match timeout(PROBE_TIMEOUT, Box::pin(fetch(stream, route, path))).await {
+        Ok(Ok(status)) if status.is_success() || status.is_redirection() => Ok(()),
+        Ok(Ok(status)) => Err(format!(
+            "waiting for the check {path}, which answers {status}"
+        )),
+        _ => Err(format!(
+            "waiting for the check {path}, which does not answer"
+        )),
+    }
+}
+
+async fn fetch(stream: TcpStream, route: &Route, path: &str) -> Result<StatusCode, BoxError> {
+    let (io, host) = (TokioIo::new(stream), route.host.replace('*', "check"));
+    let request = Request::builder().header("x-forwarded-proto", "https");
+    let response = if route.h2c {
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await?;
+        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        let request = request
+            .uri(format!("http://{host}{path}"))
+            .body(String::new())?;
+        sender.send_request(request).await?
+    } else {
+        let (mut sender, connection) = http1::handshake(io).await?;
+        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+        let request = request.uri(path).header("host", host).body(String::new())?;
+        sender.send_request(request).await?
+    };
+    Ok(response.status())
+}

@@ -1,0 +1,156 @@
+//! The bodies of requests and responses.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderValue, Response, StatusCode};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use tokio::time::{Sleep, sleep, timeout};
+
+use crate::limits::{REPLAY_BYTES_MAX, STALL_TIMEOUT};
+use crate::lock;
+
+pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
+
+pub(crate) fn whole(bytes: impl Into<Bytes>) -> Body {
+    let body = Full::new(bytes.into());
+    body.map_err(|never| match never {}).boxed_unsync()
+}
+
+/// A response of the proxy itself.
+pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
+    let mut response = Response::new(whole(text));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// Keeps `guard` until the body has been sent or abandoned.
+pub(crate) fn holding<B>(body: B, guard: impl Send + 'static) -> Body
+where
+    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    let convert = move |error: B::Error| {
+        let _held = &guard;
+        io::Error::other(error)
+    };
+    body.map_err(convert).boxed_unsync()
+}
+
+/// The body of a request, across its attempts.
+pub(crate) enum Payload {
+    /// It is in memory.
+    Whole(Bytes),
+    /// It belongs to the first attempt that reads from it.
+    Stream {
+        unread: Arc<Mutex<Option<Incoming>>>,
+        size: Option<u64>,
+        may_pause: bool,
+    },
+}
+
+impl Payload {
+    /// Streams a body. Unless it `may_pause`, it fails when its sender stalls.
+    pub(crate) fn stream(body: Incoming, may_pause: bool) -> Self {
+        if body.is_end_stream() {
+            return Self::Whole(Bytes::new());
+        }
+        Self::Stream {
+            size: body.size_hint().exact(),
+            unread: Arc::new(Mutex::new(Some(body))),
+            may_pause,
+        }
+    }
+
+    /// Reads a small body, and streams any other. `None` if the client does not send it.
+    pub(crate) async fn read(body: Incoming, may_pause: bool) -> Option<Self> {
+        if !matches!(body.size_hint().exact(), Some(1..=REPLAY_BYTES_MAX)) {
+            return Some(Self::stream(body, may_pause));
+        }
+        let read = timeout(STALL_TIMEOUT, body.collect()).await;
+        Some(Self::Whole(read.ok()?.ok()?.to_bytes()))
+    }
+
+    /// Takes the body away from a failed attempt. `None` if that has read from it.
+    pub(crate) fn reclaim(mut self) -> Option<Self> {
+        if let Self::Stream { unread, .. } = &mut self {
+            let body = lock(unread).take()?;
+            *unread = Arc::new(Mutex::new(Some(body)));
+        }
+        Some(self)
+    }
+
+    /// The body for one attempt.
+    pub(crate) fn body(&self) -> Body {
+        match self {
+            Self::Whole(bytes) => whole(bytes.clone()),
+            Self::Stream {
+                unread,
+                size,
+                may_pause,
+            } => Body::new(Streamed {
+                unread: unread.clone(),
+                taken: None,
+                size: *size,
+                may_pause: *may_pause,
+                stall: None,
+            }),
+        }
+    }
+}
+
+struct Streamed {
+    unread: Arc<Mutex<Option<Incoming>>>,
+    taken: Option<Incoming>,
+    size: Option<u64>,
+    may_pause: bool,
+    stall: Option<Pin<Box<Sleep>>>,
+}
+
+impl HttpBody for Streamed {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let this = self.get_mut();
+        if this.taken.is_none() {
+            this.taken = lock(&this.unread).take();
+        }
+        let Some(body) = &mut this.taken else {
+            return Poll::Ready(Some(Err(io::Error::other("another attempt has the body"))));
+        };
+        match Pin::new(body).poll_frame(cx) {
+            Poll::Ready(frame) => {
+                this.stall = None;
+                Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)))
+            }
+            Poll::Pending if this.may_pause => Poll::Pending,
+            Poll::Pending => {
+                let stall = this
+                    .stall
+                    .get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
+                let stalled = stall.as_mut().poll(cx);
+                stalled.map(|()| Some(Err(io::ErrorKind::TimedOut.into())))
+            }
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.taken {
+            Some(body) => body.size_hint(),
+            None => self.size.map(SizeHint::with_exact).unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The ingress proxy: an unprivileged process that carries HTTP requests to tasks, and outlives the
+//! daemon that started it. See `design/ingress.md`.
+//!
+//! ```text
+//! client ─> server ─> entry ─┬──────────────────────────────> local ─> task
+//!                            └─> hop ═ mutual TLS ═> server ─> hop ─> local ─> task
+//! ```
+//!
+//! [`process::main`] is the process, and [`Supervisor`] is the daemon's side of it.
+
+mod activity;
+mod body;
+mod control;
+mod entry;
+mod headers;
+mod hop;
+mod limits;
+mod local;
+pub mod process;
+mod server;
+mod state;
+mod supervisor;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod upstream;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use supervisor::{Addresses, Report, Supervisor, Wanted, dismiss, open_requests};
+
+/// A panic in one request must not stop all others.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,45 @@
+//! The limits that `docs/guides/ingress.md` states.
+
+use std::time::Duration;
+
+/// Time for a TLS handshake, and for the headers of an HTTP/1.1 request.
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time that a connection may have no request. Load balancers commonly keep theirs for 60 s.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// Time that a client may send nothing of a body, or read nothing of a response.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Size of the headers of a request.
+pub(crate) const HEADER_BYTES_MAX: u32 = 64 * 1024;
+
+/// Open requests on one HTTP/2 connection of a client.
+pub(crate) const STREAMS_MAX: u32 = 128;
+
+/// Open connections on one port.
+pub(crate) const CONNECTIONS_MAX: usize = 16_384;
+
+/// A body up to this size is read before it is sent, so that it can be sent again.
+pub(crate) const REPLAY_BYTES_MAX: u64 = 64 * 1024;
+
+/// Time that a request waits for a task.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Requests of one route that wait for a task.
+pub(crate) const WAITING_MAX: usize = 1_024;
+
+/// Time to connect to a task or to another proxy.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time that a proxy which was replaced keeps its open requests and WebSockets.
+pub(crate) const RETIREMENT_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+
+/// Bytes of one HTTP/2 stream that may be in flight.
+pub(crate) const STREAM_WINDOW: u32 = 256 * 1024;
+
+/// Open requests on an HTTP/2 connection that many clients share.
+pub(crate) const SHARED_STREAMS_MAX: u32 = 8_000;
+
+/// The window of such a connection has room for all streams, so a slow client stalls no other.
+pub(crate) const SHARED_WINDOW: u32 = SHARED_STREAMS_MAX * STREAM_WINDOW;

@@ -1,0 +1,159 @@
+//! The process `swarmd proxy`.
+//!
+//! Its standard input is the listening control socket. Its standard output is its PID file, and it
+//! retires when that file is deleted. It opens no file and binds no port by itself.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::sys::prctl;
+use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setsid, setuid};
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::control::{self, Call, Port, Reply};
+use crate::limits::RETIREMENT_TIMEOUT;
+use crate::server;
+use crate::state::Proxy;
+
+/// The user and the group `nobody`.
+const NOBODY: u32 = 65_534;
+
+const UPKEEP_PERIOD: Duration = Duration::from_millis(250);
+
+/// Runs the proxy until it has retired.
+///
+/// # Errors
+/// If it cannot start.
+pub fn main() -> io::Result<()> {
+    let control = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
+    control.local_addr()?;
+    let mut pid_file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    writeln!(pid_file, "{}", std::process::id())?;
+    // Signals for the daemon's terminal or process group are not meant for the proxy.
+    setsid()?;
+    prctl::set_name(c"swarmd-proxy")?;
+    drop_privileges()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(run(control, pid_file));
+    runtime.shutdown_background();
+    Ok(())
+}
+
+fn drop_privileges() -> nix::Result<()> {
+    if geteuid().is_root() {
+        setgroups(&[])?;
+        setgid(Gid::from_raw(NOBODY))?;
+        setuid(Uid::from_raw(NOBODY))?;
+    }
+    // Other processes of the same user must not read the keys in its memory.
+    prctl::set_dumpable(false)?;
+    prctl::set_no_new_privs()
+}
+
+pub(crate) async fn run(control: UnixListener, pid_file: File) {
+    let proxy = Proxy::new();
+    let controller = Controller {
+        proxy: proxy.clone(),
+        runtime: Handle::current(),
+        listeners: BTreeMap::new(),
+    };
+    std::thread::spawn(move || controller.serve(&control));
+    let upkeep = async {
+        loop {
+            sleep(UPKEEP_PERIOD).await;
+            proxy.locals.sweep();
+            proxy.reservations.sweep();
+            if pid_file.metadata().is_ok_and(|file| file.nlink() == 0) {
+                proxy.retired.cancel();
+            }
+        }
+    };
+    let finished = async {
+        proxy.retired.cancelled().await;
+        proxy.connections.close();
+        let _the_rest_is_cut = timeout(RETIREMENT_TIMEOUT, proxy.connections.wait()).await;
+    };
+    tokio::select! {
+        () = finished => {}
+        () = upkeep => {}
+    }
+}
+
+/// Answers the daemon's calls, one at a time.
+struct Controller {
+    proxy: Arc<Proxy>,
+    runtime: Handle,
+    /// The task owns the socket, so that a retired proxy keeps no port open.
+    listeners: BTreeMap<Port, (std::sync::Weak<OwnedFd>, AbortOnDropHandle<()>)>,
+}
+
+impl Controller {
+    fn serve(mut self, control: &UnixListener) {
+        for stream in control.incoming() {
+            // The daemon sees a call that fails, and repeats it.
+            match stream {
+                Ok(stream) => drop(self.answer(&stream)),
+                // Most likely no file descriptor is free.
+                Err(_) => self.runtime.block_on(async { sleep(UPKEEP_PERIOD).await }),
+            }
+        }
+    }
+
+    fn answer(&mut self, stream: &UnixStream) -> io::Result<()> {
+        let (call, sockets) = control::receive(stream)?;
+        let (mut reply, mut shared) = (Reply::default(), Vec::<Arc<OwnedFd>>::new());
+        match call {
+            Call::Ping => {}
+            Call::Share => {
+                reply.identity = self.proxy.view().map(|view| view.identity.clone());
+                let open = self.listeners.iter();
+                let open = open.filter_map(|(port, (fd, _))| Some((*port, fd.upgrade()?)));
+                (reply.ports, shared) = open.unzip();
+            }
+            Call::Configure {
+                table,
+                reachable,
+                identity,
+            } => {
+                self.proxy.locals.set(&reachable);
+                let configured = self.proxy.configure(*table, identity);
+                reply.problems = configured.map_err(io::Error::other)?;
+            }
+            Call::Listen(ports) => {
+                self.listeners.clear();
+                for (port, socket) in ports.into_iter().zip(sockets) {
+                    self.listen(port, socket)?;
+                }
+            }
+            Call::Drain(task) => reply.open = self.proxy.locals.drain(&task),
+        }
+        let shared: Vec<_> = shared.iter().map(|fd| fd.as_fd()).collect();
+        control::send(stream, &reply, &shared)
+    }
+
+    fn listen(&mut self, port: Port, socket: OwnedFd) -> io::Result<()> {
+        let _within = self.runtime.enter();
+        let listener = std::net::TcpListener::from(socket.try_clone()?);
+        listener.set_nonblocking(true)?;
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        let (socket, proxy) = (Arc::new(socket), self.proxy.clone());
+        let shared = Arc::downgrade(&socket);
+        let task = tokio::spawn(async move {
+            let _held = socket;
+            server::listen(proxy, port, listener).await;
+        });
+        self.listeners
+            .insert(port, (shared, AbortOnDropHandle::new(task)));
+        Ok(())
+    }
+}

@@ -1,0 +1,233 @@
+//! What all connections of a proxy share.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use routes::{Entry, KeyedChain, Matcher, Table, Target};
+use rustls::ServerConfig;
+use rustls::server::ServerSessionMemoryCache;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::body::BoxError;
+use crate::hop::{Link, Reservations};
+use crate::limits::WAITING_MAX;
+use crate::local::Locals;
+use crate::{lock, tls};
+
+/// How long a task that failed is chosen only if there is no other.
+const SUSPICION_TIME: Duration = Duration::from_secs(10);
+
+/// A proxy.
+pub(crate) struct Proxy {
+    view: watch::Sender<Option<Arc<View>>>,
+    sessions: Arc<ServerSessionMemoryCache>,
+    pub(crate) locals: Locals,
+    pub(crate) reservations: Reservations,
+    /// Set when the proxy is to finish its requests and end.
+    pub(crate) retired: CancellationToken,
+    pub(crate) connections: TaskTracker,
+}
+
+/// A table, prepared for requests. A request keeps the view that it began with.
+pub(crate) struct View {
+    pub(crate) table: Table,
+    pub(crate) identity: KeyedChain,
+    pub(crate) routes: Matcher<Pool>,
+    pub(crate) hop: Arc<ServerConfig>,
+    links: HashMap<String, Arc<Link>>,
+    loads: HashMap<String, Arc<Load>>,
+    certificates: HashMap<String, Arc<ServerConfig>>,
+}
+
+/// The tasks of a route.
+pub(crate) struct Pool {
+    pub(crate) members: Vec<Member>,
+    /// Places for requests that wait for a task.
+    pub(crate) waiting: Arc<Semaphore>,
+}
+
+/// A task, as an entry proxy sees it.
+pub(crate) struct Member {
+    pub(crate) task: String,
+    /// `None` for a task of this node.
+    pub(crate) link: Option<Arc<Link>>,
+    pub(crate) load: Arc<Load>,
+}
+
+/// What this proxy has seen of a task.
+#[derive(Default)]
+pub(crate) struct Load {
+    open: AtomicUsize,
+    failed_at: Mutex<Option<Instant>>,
+}
+
+/// An open request.
+pub(crate) struct Counted(Arc<Load>);
+
+impl Load {
+    pub(crate) fn count(self: &Arc<Self>) -> Counted {
+        self.open.fetch_add(1, Ordering::Relaxed);
+        Counted(self.clone())
+    }
+
+    pub(crate) fn open(&self) -> usize {
+        self.open.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn fail(&self) {
+        *lock(&self.failed_at) = Some(Instant::now());
+    }
+
+    pub(crate) fn is_suspect(&self) -> bool {
+        lock(&self.failed_at).is_some_and(|at| at.elapsed() < SUSPICION_TIME)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Proxy {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            view: watch::Sender::new(None),
+            sessions: tls::sessions(),
+            locals: Locals::default(),
+            reservations: Reservations::default(),
+            retired: CancellationToken::new(),
+            connections: TaskTracker::new(),
+        })
+    }
+
+    pub(crate) fn view(&self) -> Option<Arc<View>> {
+        self.view.borrow().clone()
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<Option<Arc<View>>> {
+        self.view.subscribe()
+    }
+
+    /// Takes a new table, and keeps the connections and counts that still apply. Returns the
+    /// problems with its certificates.
+    pub(crate) fn configure(
+        &self,
+        table: Table,
+        identity: KeyedChain,
+    ) -> Result<Vec<String>, BoxError> {
+        let old = self.view();
+        let old = old.as_deref().filter(|old| old.identity == identity);
+        let mut links = HashMap::new();
+        for (node, peer) in &table.peers {
+            let known = old.and_then(|old| old.links.get(node));
+            let known = known.filter(|link| link.leads_to(peer)).cloned();
+            let link = known.unwrap_or_else(|| Arc::new(Link::new(peer, &identity)));
+            links.insert(node.clone(), link);
+        }
+        let mut loads = HashMap::new();
+        let routes = table.entry.iter().flat_map(|entry| &entry.routes);
+        let routes = Matcher::new(routes.map(|route| {
+            let pool = pool(route, &table.node, &links, &mut loads, old);
+            (route.clone(), pool)
+        }));
+        let (certificates, problems) = self.certificates(&table, old);
+        let callers = table.peers.values().filter(|peer| peer.is_entry);
+        let callers = callers.map(|peer| peer.fingerprint.clone()).collect();
+        self.view.send_replace(Some(Arc::new(View {
+            hop: tls::hop_server(&identity, callers)?,
+            table,
+            identity,
+            routes,
+            links,
+            loads,
+            certificates,
+        })));
+        Ok(problems)
+    }
+
+    fn certificates(
+        &self,
+        table: &Table,
+        old: Option<&View>,
+    ) -> (HashMap<String, Arc<ServerConfig>>, Vec<String>) {
+        let (mut loaded, mut problems) = (HashMap::new(), Vec::new());
+        for (host, pem) in table.entry.iter().flat_map(|entry| &entry.certificates) {
+            let before = old.and_then(|old| old.certificates.get(host)).cloned();
+            let old_pem = old.and_then(|old| old.entry()?.certificates.get(host));
+            let same = before.filter(|_| old_pem == Some(pem));
+            match same.map_or_else(|| tls::public(pem, self.sessions.clone()), Ok) {
+                Ok(config) => drop(loaded.insert(host.clone(), config)),
+                Err(why) => problems.push(format!("cannot use the certificate of {host}: {why}")),
+            }
+        }
+        (loaded, problems)
+    }
+}
+
+fn pool(
+    route: &routes::Route,
+    own: &str,
+    links: &HashMap<String, Arc<Link>>,
+    loads: &mut HashMap<String, Arc<Load>>,
+    old: Option<&View>,
+) -> Pool {
+    let backends = match &route.target {
+        Target::Tasks { backends, .. } => backends.as_slice(),
+        Target::Redirect(_) => &[],
+    };
+    let members = backends.iter().filter_map(|backend| {
+        let link = match backend.node == own {
+            true => None,
+            false => Some(links.get(&backend.node)?.clone()),
+        };
+        let task = backend.task.clone();
+        let known = old.and_then(|old| old.loads.get(&task)).cloned();
+        let load = loads
+            .entry(task.clone())
+            .or_insert(known.unwrap_or_default())
+            .clone();
+        Some(Member { task, link, load })
+    });
+    let before = old.and_then(|old| old.routes.find(&route.host, &route.path));
+    let before = before.filter(|(other, _)| other.host == route.host && other.path == route.path);
+    let waiting = before.map(|(_, pool)| pool.waiting.clone());
+    Pool {
+        members: members.collect(),
+        waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
+    }
+}
+
+impl View {
+    pub(crate) fn entry(&self) -> Option<&Entry> {
+        self.table.entry.as_ref()
+    }
+
+    pub(crate) fn is_entry(&self, fingerprint: &str) -> bool {
+        let mut peers = self.table.peers.values();
+        peers.any(|peer| peer.is_entry && peer.fingerprint == fingerprint)
+    }
+
+    /// The certificate for a name. A client that connects to an address sends no name, and behind
+    /// NAT that address is not the local one.
+    pub(crate) fn certificate(
+        &self,
+        name: Option<&str>,
+        local: IpAddr,
+    ) -> Option<Arc<ServerConfig>> {
+        let get = |host: &str| self.certificates.get(host).cloned();
+        let Some(name) = name else {
+            let mut hosts = self.entry()?.certificates.keys();
+            let mut any_address = || get(hosts.find(|host| host.parse::<IpAddr>().is_ok())?);
+            return get(&local.to_string()).or_else(&mut any_address);
+        };
+        let name = name.trim_end_matches('.');
+        get(name).or_else(|| get(&routes::wildcard_of(name)?))
+    }
+}

@@ -1,0 +1,329 @@
+//! The daemon's side: starts, adopts, configures and replaces proxies. Everything here blocks.
+//!
+//! A proxy has the files `NAME.sock` and `NAME.pid` in one directory. `NAME` begins with the build
+//! of its program. A proxy without a PID file is retired, and still finishes its requests.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use routes::{KeyedChain, Table};
+use socket2::{Domain, Socket, Type};
+
+use crate::control::{self, Call, Port, Reply};
+use crate::tls;
+
+/// This program, also after its file was replaced.
+const PROGRAM: &str = "/proc/self/exe";
+
+/// Connections that wait while no proxy accepts them. The kernel may allow fewer.
+const BACKLOG: i32 = 4_096;
+
+/// Where a node's proxy listens.
+#[derive(Debug, Clone, Copy)]
+pub struct Addresses {
+    /// The address for clients; the table has the ports.
+    pub public: IpAddr,
+    /// The address for other proxies.
+    pub hop: SocketAddr,
+}
+
+/// What a node's proxy is to serve.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Wanted {
+    /// The leader's table.
+    pub table: Arc<Table>,
+    /// The addresses of the table's local tasks that take new requests.
+    pub addresses: BTreeMap<String, IpAddr>,
+}
+
+/// What the cluster needs to know about a proxy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The fingerprint of its certificate for the hop.
+    pub fingerprint: String,
+    /// What does not work.
+    pub problems: Vec<String>,
+}
+
+/// Keeps one current proxy running.
+pub struct Supervisor {
+    dir: PathBuf,
+    addresses: Addresses,
+    pub(crate) build: String,
+    /// Starts a proxy with its control socket and its PID file.
+    pub(crate) launch: fn(&Path, UnixListener, File) -> io::Result<()>,
+    identity: Option<KeyedChain>,
+    /// The daemon's copies, on which connections queue while a proxy that crashed is restarted.
+    listeners: BTreeMap<Port, TcpListener>,
+    /// The current proxy, with what it was last told and the problems that it found.
+    told: Option<(String, Wanted, Vec<String>)>,
+}
+
+/// The address of a socket is limited to 107 bytes, and the path of a state directory is not.
+fn at_socket<T>(dir: &Path, name: &str, act: fn(String) -> io::Result<T>) -> io::Result<T> {
+    let dir = File::open(dir)?;
+    act(format!("/proc/self/fd/{}/{name}.sock", dir.as_raw_fd()))
+}
+
+fn call(
+    dir: &Path,
+    name: &str,
+    call: &Call,
+    sockets: &[BorrowedFd<'_>],
+) -> io::Result<(Reply, Vec<OwnedFd>)> {
+    let stream = at_socket(dir, name, UnixStream::connect)?;
+    control::send(&stream, call, sockets)?;
+    control::receive(&stream)
+}
+
+fn names(dir: &Path) -> Vec<String> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten();
+    let name = |file: fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".sock")?.into());
+    files.filter_map(name).collect()
+}
+
+fn pid_file(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{name}.pid"))
+}
+
+/// Has all proxies of a directory close their ports, finish their requests and end.
+pub fn dismiss(dir: &Path) {
+    for name in names(dir) {
+        let _already_retired = fs::remove_file(pid_file(dir, &name));
+    }
+}
+
+/// Has all proxies of a directory refuse new requests for a task, and counts the open ones. A proxy
+/// that runs and does not answer counts as one.
+pub fn open_requests(dir: &Path, task: &str) -> usize {
+    let drain = Call::Drain(task.to_owned());
+    let open = |name: &String| match call(dir, name, &drain, &[]) {
+        Ok((reply, _)) => reply.open,
+        Err(error) => usize::from(!has_ended(&error)),
+    };
+    names(dir).iter().map(open).sum()
+}
+
+fn has_ended(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound
+    )
+}
+
+impl Supervisor {
+    /// A supervisor that runs this program with the argument `proxy`.
+    pub fn new(dir: PathBuf, addresses: Addresses) -> Self {
+        let program = fs::metadata(PROGRAM).map(|file| (file.len(), file.mtime()));
+        let (size, time) = program.unwrap_or_default();
+        Self {
+            dir,
+            addresses,
+            build: format!("{size:x}.{time:x}-"),
+            launch,
+            identity: None,
+            listeners: BTreeMap::new(),
+            told: None,
+        }
+    }
+
+    /// Closes the ports, and retires the proxy.
+    pub fn stop(&mut self) {
+        dismiss(&self.dir);
+        self.listeners.clear();
+        self.told = None;
+    }
+
+    /// Takes over the sockets and the identity of a running proxy, and forgets those that ended.
+    /// Returns the names of the ones that run.
+    fn survey(&mut self) -> io::Result<Vec<String>> {
+        let (mut running, mut failure) = (names(&self.dir), None);
+        running.retain(|name| {
+            let adopts = self.identity.is_none() && pid_file(&self.dir, name).exists();
+            let question = if adopts { Call::Share } else { Call::Ping };
+            match call(&self.dir, name, &question, &[]) {
+                Ok((reply, sockets)) if adopts => {
+                    self.identity = reply.identity;
+                    let sockets = sockets.into_iter().map(TcpListener::from);
+                    self.listeners.extend(reply.ports.into_iter().zip(sockets));
+                }
+                Err(error) if has_ended(&error) => {
+                    if fs::remove_file(pid_file(&self.dir, name)).is_ok() {
+                        let output = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
+                        tracing::warn!(output, "the ingress proxy has ended; restarting it");
+                    }
+                    let _tried_again = fs::remove_file(self.dir.join(format!("{name}.sock")));
+                    return false;
+                }
+                // Its ports must not be taken from it before they were handed over.
+                Err(error) if adopts => failure = Some(error),
+                _ => {}
+            }
+            true
+        });
+        failure.map_or(Ok(running), Err)
+    }
+
+    /// Makes a proxy of this build serve what is wanted. Call it again regularly.
+    ///
+    /// # Errors
+    /// If the proxy cannot be started or does not answer. An older one then stays in service.
+    pub fn reconcile(&mut self, wanted: &Wanted) -> io::Result<Report> {
+        let mut others = self.survey()?;
+        let is_serving = |name: &String| pid_file(&self.dir, name).exists();
+        let own = others
+            .iter()
+            .position(|name| name.starts_with(&self.build) && is_serving(name));
+        let identity = match &self.identity {
+            Some(identity) => identity.clone(),
+            None => tls::generate_identity().map_err(io::Error::other)?,
+        };
+        self.identity = Some(identity.clone());
+        let fingerprint = tls::fingerprint_of(&identity);
+        let (has_other_sockets, mut problems) = self.bind(&wanted.table);
+        let name = match own {
+            Some(at) => others.swap_remove(at),
+            None => self.start()?,
+        };
+        let told = self.told.take().filter(|(told, ..)| *told == name);
+        let must_listen = has_other_sockets || told.is_none();
+        let found = match told {
+            Some((_, told, found)) if told == *wanted => found,
+            _ => {
+                let configure = configuration(wanted, identity);
+                for other in &others {
+                    let _it_may_just_end = call(&self.dir, other, &configure, &[]);
+                }
+                call(&self.dir, &name, &configure, &[])?.0.problems
+            }
+        };
+        if must_listen {
+            let (ports, sockets): (_, Vec<_>) = self
+                .listeners
+                .iter()
+                .map(|(port, socket)| (*port, socket.as_fd()))
+                .unzip();
+            call(&self.dir, &name, &Call::Listen(ports), &sockets)?;
+        }
+        for other in others {
+            if fs::remove_file(pid_file(&self.dir, &other)).is_ok() {
+                tracing::info!("replaced the ingress proxy; the old one finishes its requests");
+            }
+        }
+        problems.extend(found.iter().cloned());
+        self.told = Some((name, wanted.clone(), found));
+        Ok(Report {
+            fingerprint,
+            problems,
+        })
+    }
+
+    /// Opens and closes ports. Returns whether any changed, and why some are not open.
+    fn bind(&mut self, table: &Table) -> (bool, Vec<String>) {
+        let mut wanted = BTreeMap::from([(Port::Hop, self.addresses.hop)]);
+        if let Some(entry) = &table.entry {
+            let at = |port| SocketAddr::new(self.addresses.public, port);
+            wanted.insert(Port::Http, at(entry.http_port));
+            wanted.insert(Port::Https, at(entry.https_port));
+        }
+        let before = self.listeners.len();
+        self.listeners.retain(|port, socket| {
+            let both = socket.local_addr().ok().zip(wanted.get(port));
+            both.is_some_and(|(bound, wanted)| {
+                let are_any = bound.ip().is_unspecified() && wanted.ip().is_unspecified();
+                bound == *wanted || (are_any && bound.port() == wanted.port())
+            })
+        });
+        let (mut has_changed, mut problems) = (self.listeners.len() != before, Vec::new());
+        wanted.retain(|port, _| !self.listeners.contains_key(port));
+        for (port, address) in wanted {
+            match listen(address) {
+                Ok(socket) => has_changed |= self.listeners.insert(port, socket).is_none(),
+                Err(why) => problems.push(format!("cannot open port {}: {why}", address.port())),
+            }
+        }
+        (has_changed, problems)
+    }
+
+    fn start(&self) -> io::Result<String> {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.dir)?;
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        let name = format!("{}{:x}", self.build, now.as_micros());
+        let control = at_socket(&self.dir, &name, UnixListener::bind)?;
+        (self.launch)(
+            &self.dir,
+            control,
+            File::create(pid_file(&self.dir, &name))?,
+        )?;
+        tracing::info!("started the ingress proxy");
+        Ok(name)
+    }
+}
+
+fn configuration(wanted: &Wanted, identity: KeyedChain) -> Call {
+    let reachable = wanted.table.tasks.iter().filter_map(|(id, task)| {
+        Some((id.clone(), (*wanted.addresses.get(id)?, task.ports.clone())))
+    });
+    Call::Configure {
+        table: Box::new(Table::clone(&wanted.table)),
+        reachable: reachable.collect(),
+        identity,
+    }
+}
+
+fn listen(mut address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match Socket::new(Domain::for_address(address), Type::STREAM, None) {
+        // The kernel has no IPv6.
+        Err(_) if address.ip().is_unspecified() => {
+            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+            Socket::new(Domain::IPV4, Type::STREAM, None)?
+        }
+        other => other?,
+    };
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Runs a copy in memory if possible: a file cannot be overwritten while a process runs it.
+fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::Result<()> {
+    let spawn = |program: &str| {
+        Command::new(program)
+            .arg0("swarmd")
+            .arg("proxy")
+            .current_dir("/")
+            .env_clear()
+            .stdin(OwnedFd::from(control.try_clone()?))
+            .stdout(pid_file.try_clone()?)
+            .stderr(File::create(dir.join("log"))?)
+            .spawn()
+    };
+    let from_copy = || {
+        let mut copy = File::from(memfd_create("swarmd", MFdFlags::MFD_CLOEXEC)?);
+        io::copy(&mut File::open(PROGRAM)?, &mut copy)?;
+        spawn(&format!("/proc/self/fd/{}", copy.as_raw_fd()))
+    };
+    let mut child = from_copy().or_else(|_: io::Error| spawn(PROGRAM))?;
+    std::thread::spawn(move || child.wait());
+    Ok(())
+}

@@ -1,0 +1,173 @@
+//! The ingress in front of host processes. Containers and ACME are in `rig/ingress.rs`.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use integration::{Cluster, program_or_skip};
+
+use super::advice;
+use crate::commands::{ctl, has};
+
+const SLOW: Duration = Duration::from_secs(60);
+const PORTS: &str = "--http-port=18080 --https-port=18443";
+
+fn sh(cluster: &Cluster, script: &str) -> Result<String> {
+    let mut command = Command::new("sh");
+    let done = command
+        .args(["-ec", script])
+        .current_dir(cluster.dir())
+        .output()?;
+    ensure!(done.status.success(), "{done:?}");
+    Ok(String::from_utf8(done.stdout)?)
+}
+
+/// Waits until a URL is answered as expected through the first node.
+fn expect(cluster: &Cluster, ca: &str, url: &str, expected: &str) -> Result<()> {
+    let curl = format!(
+        "curl -sS -m20 --noproxy '*' --cacert {ca} --connect-to ::{}: \
+         -w '%{{http_code}} %{{redirect_url}}' {url}",
+        cluster.node(0).address
+    );
+    cluster.wait(url, SLOW, |cluster| {
+        let said = sh(cluster, &curl)?;
+        ensure!(said.contains(expected), "{said}");
+        Ok(Some(()))
+    })
+}
+
+#[test]
+fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> Result<()> {
+    if program_or_skip("busybox")?.is_none() {
+        return Ok(());
+    }
+    let mut own = Cluster::loopback("process")?;
+    own.form(1, 1)?;
+    let (cluster, dir) = (&own, own.dir().display().to_string());
+    let port = std::net::TcpListener::bind("127.0.0.1:0")?
+        .local_addr()?
+        .port();
+    sh(cluster, "mkdir www; echo hello >www/page")?;
+    let create = format!(
+        "service create -d --name web --constraint node.role==worker \
+         --route web.localhost/app:{port},strip,check=/up \
+         --route www.localhost,redirect=web.localhost \
+         none busybox httpd -f -p 127.0.0.1:{port} -h {dir}/www"
+    );
+    has(ctl(cluster, &create)?.err, "the ingress is off");
+    has(ctl(cluster, "route ls")?.ok()?, "the ingress is disabled");
+    has(ctl(cluster, "ingress ca")?.refused(1)?, "no local CA");
+    has(
+        ctl(cluster, &format!("ingress enable {PORTS}"))?.ok()?,
+        "of 2 nodes",
+    );
+    ctl(cluster, "ingress disable")?.ok()?;
+    advice("routes have no effect until you run `swarmctl ingress enable`").run(&mut own, 0)?;
+    advice("to serve routes, run `swarmctl ingress enable`").run(&mut own, 0)?;
+    advice("hint: run `swarmctl ingress enable` first").run(&mut own, 0)?;
+    advice("hint: see `swarmctl ingress status`").run(&mut own, 0)?;
+    let cluster = &own;
+    std::fs::write(
+        cluster.dir().join("ca.pem"),
+        ctl(cluster, "ingress ca")?.ok()?,
+    )?;
+    assert_eq!(
+        ctl(cluster, "route ls --format {{.Tasks}}")?.ok()?.trim(),
+        "0"
+    );
+    sh(cluster, "touch www/up")?;
+    let page = "https://web.localhost:18443/app/page";
+    expect(cluster, "ca.pem", page, "hello\n200")?;
+    expect(
+        cluster,
+        "ca.pem",
+        "http://web.localhost:18080/app/page",
+        &format!("308 {page}"),
+    )?;
+    expect(
+        cluster,
+        "ca.pem",
+        "https://www.localhost:18443/app/page",
+        &format!("308 {page}"),
+    )?;
+    expect(
+        cluster,
+        "ca.pem",
+        "https://web.localhost:18443/apple",
+        "404",
+    )?;
+    has(ctl(cluster, "service inspect web")?.ok()?, "start-first");
+    a_certificate_comes_from_a_secret(cluster, port)?;
+    conflicts_are_refused(cluster)?;
+    let pid = sh(cluster, "cat $(find . -path '*n1*/proxy/*.pid')")?;
+    // Only root may look into a proxy.
+    let files = sh(cluster, &format!("ls -l /proc/{}/fd || true", pid.trim()))?;
+    ensure!(!files.contains("raft"), "{files}");
+    sh(cluster, &format!("kill -9 {pid}"))?;
+    expect(cluster, "ca.pem", page, "hello\n200")?;
+    ctl(cluster, "ingress disable")?.ok()?;
+    cluster.wait("the port to close", SLOW, |cluster| {
+        let address = (cluster.node(0).address.as_str(), 18_443);
+        Ok(std::net::TcpStream::connect(address).is_err().then_some(()))
+    })
+}
+
+fn a_certificate_comes_from_a_secret(cluster: &Cluster, port: u16) -> Result<()> {
+    sh(
+        cluster,
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=own \
+         -addext 'subjectAltName=DNS:*.example.com' -keyout own.key -out own.crt
+         cat own.crt own.key >own.pem",
+    )?;
+    ctl(
+        cluster,
+        &format!("secret create own {}/own.pem", cluster.dir().display()),
+    )?
+    .ok()?;
+    let add = |host| {
+        ctl(
+            cluster,
+            &format!("service update -d --route-add {host}:{port},certificate=own web"),
+        )
+    };
+    has(
+        add("example.org")?.refused(1)?,
+        "certificate for example.org",
+    );
+    add("*.example.com")?.ok()?;
+    expect(
+        cluster,
+        "own.crt",
+        "https://any.example.com:18443/page",
+        "hello\n200",
+    )?;
+    has(ctl(cluster, "route ls")?.ok()?, "secret own, until");
+    has(ctl(cluster, "secret rm own")?.refused(1)?, "web");
+    ctl(cluster, "service update -d --route-rm *.example.com web")?.ok()?;
+    ctl(cluster, "secret rm own")?.ok().map(drop)
+}
+
+fn conflicts_are_refused(cluster: &Cluster) -> Result<()> {
+    let create = |flag| {
+        ctl(
+            cluster,
+            &format!("service create -d --name other {flag} none true"),
+        )
+    };
+    has(
+        create("--route WEB.localhost/app/:80")?.refused(1)?,
+        "belongs to service \"web\"",
+    );
+    has(
+        create("--publish 18443:80")?.refused(1)?,
+        "belongs to the ingress",
+    );
+    has(
+        create("--route a.localhost:80,weight=1")?.err,
+        "\"weight\" is not supported",
+    );
+    let enable = |flag| ctl(cluster, &format!("ingress enable {flag}"))?.refused(1);
+    has(enable("--trusted-proxy 10.0.0.0/40")?, "not an address");
+    has(enable("--http-port 18443")?, "two different ports");
+    Ok(())
+}
