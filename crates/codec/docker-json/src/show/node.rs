@@ -30,6 +30,17 @@ fn spec(spec: &NodeSpec) -> Value {
         .done()
 }
 
+/// Kinds under which a node tells the scheduler what it can do. They are not plugins of its engine,
+/// so clients of Docker's API do not see them.
+const CAPABILITY_KINDS: [&str; 6] = [
+    "Allow",
+    "Device",
+    "Feature",
+    "Image",
+    "Ingress",
+    "OCIRuntime",
+];
+
 fn description(description: &NodeDescription) -> Value {
     let platform = description
         .platform
@@ -37,10 +48,12 @@ fn description(description: &NodeDescription) -> Value {
         .map(|p| json!({"Architecture": p.architecture, "OS": p.os}));
     let plugin = |p: &PluginDescription| json!({"Type": p.r#type, "Name": p.name});
     let engine = description.engine.as_ref().map(|engine| {
+        let mut plugins = engine.plugins.clone();
+        plugins.retain(|p| !CAPABILITY_KINDS.contains(&p.r#type.as_str()));
         Fields::default()
             .with("EngineVersion", engine.engine_version.as_str())
             .unless_empty("Labels", texts(&engine.labels))
-            .unless_empty("Plugins", each(&engine.plugins, plugin))
+            .unless_empty("Plugins", each(&plugins, plugin))
             .done()
     });
     Fields::default()
