@@ -27,12 +27,13 @@ pub(super) enum Step {
 }
 
 /// Modules of the rig's tests that are in `rig-networks`.
-const NETWORK_MODULES: [&str; 7] = [
+const NETWORK_MODULES: [&str; 8] = [
     "addresses",
     "attachable",
     "connections",
     "doctor",
     "hosts",
+    "ingress",
     "network",
     "overlay",
 ];
@@ -46,6 +47,15 @@ const DOCKER_MODULES: [&str; 7] = [
     "mixed_engines",
     "run_anywhere",
     "stock_engine",
+];
+
+/// Modules of the rig's tests that are in `rig-compose`.
+const COMPOSE_MODULES: [&str; 5] = [
+    "applications",
+    "compose",
+    "images",
+    "rollout",
+    "run_options",
 ];
 
 /// The only test of the area `requests`.
@@ -74,6 +84,15 @@ pub(super) const AREAS: &[Area] = &[
     tests(
         "rig-docker",
         "those that concern the Engine API and stock engines",
+    ),
+    tests(
+        "rig-compose",
+        "those that concern compose projects, images and deploys",
+    ),
+    tests("rig-data", "those that concern volumes and their backups"),
+    tests(
+        "rig-machines",
+        "those that set up and upgrade machines over SSH",
     ),
     tests("requests", "100,000 requests while tasks are replaced"),
     tests(
@@ -134,6 +153,9 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("integration", "rig") if test.name == REQUESTS_TEST => "requests",
         ("integration", "rig") if NETWORK_MODULES.contains(&module) => "rig-networks",
         ("integration", "rig") if DOCKER_MODULES.contains(&module) => "rig-docker",
+        ("integration", "rig") if COMPOSE_MODULES.contains(&module) => "rig-compose",
+        ("integration", "rig") if ["backups", "volumes"].contains(&module) => "rig-data",
+        ("integration", "rig") if module == "provision" => "rig-machines",
         ("integration", "rig") => "rig",
         _ if test.tier == Tier::Gate => return None,
         ("shell-sim", _) => "shell-sim",
@@ -173,6 +195,9 @@ mod tests {
             ("integration", "rig", "new::a", "rig"),
             ("integration", "rig", "overlay::a", "rig-networks"),
             ("integration", "rig", "exec::a", "rig-docker"),
+            ("integration", "rig", "images::a", "rig-compose"),
+            ("integration", "rig", "backups::a", "rig-data"),
+            ("integration", "rig", "provision::a", "rig-machines"),
             ("integration", "rig", REQUESTS_TEST, "requests"),
             ("shell-sim", "seeds", "a", "shell-sim"),
             ("torture", "smoke", "a", "torture"),
