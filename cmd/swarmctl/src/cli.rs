@@ -77,6 +77,10 @@ pub(crate) enum Command {
     Exec(exec::ExecArgs),
     /// Show the logs of a service or task
     Logs(service::logs::LogsArgs),
+    /// Show what happened to tasks, services, nodes, volumes and certificates, and why
+    Events(crate::events::EventsArgs),
+    /// Show a live table of nodes and tasks with their CPU, memory and restarts
+    Top(crate::top::TopArgs),
     /// Manage the cluster: status, settings, backups and autolock
     #[command(subcommand)]
     Cluster(cluster::Command),
@@ -277,6 +281,8 @@ impl Cli {
             Command::Task(command) => Box::pin(task::run(&client, command)).await,
             Command::Exec(args) => Box::pin(exec::run(&client, &args)).await,
             Command::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
+            Command::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
+            Command::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
             Command::Names { words } => Box::pin(completion::names(&client, &words)).await,
             Command::Cluster(command) => Box::pin(cluster::run(&client, command)).await,
             Command::JoinToken(args) => Box::pin(join_token::run(&client, &args)).await,

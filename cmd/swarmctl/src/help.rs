@@ -19,6 +19,9 @@ service logs --follow --tail 10 web
 logs --since 10m web.2
 exec -it web sh
 task explain web
+events --follow --filter service=web
+events --warnings --since 1h
+top --sort memory
 doctor --bundle report.tar.gz
 node drain w1
 node update --availability active --label-add disk=ssd w1

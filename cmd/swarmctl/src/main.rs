@@ -7,6 +7,7 @@ mod cluster;
 mod completion;
 mod compose;
 mod doctor;
+mod events;
 mod exec;
 mod help;
 mod hints;
@@ -21,6 +22,7 @@ mod payload;
 mod service;
 mod stack;
 mod task;
+mod top;
 mod version;
 mod volume;
 

@@ -105,13 +105,13 @@ fn tail(text: &str) -> std::result::Result<Tail, String> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Since {
+pub(crate) enum Since {
     Moment(Timestamp),
     Ago(Duration),
 }
 
 impl Since {
-    fn moment(self) -> Timestamp {
+    pub(crate) fn moment(self) -> Timestamp {
         match self {
             Self::Moment(moment) => moment,
             Self::Ago(length) => human::now().minus(length),
@@ -119,7 +119,7 @@ impl Since {
     }
 }
 
-fn since(text: &str) -> std::result::Result<Since, String> {
+pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
     // As docker has it: from the beginning, not from now on.
     if text == "0" {
         return Ok(Since::Moment(Timestamp::ZERO));

@@ -17,11 +17,14 @@ use wire::swarm::v1::authority_client::AuthorityClient;
 use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::cluster_client::ClusterClient;
 use wire::swarm::v1::doctor_client::DoctorClient;
+use wire::swarm::v1::events_client::EventsClient;
 use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::image_store_client::ImageStoreClient;
 use wire::swarm::v1::images_client::ImagesClient;
 use wire::swarm::v1::ingress_client::IngressClient;
 use wire::swarm::v1::lock_client::LockClient;
+use wire::swarm::v1::overview_client::OverviewClient;
+use wire::swarm::v1::usage_client::UsageClient;
 use wire::swarm::v1::volumes_client::VolumesClient;
 
 use crate::error::{CliError, Result};
@@ -111,6 +114,21 @@ impl Client {
     /// Status, progress, explanations.
     pub fn cluster(&self) -> ClusterClient<Channel> {
         ClusterClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// What happened in the cluster.
+    pub fn events(&self) -> EventsClient<Channel> {
+        EventsClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Summaries of nodes, services and tasks.
+    pub fn overview(&self) -> OverviewClient<Channel> {
+        OverviewClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// CPU and memory in use.
+    pub fn usage(&self) -> UsageClient<Channel> {
+        UsageClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Local volumes and their claims.

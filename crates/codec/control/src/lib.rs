@@ -11,6 +11,7 @@
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
+//! - [`overview`], [`events`], [`usage`]: what runs, what happened, and what it uses.
 //! - [`member`]: what the group of managers bears; [`recovery`]: what follows when it is lost.
 //!
 //! Nothing here reads a clock, draws a random number or waits; who serves the calls does that,
@@ -24,6 +25,7 @@ pub mod check;
 pub mod cluster;
 pub mod crud;
 pub mod error;
+pub mod events;
 pub mod explain;
 pub mod filter;
 pub mod image;
@@ -32,6 +34,7 @@ pub mod lock;
 mod network_advice;
 pub mod node;
 pub mod objects;
+pub mod overview;
 pub mod pages;
 pub mod plan;
 pub mod progress;
@@ -44,6 +47,7 @@ pub mod standalone;
 pub mod task;
 #[cfg(test)]
 mod testing;
+pub mod usage;
 pub mod volume;
 pub mod watch;
 

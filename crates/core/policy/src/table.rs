@@ -148,6 +148,18 @@ pub const TABLE: &[Row] = rows! {
         ANYONE Leader: ComeBack;
         OPERATORS Leader: Admit;
     }
+    "swarm.v1.Events" {
+        // Every manager has the same events, so a leader change does not end the stream.
+        OPERATORS Local: Watch;
+    }
+    "swarm.v1.Overview" {
+        OPERATORS Local: Get;
+    }
+    "swarm.v1.Usage" {
+        OPERATORS Read: Get;
+        // The service takes the node from the certificate, and ignores the tasks of others.
+        MEMBERS Leader: Report;
+    }
     "swarm.v1.Exec" {
         OPERATORS Leader: Run;
         MEMBERS Leader: Listen Serve;

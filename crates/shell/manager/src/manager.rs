@@ -25,6 +25,7 @@ use crate::cluster_api::ClusterApi;
 use crate::control_api::ControlApi;
 use crate::dispatch::DispatchApi;
 use crate::entropy::SystemEntropy;
+use crate::events::EventsApi;
 use crate::exec::ExecBroker;
 use crate::force::{self, Alive, Force};
 use crate::images::ImageStore;
@@ -34,10 +35,12 @@ use crate::logs::LogBroker;
 use crate::machine::Machine;
 use crate::membership::MembershipApi;
 use crate::networks::{self, NetworksApi};
+use crate::overview::OverviewApi;
 use crate::quorum::Quorum;
 use crate::raft::Raft;
 use crate::seed::Seed;
 use crate::settings::follow_retention;
+use crate::usage::{UsageApi, UsageTable};
 use crate::view::{View, follow_leader, follow_standings};
 use crate::voter_progress::VoterProgress;
 use crate::watch::WatchApi;
@@ -185,10 +188,12 @@ struct Services {
     dispatch: DispatchApi,
     logs: LogBroker,
     membership: MembershipApi,
+    events: EventsApi,
     exec: ExecBroker,
     images: ImageStore,
     networks: NetworksApi,
     raft: RaftService,
+    usage: UsageTable,
     watch: WatchApi,
 }
 
@@ -375,6 +380,10 @@ impl Manager {
         let mut manager = Self::assemble(config, log, ledger, raft, raft_service);
         manager.spawn(survey);
         manager.spawn(rivals);
+        let (ledger, replica) = (manager.ledger.clone(), manager.handle.clone());
+        manager.spawn(crate::load::shed_removals(ledger, move || replica.shrunk()));
+        let events = manager.services.events.clone();
+        manager.spawn(events.record(manager.ledger.clone()));
         manager.spawn(manager.images().keep_up());
         manager.spawn(health::log_changes(manager.status()));
         Ok(manager)
@@ -414,9 +423,11 @@ impl Manager {
             dispatch: dispatch_api(&config.origin),
             logs: LogBroker::new(ledger.clone()),
             membership: MembershipApi::new(ledger.clone(), quorum.clone(), forks),
+            events: EventsApi::default(),
             exec: ExecBroker::new(ledger.clone()),
             images,
             raft,
+            usage: UsageTable::default(),
             watch: WatchApi::new(ledger.clone()),
         };
         let (ready, is_ready) = watch::channel(false);
@@ -441,11 +452,7 @@ impl Manager {
         let (changed, standings) = watch::channel(0);
         let standing = follow_standings(ledger.clone(), changed, stop.clone());
         let retain = follow_retention(ledger.clone(), handle.clone(), stop.clone());
-        let replica = handle.clone();
-        let shed = crate::load::shed_removals(ledger.clone(), move || replica.shrunk());
-        let shed = stop.clone().run_until_cancelled_owned(shed);
         let tasks = vec![
-            tokio::spawn(async { _ = shed.await }),
             tokio::spawn(leader.run(stop.clone())),
             tokio::spawn(follow),
             tokio::spawn(standing),
@@ -501,7 +508,7 @@ impl Manager {
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
         let (small, usual) = (CERTIFICATE_BYTES_MAX, MESSAGE_BYTES_MAX);
         let membership = s.membership.clone();
-        Routes::default()
+        self.monitoring_routes()
             .with(server!(control::ControlServer, s.control, usual))
             .with(server!(cluster::ClusterServer, s.cluster, usual))
             .with(dispatcher.max_encoding_message_size(ASSIGNMENTS_BYTES_MAX))
@@ -528,6 +535,17 @@ impl Manager {
                 s.raft,
                 BULK_BYTES_MAX
             ))
+    }
+
+    fn monitoring_routes(&self) -> Routes {
+        let usage = UsageApi(self.services.usage.clone(), self.ledger.clone());
+        let (events, overview) = (self.services.events.clone(), self.ledger.clone());
+        Routes::default()
+            .with(pb::events_server::EventsServer::new(events))
+            .with(pb::overview_server::OverviewServer::new(OverviewApi(
+                overview,
+            )))
+            .with(pb::usage_server::UsageServer::new(usage))
     }
 
     /// What the gate in front of the services asks.

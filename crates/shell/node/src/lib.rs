@@ -35,6 +35,7 @@ mod restore;
 mod serve;
 mod skew;
 mod supervisor;
+mod usage;
 mod waiting;
 
 pub use absence::{Handover, NoHandover, StandIn, TaskProcess, Unannounced};

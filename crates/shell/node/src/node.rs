@@ -402,7 +402,8 @@ impl Node {
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
         let backups = Backups::start(&config, &worker, &agent, &stop);
         let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
-        let supervised = Box::pin(supervisor.run(agent, stop.clone()));
+        let usage = crate::usage::run(config.executor.clone(), processes.clone(), agent.channel());
+        let supervised = Box::pin(beside(supervisor.run(agent, stop.clone()), usage));
         let task = tokio::spawn(beside(beside(backups.during(supervised), ingress), metrics));
         Ok(Self {
             stop,

@@ -1,0 +1,158 @@
+//! `events`.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use types::Timestamp;
+use wire::swarm::v1::{Event, EventFilter, EventId, WatchEventsRequest};
+
+use crate::client::{Client, call, lost};
+use crate::error::{CliError, Result};
+use crate::out::template::Template;
+use crate::out::{self, escape};
+use crate::parse::filter::Filters;
+use crate::service::logs::{Since, since};
+
+const ATTEMPT: &str = "read the events";
+
+/// How long the manager may be unreachable before the command stops following.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+const TYPES: &str = "task, service, node, volume, backup, certificate, network, secret, config";
+
+/// Flags of `events`.
+#[derive(Debug, Args)]
+pub(crate) struct EventsArgs {
+    /// Keep printing new events
+    #[arg(short, long)]
+    follow: bool,
+    /// Filter by type, action, name, service, node or stack
+    #[arg(long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Show only failures and other warnings
+    #[arg(short, long)]
+    warnings: bool,
+    /// Show events since a timestamp (2026-01-02T13:23:37Z) or a relative time (42m)
+    #[arg(long, value_name = "TIME", value_parser = since)]
+    since: Option<Since>,
+    /// Resume after the event with this ID, on any manager
+    #[arg(long, value_name = "ID", value_parser = event_id)]
+    after: Option<EventId>,
+    /// Number of past events to show (default: 100, or all with --since or --after)
+    #[arg(short = 'n', long, value_name = "N")]
+    tail: Option<u32>,
+    /// Print each event as json or with a Go template
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<String>,
+}
+
+fn event_id(text: &str) -> Result<EventId, &'static str> {
+    let read = |(version, index): (&str, &str)| {
+        let (version, index) = (version.parse().ok()?, index.parse().ok()?);
+        Some(EventId { version, index })
+    };
+    let id = text.split_once('-').and_then(read);
+    id.ok_or("expected the ID of an event, such as 1042-0")
+}
+
+fn request(args: &EventsArgs) -> Result<WatchEventsRequest> {
+    let keys = ["type", "action", "name", "service", "node", "stack"];
+    let filters = Filters::parse(&args.filter, &keys)?;
+    let is_unknown = |kind: &&String| !TYPES.split(", ").any(|known| known == *kind);
+    if let Some(kind) = filters.get("type").iter().find(is_unknown) {
+        let why = format!("the types are {TYPES}");
+        return Err(CliError::flag("filter", &format!("type={kind}"), why));
+    }
+    let [kinds, actions, objects, services, nodes, stacks] = keys.map(|k| filters.get(k).to_vec());
+    let has_start = args.since.is_some() || args.after.is_some();
+    Ok(WatchEventsRequest {
+        filter: Some(EventFilter {
+            kinds,
+            actions,
+            objects,
+            services,
+            nodes,
+            stacks,
+            warnings_only: args.warnings,
+        }),
+        after: args.after,
+        since_ns: args.since.map_or(0, |since| since.moment().0),
+        tail: args.tail.or((!has_start).then_some(100)),
+        follow: args.follow,
+    })
+}
+
+/// Prints events. When it follows them, it resumes where it was after the manager restarts.
+pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<()> {
+    let mut request = request(args)?;
+    let mut troubled = None;
+    loop {
+        let error = match read(client, &mut request, args, &mut troubled).await {
+            Ok(()) if !args.follow => return Ok(()),
+            Ok(()) => CliError::Failed("the manager ended the stream of events".into()),
+            Err(error) if args.follow && error.is_passing() => error,
+            Err(error) => return Err(error),
+        };
+        if troubled.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
+            return Err(error);
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}
+
+async fn read(
+    client: &Client,
+    request: &mut WatchEventsRequest,
+    args: &EventsArgs,
+    troubled: &mut Option<Instant>,
+) -> Result<()> {
+    let format = args.format.as_deref();
+    let template = format.filter(|format| *format != "json");
+    let template = template.map(|text| Template::parse(&out::listing::unescape(text)));
+    let template = template.transpose()?;
+    let mut stream = call(ATTEMPT, client.events().watch(request.clone())).await?;
+    let broke = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(batch) = stream.message().await.map_err(broke)? {
+        *troubled = None;
+        if batch.missed {
+            out::note("warning: some events may be missing, because this manager lacks them");
+        }
+        for event in &batch.events {
+            match (&template, format) {
+                (Some(template), _) => out::print_rendered(&template.render(&object(event))?)?,
+                (None, Some(_)) => out::print(&object(event).to_string())?,
+                (None, None) => out::print(&line(event))?,
+            }
+        }
+        (request.after, request.tail) = (batch.position, None);
+    }
+    Ok(())
+}
+
+fn line(event: &Event) -> String {
+    let time = Timestamp(event.at_ns).to_string();
+    let level = if event.warning { "warning" } else { "info" };
+    let (kind, name, action) = (&event.kind, &event.name, &event.action);
+    let colon = if event.message.is_empty() { "" } else { ": " };
+    let text = format!("{time:.19}Z  {level:7}  {kind} {name} {action}{colon}");
+    escape::line(&(text + &event.message))
+}
+
+fn object(event: &Event) -> serde_json::Value {
+    let id = event.id.unwrap_or_default();
+    json!({
+        "ID": format!("{}-{}", id.version, id.index),
+        "Time": Timestamp(event.at_ns).to_string(),
+        "Warning": event.warning,
+        "Type": event.kind,
+        "Name": event.name,
+        "ObjectID": event.object_id,
+        "Action": event.action,
+        "Message": event.message,
+        "Service": event.service,
+        "Node": event.node,
+        "Stack": event.stack,
+    })
+}

@@ -1,0 +1,154 @@
+//! The last hour of one machine and its tasks. The node has one, and the leader a copy.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use types::{ServiceId, TaskId};
+use wire::swarm::v1 as pb;
+
+use super::Reading;
+
+const STEP_SECS: u64 = 30;
+const STEPS: u32 = 120;
+
+/// Most tasks of a node whose history is kept.
+pub const SERIES_MAX: usize = 1_000;
+
+/// The step of a moment on a clock that never jumps. Its zero is an hour into the steps, so that a
+/// new leader can place older points.
+fn step(now: Duration) -> u32 {
+    u32::try_from(now.as_secs() / STEP_SECS + u64::from(STEPS)).unwrap_or(u32::MAX)
+}
+
+/// Small units, because there are 120 for each task.
+#[derive(Debug, Clone, Copy)]
+struct Point {
+    step: u32,
+    micro_cpus: u32,
+    kibibytes: u32,
+}
+
+impl Point {
+    fn new(step: u32, nano_cpus: u64, memory_bytes: u64) -> Self {
+        let small = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
+        Self {
+            step,
+            micro_cpus: small(nano_cpus / 1_000),
+            kibibytes: small(memory_bytes >> 10),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Series {
+    pub(super) service: Option<ServiceId>,
+    points: VecDeque<Point>,
+    /// Samples in the last point.
+    samples: u64,
+}
+
+impl Series {
+    fn add(&mut self, step: u32, reading: Reading) {
+        let new = Point::new(step, reading.nano_cpus, reading.memory_bytes);
+        if let Some(last) = self.points.back_mut().filter(|last| last.step == step) {
+            let weight = self.samples;
+            let mean = |old: u32, new: u32| {
+                let mean = (u64::from(old) * weight + u64::from(new)) / (weight + 1);
+                u32::try_from(mean).unwrap_or(u32::MAX)
+            };
+            last.micro_cpus = mean(last.micro_cpus, new.micro_cpus);
+            last.kibibytes = mean(last.kibibytes, new.kibibytes);
+            self.samples += 1;
+        } else {
+            self.points.push_back(new);
+            self.samples = 1;
+        }
+    }
+
+    /// Adds the points of steps that have none.
+    fn fill(&mut self, now: u32, points: &[pb::UsagePoint]) {
+        let recent = points.iter().filter(|point| point.age < STEPS);
+        for point in recent.take(STEPS as usize) {
+            let new = Point::new(now - point.age, point.nano_cpus, point.memory_bytes);
+            if let Err(at) = self.points.binary_search_by_key(&new.step, |p| p.step) {
+                self.points.insert(at, new);
+            }
+        }
+    }
+
+    fn expire(&mut self, now: u32) {
+        let count = self.points.partition_point(|p| p.step <= now - STEPS);
+        self.points.drain(..count);
+    }
+
+    pub(super) fn points(&self, now: Duration) -> impl Iterator<Item = pb::UsagePoint> + '_ {
+        let now = step(now);
+        let points = self.points.iter().map(move |point| pb::UsagePoint {
+            age: now.saturating_sub(point.step),
+            nano_cpus: u64::from(point.micro_cpus) * 1_000,
+            memory_bytes: u64::from(point.kibibytes) << 10,
+        });
+        points.filter(|point| point.age < STEPS)
+    }
+}
+
+/// The last hour of one machine and its tasks.
+#[derive(Debug, Default)]
+pub struct History {
+    pub(super) machine: Series,
+    pub(super) tasks: BTreeMap<TaskId, Series>,
+}
+
+impl History {
+    /// Adds a sample of the machine.
+    pub fn add_machine(&mut self, now: Duration, reading: Reading) {
+        self.machine.add(step(now), reading);
+    }
+
+    /// Adds a sample of a task.
+    pub fn add_task(&mut self, now: Duration, id: TaskId, of: Option<ServiceId>, reading: Reading) {
+        let series = self.tasks.entry(id).or_default();
+        series.service = of;
+        series.add(step(now), reading);
+    }
+
+    /// Drops what is older than an hour, and the tasks beyond a number, those that ended first.
+    pub fn trim(&mut self, now: Duration, series_max: usize) {
+        self.machine.expire(step(now));
+        self.tasks.retain(|_, series| {
+            series.expire(step(now));
+            !series.points.is_empty()
+        });
+        let excess = self.tasks.len().saturating_sub(series_max);
+        if excess > 0 {
+            let last = |series: &Series| series.points.back().map(|point| point.step);
+            let mut order: Vec<_> = self.tasks.iter().map(|(id, s)| (last(s), *id)).collect();
+            order.sort_unstable();
+            for (_, id) in &order[..excess] {
+                self.tasks.remove(id);
+            }
+        }
+    }
+
+    /// All of it, for a new leader.
+    pub fn export(&self, now: Duration) -> Vec<pb::UsageSeries> {
+        let one = |task_id, series: &Series| pb::UsageSeries {
+            task_id,
+            service_id: series.service.map(|id| id.to_string()).unwrap_or_default(),
+            points: series.points(now).collect(),
+        };
+        let tasks = self.tasks.iter().map(|(id, s)| one(id.to_string(), s));
+        tasks.chain([one(String::new(), &self.machine)]).collect()
+    }
+
+    pub(super) fn import(&mut self, now: Duration, all: &[pb::UsageSeries]) {
+        for given in all.iter().take(SERIES_MAX + 1) {
+            let series = match given.task_id.parse() {
+                Ok(task) => self.tasks.entry(task).or_default(),
+                Err(_) => &mut self.machine,
+            };
+            series.service = given.service_id.parse().ok();
+            series.fill(step(now), &given.points);
+        }
+    }
+}

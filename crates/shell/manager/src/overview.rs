@@ -1,0 +1,25 @@
+//! Serves `swarm.v1.Overview`. The rules are in `control::overview`.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+use wire::swarm::v1 as pb;
+
+use crate::ledger::Ledger;
+use crate::load::aside;
+
+/// Serves `swarm.v1.Overview`.
+pub(crate) struct OverviewApi(pub(crate) Arc<Ledger>);
+
+#[tonic::async_trait]
+impl pb::overview_server::Overview for OverviewApi {
+    async fn get(
+        &self,
+        request: Request<pb::GetOverviewRequest>,
+    ) -> Result<Response<pb::ClusterOverview>, Status> {
+        let state = self.0.state();
+        let rows = state.tasks().len() + state.services().len();
+        let read = || control::overview::get(&state, request.get_ref());
+        Ok(Response::new(aside(rows, read)))
+    }
+}

@@ -1,0 +1,107 @@
+//! Samples what this machine and its tasks use, keeps an hour of it, and reports it to the leader.
+
+mod kernel;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use agent::Processes;
+use control::usage::{History, PERIOD, Reading, SERIES_MAX};
+use executor::Executor;
+use tokio::sync::watch;
+use tonic::transport::Channel;
+use types::{Task, TaskId};
+use wire::swarm::v1::UsageReport;
+use wire::swarm::v1::usage_client::UsageClient;
+
+use kernel::{Cgroup, Counters};
+
+/// Runs until it is dropped. Without a session it still samples.
+pub(crate) async fn run(
+    executor: Arc<dyn Executor>,
+    processes: Processes,
+    session: watch::Receiver<Option<Channel>>,
+) -> Infallible {
+    // The processes of a remote engine or a simulation are not on this machine.
+    if !executor.is_local() {
+        return std::future::pending().await;
+    }
+    let mut sampler = Sampler {
+        are_containers: executor.name() == "docker",
+        ..Sampler::default()
+    };
+    let (start, mut wants_history) = (Instant::now(), false);
+    let mut ticks = tokio::time::interval(PERIOD);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let tasks = processes.list().await;
+        let mut report = manager::blocking(|| sampler.sample(start.elapsed(), &tasks));
+        let Some(channel) = session.borrow().clone() else {
+            continue;
+        };
+        if wants_history {
+            report.history = sampler.history.export(start.elapsed());
+        }
+        let mut client = UsageClient::new(channel);
+        match tokio::time::timeout(PERIOD, Box::pin(client.report(report))).await {
+            Ok(Ok(answer)) => wants_history = answer.get_ref().wants_history,
+            Ok(Err(status)) => tracing::debug!(error = status.message(), "cannot report usage"),
+            Err(_) => tracing::debug!("cannot report usage in time"),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Sampler {
+    are_containers: bool,
+    at: Duration,
+    machine: Option<Counters>,
+    tasks: BTreeMap<TaskId, Counters>,
+    history: History,
+}
+
+impl Sampler {
+    fn sample(&mut self, now: Duration, tasks: &[(Arc<Task>, i32)]) -> UsageReport {
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.at, now));
+        let mut report = UsageReport::default();
+        let machine = kernel::machine(Path::new("/"));
+        if let Some(reading) = rate(self.machine, machine, elapsed) {
+            self.history.add_machine(now, reading);
+            report.machine = Some(reading.of(&""));
+        }
+        self.machine = machine;
+        let before = std::mem::take(&mut self.tasks);
+        let sessions = match self.are_containers || tasks.is_empty() {
+            true => BTreeMap::new(),
+            false => kernel::sessions(Path::new("/")),
+        };
+        for (task, pid) in tasks {
+            let counters = match self.are_containers {
+                true => Cgroup::of(Path::new("/"), *pid).and_then(|group| group.read()),
+                false => sessions.get(pid).copied(),
+            };
+            self.tasks.extend(counters.map(|new| (task.id, new)));
+            if let Some(reading) = rate(before.get(&task.id).copied(), counters, elapsed) {
+                self.history
+                    .add_task(now, task.id, task.service_id, reading);
+                report.tasks.push(reading.of(&task.id));
+            }
+        }
+        self.history.trim(now, SERIES_MAX);
+        report
+    }
+}
+
+/// `None` unless there are two samples. A counter that fell says nothing about the time between.
+fn rate(old: Option<Counters>, new: Option<Counters>, elapsed: Duration) -> Option<Reading> {
+    let used = new?.cpu_ns.checked_sub(old?.cpu_ns)?;
+    let nano_cpus = (u128::from(used) * 1_000_000_000).checked_div(elapsed.as_nanos())?;
+    Some(Reading {
+        nano_cpus: nano_cpus.try_into().ok()?,
+        memory_bytes: new?.memory_bytes,
+    })
+}
