@@ -32,7 +32,7 @@ stage_install() {
 apt-get install -qy --no-install-recommends ./first/swarmd_*.deb
 test "$(systemctl is-enabled swarmd)" = enabled
 test "$(systemctl is-active swarmd)" = inactive
-ufw app info swarmd | grep 4789/udp
+ufw app info swarmd | grep 4789,4790/udp
 firewall-offline-cmd --info-service swarmd | grep 2377/tcp
 tar -c busybox | docker import - busybox:latest
 END

@@ -5,4 +5,5 @@
   <port protocol="tcp" port="2377"/>
   <port protocol="tcp" port="2378"/>
   <port protocol="udp" port="4789"/>
+  <port protocol="udp" port="4790"/>
 </service>

@@ -1,6 +1,7 @@
 //! `cluster …`.
 
 mod backup;
+pub(crate) mod encryption;
 mod key_change;
 mod lock;
 mod rebalance;
@@ -32,6 +33,8 @@ pub(crate) enum Command {
     Unlock,
     /// Show or rotate the key that unlocks managers
     UnlockKey(lock::UnlockKeyArgs),
+    /// Rotate the WireGuard keys that encrypt the traffic between tasks
+    RotateTrafficKeys,
     /// Transfer leadership to another manager
     TransferLeadership {
         /// Host name or ID (default: the most up-to-date manager)
@@ -55,6 +58,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Backup(args) => backup::run(client, args).await,
         Command::Unlock => lock::unlock(client).await,
         Command::UnlockKey(args) => lock::unlock_key(client, &args).await,
+        Command::RotateTrafficKeys => encryption::rotate(client).await,
         Command::Status(args) => status::run(client, &args).await,
         Command::TransferLeadership { node } => transfer(client, node.as_deref()).await,
     }

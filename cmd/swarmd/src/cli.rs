@@ -79,6 +79,9 @@ pub(crate) enum Command {
     /// Serve the routes of the ingress; started by the daemon
     #[command(hide = true)]
     Proxy,
+    /// Run wireguard-go without the daemon's open files; started by the daemon
+    #[command(hide = true, name = node::USERSPACE_LAUNCHER)]
+    UserspaceWireguard,
     /// Print completions for a shell
     #[command(hide = true)]
     Completion {
@@ -123,6 +126,10 @@ pub(crate) struct NodeArgs {
     /// [default: the saved value, or this machine's address]
     #[arg(long, value_name = "HOST[:PORT]", env = "SWARMD_ADVERTISE_ADDR")]
     pub advertise_addr: Option<String>,
+    /// IPv4 address or network interface for the traffic between tasks; "" for the address that the
+    /// managers see [default: the saved value, or that of --advertise-addr on a new node]
+    #[arg(long, value_name = "IP|INTERFACE", env = "SWARMD_DATA_PATH_ADDR")]
+    pub data_path_addr: Option<String>,
     /// Unix socket for swarmctl
     #[arg(long, default_value = CONTROL_SOCKET, env = "SWARM_SOCKET", value_name = "PATH")]
     pub control_socket: PathBuf,
@@ -215,6 +222,13 @@ pub(crate) struct InitArgs {
     )]
     #[arg(value_parser = clap::value_parser!(u8).range(8..=29))]
     pub default_addr_pool_mask_length: Option<u8>,
+    /// UDP port for the traffic between tasks; WireGuard uses the next one [default: 4789]
+    #[arg(long, env = "SWARMD_DATA_PATH_PORT", value_name = "PORT")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1_024..=49_151))]
+    pub data_path_port: Option<u16>,
+    /// Encrypt all overlay networks and the routing mesh with WireGuard
+    #[arg(long)]
+    pub encrypt_traffic: bool,
     /// Enable autolock and print the unlock key, which managers then need after a restart
     #[arg(long)]
     pub autolock: bool,

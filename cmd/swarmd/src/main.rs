@@ -74,7 +74,12 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
         Command::Init(args) => {
             token::discard()?;
+            if args.encrypt_traffic {
+                node::check_wireguard().context("cannot use --encrypt-traffic")?;
+            }
             let entry = Entry {
+                data_path_port: args.data_path_port.unwrap_or_default(),
+                encrypt_traffic: args.encrypt_traffic,
                 address_pool: args.address_pool().unwrap_or_else(|usage| usage.exit()),
                 unlock_key: args.autolock.then(seal::Key::generate),
                 ..node::Start::Init.into()
@@ -117,6 +122,10 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             executor_process::inherited::close();
             proxy::process::main().context("cannot run the ingress proxy")?;
             Ok(exit::DONE)
+        }
+        Command::UserspaceWireguard => {
+            executor_process::inherited::close();
+            Err(node::run_userspace_wireguard()).context("cannot run wireguard-go")
         }
         Command::Completion { shell } => completion::completion(shell),
         Command::Man { dir } => completion::man(&dir),

@@ -27,6 +27,8 @@ pub(crate) struct Entry {
     pub start: Start,
     pub managers: Vec<String>,
     pub address_pool: Option<AddressPool>,
+    pub data_path_port: u16,
+    pub encrypt_traffic: bool,
     pub standby: bool,
     pub unlock_key: Option<seal::Key>,
 }
@@ -37,6 +39,8 @@ impl From<Start> for Entry {
             start,
             managers: Vec::new(),
             address_pool: None,
+            data_path_port: 0,
+            encrypt_traffic: false,
             standby: false,
             unlock_key: None,
         }
@@ -78,6 +82,11 @@ fn config(args: NodeArgs, entry: Entry, chosen: Chosen) -> NodeConfig {
         start: entry.start,
         managers: entry.managers,
         address_pool: entry.address_pool,
+        data_path: node::DataPathOptions {
+            addr: args.data_path_addr,
+            port: entry.data_path_port,
+            encrypt: entry.encrypt_traffic,
+        },
         unlock_key: entry.unlock_key,
         metrics_addr: args.metrics_addr,
     }
@@ -228,6 +237,13 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
         crate::restore::write_summary(out, restored)?;
     }
     if let Some((worker, manager)) = &ready.join_tokens {
+        if !ready.other_addrs.is_empty() {
+            let others = ready.other_addrs.join(", ");
+            writeln!(
+                out,
+                "advertising {addr}; this machine also has {others}, which --advertise-addr selects"
+            )?;
+        }
         writeln!(
             out,
             "to add a worker:  swarmd join --token {worker} --detach {addr}"

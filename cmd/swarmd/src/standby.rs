@@ -181,10 +181,12 @@ impl Daemon {
                 node,
                 address_pool,
                 subnet_size,
+                data_path_port,
                 autolock,
                 ..
             } => {
                 let entry = Entry {
+                    data_path_port,
                     address_pool: pool(&address_pool, subnet_size)?,
                     unlock_key: autolock.then(seal::Key::generate),
                     ..Start::Init.into()
@@ -224,6 +226,7 @@ impl Daemon {
         let mut args = self.args.clone();
         args.listen_addr = options.listen_addr.or(args.listen_addr);
         args.advertise_addr = options.advertise_addr.clone().or(args.advertise_addr);
+        args.data_path_addr = options.data_path_addr.clone().or(args.data_path_addr);
         let asked = options
             .availability
             .and_then(|a| ValueEnum::from_str(a.name(), false).ok());

@@ -218,7 +218,7 @@ fn a_daemon_on_standby_founds_and_leaves_ten_times_and_not_with_bad_flags() -> R
     };
     let docker = standby(&mut cluster)?;
     for (line, reason) in [
-        ("init --data-path-port 5000", "DataPathPort"),
+        ("init --data-path-port 50000", "DataPathPort"),
         ("init --cert-expiry 1s", "expiry"),
         ("init --default-addr-pool 10.9.0.0/28", "no room"),
         ("leave", "not part of a swarm"),
@@ -231,8 +231,9 @@ fn a_daemon_on_standby_founds_and_leaves_ten_times_and_not_with_bad_flags() -> R
     }
     docker.ok(
         "docker swarm init --default-addr-pool 10.9.0.0/16 --task-history-limit 2 \
-         --availability drain",
+         --availability drain --data-path-port 5000",
     )?;
+    docker.prints("docker info | grep -o 'Path Port.*'", "Path Port: 5000")?;
     docker.refuses("docker swarm init", "already part of a swarm")?;
     docker.refuses("docker swarm leave", "--force")?;
     docker.ok("docker network create -d overlay a; docker swarm init --force-new-cluster")?;

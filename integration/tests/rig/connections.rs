@@ -230,9 +230,20 @@ fn change_everything(cluster: &Cluster) -> anyhow::Result<()> {
 #[test]
 #[ignore = "soak: takes minutes"]
 fn none_of_100_000_requests_fails_while_tasks_come_and_go() -> anyhow::Result<()> {
+    send_100_000_requests("--encrypt-traffic=false")
+}
+
+#[test]
+#[ignore = "soak: takes minutes"]
+fn none_of_100_000_requests_fails_with_encryption() -> anyhow::Result<()> {
+    send_100_000_requests("--encrypt-traffic")
+}
+
+fn send_100_000_requests(encryption: &str) -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 2)? else {
         return Ok(());
     };
+    cluster.ctl_ok(0, &["cluster", "update", encryption])?;
     cluster.ctl_ok(0, &["network", "create", "front"])?;
     let web = ["--replicas=3", "--hostname=web", "--publish=8080:80"];
     start(&cluster, "web", &[web, CHECKED].concat(), SLOW)?;

@@ -10,7 +10,7 @@ use crate::support::{SOON, prepared};
 const SWARM: &str = r#"
 create="docker service create -d --no-resolve-image --stop-signal KILL"
 docker network create -d overlay --attachable front
-docker network create -d overlay --opt encrypted safe
+docker network create -d overlay --opt com.example.unknown=1 safe
 printf 'open ' | docker secret create word -
 printf 'a\000\377\n' | docker secret create unused -
 printf sesame | docker config create site -

@@ -10,6 +10,7 @@ mod compose;
 mod connections;
 mod containers;
 mod doctor;
+mod encryption;
 mod ends;
 mod engine_api;
 mod engines;

@@ -225,13 +225,13 @@ fn a_blocked_port_or_another_cluster_is_named_and_the_fix_lets_the_machine_join(
         (1, "tcp dport 2377 reject", "cannot connect to the manager"),
         (
             1,
-            "udp dport 4789 drop",
-            "4789/udp is blocked from 198.18.0.2",
+            "udp dport 4790 drop",
+            "4790/udp is blocked from 198.18.0.2",
         ),
         (
             2,
-            "udp dport 4789 drop",
-            "4789/udp is blocked from 198.18.0.1",
+            "udp dport 4790 drop",
+            "4790/udp is blocked from 198.18.0.1",
         ),
         (
             2,

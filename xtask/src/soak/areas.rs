@@ -27,11 +27,12 @@ pub(super) enum Step {
 }
 
 /// Modules of the rig's tests that are in `rig-networks`.
-const NETWORK_MODULES: [&str; 8] = [
+const NETWORK_MODULES: [&str; 9] = [
     "addresses",
     "attachable",
     "connections",
     "doctor",
+    "encryption",
     "hosts",
     "ingress",
     "network",
@@ -58,8 +59,8 @@ const COMPOSE_MODULES: [&str; 5] = [
     "run_options",
 ];
 
-/// The only test of the area `requests`.
-const REQUESTS_TEST: &str = "connections::none_of_100_000_requests_fails_while_tasks_come_and_go";
+/// How the names of the tests in the area `requests` begin.
+const REQUESTS_TEST: &str = "connections::none_of_100_000_requests_fails";
 
 const BUILD_SIMULATOR: Step = Step::Build("build --locked --profile=sim -p swarm-sim");
 
@@ -150,7 +151,7 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         _ if test.tier == Tier::Manual => return None,
         ("integration", "loopback") if ["upgrades", "stored_state"].contains(&module) => "upgrades",
         ("integration", "loopback") => "loopback",
-        ("integration", "rig") if test.name == REQUESTS_TEST => "requests",
+        ("integration", "rig") if test.name.starts_with(REQUESTS_TEST) => "requests",
         ("integration", "rig") if NETWORK_MODULES.contains(&module) => "rig-networks",
         ("integration", "rig") if DOCKER_MODULES.contains(&module) => "rig-docker",
         ("integration", "rig") if COMPOSE_MODULES.contains(&module) => "rig-compose",

@@ -68,6 +68,11 @@ pub(crate) struct UpdateArgs {
     /// Keep a copy of each service's registry image on the managers, for registry outages
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     keep_images: Option<bool>,
+    /// Encrypt all overlay networks and the routing mesh with WireGuard, as soon as all nodes reach
+    /// each other through it; "force" does not wait for that
+    #[arg(long, value_name = "SWITCH", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = ["true", "false", "force"])]
+    encrypt_traffic: Option<String>,
     /// When the feature level rises: "auto" (ten minutes after all managers support the next one),
     /// "hold" (never, so that you can downgrade), or a number (to that level, once all support it)
     #[arg(long, value_name = "WHEN")]
@@ -86,7 +91,10 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         check_level(client, level).await?;
     }
     let has_new_policy = set_volume_policy(client, args).await?;
-    let has_new_policy = set_image_policy(client, args).await? || has_new_policy;
+    let mut has_new_policy = set_image_policy(client, args).await? || has_new_policy;
+    if let Some(value) = &args.encrypt_traffic {
+        has_new_policy |= Box::pin(super::encryption::set(client, value)).await?;
+    }
     let update = async |key: &KeyChange| afresh(async || change(client, args, key).await).await;
     if args.autolock != Some(true) {
         let done = update(&KeyChange::default()).await?;

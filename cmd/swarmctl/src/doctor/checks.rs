@@ -19,6 +19,7 @@ pub(super) fn judge(evidence: &Evidence) -> Report {
         return report;
     }
     cluster::judge(evidence, &mut report);
+    network::judge_cluster(evidence, &mut report);
     for (id, examination) in &evidence.examined {
         let name = name_of(evidence, id);
         machine::judge(evidence, id, examination, &mut report);

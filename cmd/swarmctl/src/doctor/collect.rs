@@ -112,9 +112,19 @@ fn request_for(survey: &SurveyResponse, id: &str) -> ExamineRequest {
     let at = survey.nodes.iter().position(|node| node.id == id);
     let (before, after) = survey.nodes.split_at(at.unwrap_or_default());
     let peers = after.iter().chain(before).filter(is_peer).take(PEERS_MAX);
+    // Nodes probe their WireGuard peers by themselves.
+    let plain = peers.filter(|_| !survey.encrypts_traffic);
+    let others = after
+        .iter()
+        .chain(before)
+        .filter(|n| n.id != id && !n.is_down);
+    let proxies = others
+        .map(|n| n.proxy_addr.clone())
+        .filter(|addr| !addr.is_empty());
     ExamineRequest {
         manager_addrs: survey.manager_addrs.clone(),
-        peer_ips: peers.map(|node| node.ip.clone()).collect(),
+        peer_ips: plain.map(|node| node.ip.clone()).collect(),
+        proxy_addrs: proxies.take(PEERS_MAX).collect(),
         data_path_port: survey.data_path_port,
     }
 }

@@ -1,12 +1,16 @@
 //! `node ls`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use serde_json::json;
 use wire::api::raft_member_status::Reachability;
 use wire::api::{self, Node, NodeRole};
+use wire::swarm::v1::EncryptionStatus;
 
 use super::trouble;
 use crate::client::{Client, call};
+use crate::cluster::encryption;
 use crate::error::Result;
 use crate::out;
 use crate::out::listing::{ListArgs, Listing, Row};
@@ -25,6 +29,11 @@ const FILTERS: [&str; 6] = ["id", "name", "label", "node.label", "role", "member
 /// Marks this node; scripts that ask for a field get it without the mark.
 const TABLE: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t{{.Status}}\t\
                      {{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}";
+
+/// The same while the cluster uses WireGuard.
+const TABLE_WITH_ENCRYPTION: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t\
+                                     {{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t\
+                                     {{.EngineVersion}}\t{{.Encryption}}";
 
 /// Lists the nodes.
 ///
@@ -63,7 +72,11 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     )
     .await;
     let status = status.unwrap_or_default();
-    out::list(&listing(&nodes, &status.node_id), &args.list)?;
+    let encryption = encryption::status(client).await.unwrap_or_default();
+    let mut listing = listing(&nodes, &status.node_id);
+    add_encryption(&mut listing, &nodes, &encryption);
+    out::list(&listing, &args.list)?;
+    encryption::warn(&encryption);
     trouble::warn(&nodes);
     trouble::warn_of_disks(&status.nodes_with_full_disk);
     Ok(())
@@ -85,9 +98,25 @@ fn listing(nodes: &[Node], own: &str) -> Listing {
             ("Addr", "ADDRESS"),
             ("NetworkTrouble", "NETWORK TROUBLE"),
             ("Agent", "AGENT"),
+            ("Encryption", "ENCRYPTION"),
+            ("DataPathAddr", "DATA PATH ADDRESS"),
         ],
         table: Some(TABLE),
         rows: nodes.iter().map(|node| row(node, own)).collect(),
+    }
+}
+
+fn add_encryption(listing: &mut Listing, nodes: &[Node], status: &EncryptionStatus) {
+    let known: BTreeMap<_, _> = status.nodes.iter().map(|it| (&it.node_id, it)).collect();
+    for (row, node) in listing.rows.iter_mut().zip(nodes) {
+        let known = known.get(&node.id);
+        let used = known.map_or("", |known| encryption::of_node(status, known));
+        let addr = known.map_or("", |known| known.data_path_addr.as_str());
+        row.insert("Encryption".into(), used.into());
+        row.insert("DataPathAddr".into(), addr.into());
+    }
+    if status.is_in_use {
+        listing.table = Some(TABLE_WITH_ENCRYPTION);
     }
 }
 

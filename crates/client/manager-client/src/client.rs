@@ -23,6 +23,7 @@ use wire::swarm::v1::image_store_client::ImageStoreClient;
 use wire::swarm::v1::images_client::ImagesClient;
 use wire::swarm::v1::ingress_client::IngressClient;
 use wire::swarm::v1::lock_client::LockClient;
+use wire::swarm::v1::networks_client::NetworksClient;
 use wire::swarm::v1::overview_client::OverviewClient;
 use wire::swarm::v1::usage_client::UsageClient;
 use wire::swarm::v1::volumes_client::VolumesClient;
@@ -134,6 +135,11 @@ impl Client {
     /// Local volumes and their claims.
     pub fn volumes(&self) -> VolumesClient<Channel> {
         VolumesClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The encryption of traffic between tasks.
+    pub fn networks(&self) -> NetworksClient<Channel> {
+        NetworksClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The HTTP ingress and its routes.

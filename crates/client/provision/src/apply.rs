@@ -25,6 +25,7 @@ pub(crate) struct Values<'a> {
     pub token: &'a str,
     pub unlock_key: &'a str,
     pub keeps_newer_version: bool,
+    pub encrypts_traffic: bool,
 }
 
 /// A node that is ready.
@@ -101,7 +102,14 @@ impl Machine {
             Step::InstallRestic(own) => self.install_restic(&attempt, *own).await,
             Step::Init | Step::Join => {
                 let (own, manager) = (values.advertise_addr, values.manager_addr);
-                run(&["enter", own, manager, values.token]).await
+                run(&[
+                    "enter",
+                    own,
+                    manager,
+                    values.token,
+                    flag(values.encrypts_traffic),
+                ])
+                .await
             }
             Step::Start | Step::Restart => {
                 run(&["start", flag(*step == Step::Restart), values.unlock_key]).await

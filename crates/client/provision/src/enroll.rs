@@ -28,6 +28,10 @@ pub struct InitArgs {
     /// Name of the context for the new cluster (default: the host name)
     #[arg(long, value_parser = context::new_name)]
     name: Option<String>,
+    /// Encrypt all overlay networks and the routing mesh with WireGuard
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, require_equals = true)]
+    #[arg(num_args = 0..=1, default_value = "true", default_missing_value = "true")]
+    encrypt_traffic: bool,
     #[command(flatten)]
     common: Common,
     /// SSH login of the machine: root, or a user who can run sudo without a password
@@ -80,6 +84,9 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     context::check_free(&Config::load()?, &name, &args.login.url())?;
     let mut machine = Machine::inspect(&args.login).await?;
     let steps = machine.plan(&source, Goal::Init)?;
+    if args.encrypt_traffic {
+        check_wireguard(&machine)?;
+    }
     if args.common.dry_run {
         machine.preview(&steps);
         return Ok(());
@@ -92,11 +99,12 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     for step in &steps {
         let advertise_addr = match (step, &args.common.advertise_addr) {
             (Step::Init, Some(given)) => given.clone(),
-            (Step::Init, None) => choose_address(&mut machine).await?,
+            (Step::Init, None) => choose_address(&mut machine, args.encrypt_traffic).await?,
             _ => String::new(),
         };
         let values = Values {
             advertise_addr: &advertise_addr,
+            encrypts_traffic: args.encrypt_traffic,
             ..Values::default()
         };
         machine.apply(step, &values).await?;
@@ -118,8 +126,21 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     }
 }
 
+/// Refuses a new machine that cannot encrypt and on which nothing can be installed.
+fn check_wireguard(machine: &Machine) -> Result<()> {
+    let facts = &machine.facts;
+    let has_wireguard = facts.has("wg") && facts.has("wireguard-go");
+    if has_wireguard || facts.has("apt-get") || facts.cluster.is_some() {
+        return Ok(());
+    }
+    let cause = format!("{}: the machine cannot encrypt traffic", machine.login);
+    let hint = "install wireguard-tools, and wireguard-go if the kernel has no WireGuard; or do \
+                without encryption with --encrypt-traffic=false";
+    Err(failed(cause, hint))
+}
+
 /// The value of `--advertise-addr`; empty to let the daemon follow its default route.
-async fn choose_address(machine: &mut Machine) -> Result<String> {
+async fn choose_address(machine: &mut Machine, is_encrypted: bool) -> Result<String> {
     if !machine.facts.has("ip") {
         machine.facts = Facts::read(&machine.session).await?;
     }
@@ -131,7 +152,9 @@ async fn choose_address(machine: &mut Machine) -> Result<String> {
         "advertise {} ({})",
         choice.ip, choice.interface
     ));
-    ports::warn_if_public(machine, choice.ip, VXLAN_PORT);
+    if !is_encrypted {
+        ports::warn_if_public(machine, choice.ip, VXLAN_PORT);
+    }
     Ok(match choice.is_default {
         true => String::new(),
         false => choice.ip.to_string(),
@@ -171,7 +194,8 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let client = endpoint.connect().await?;
     let status = cluster::status(&client).await?;
     let settings = resolve::the_cluster(&client).await?;
-    let seed = seed(&endpoint, &status, settings.vxlanudp_port).await?;
+    let mut seed = seed(&endpoint, &status, settings.vxlanudp_port).await?;
+    Box::pin(seed.read_features(&client)).await;
     let machines = inspect_all(args).await?;
     let nodes = list::nodes(&client, Vec::new()).await?;
     let nodes: Vec<_> = nodes.into_iter().map(|node| node.id).collect();
@@ -183,6 +207,9 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     };
     let plans = machines.iter().map(|machine| machine.plan(&source, goal));
     let plans = plans.collect::<Result<Vec<_>>>()?;
+    if seed.is_encrypted {
+        machines.iter().try_for_each(check_wireguard)?;
+    }
     if args.common.dry_run {
         let all = machines.iter().zip(&plans);
         all.for_each(|(machine, steps)| machine.preview(steps));
@@ -266,6 +293,9 @@ async fn seed(endpoint: &Endpoint, status: &StatusResponse, vxlan_port: u32) -> 
         } else {
             vxlan_port
         },
+        wireguard_port: None,
+        is_encrypted: false,
+        has_ingress: false,
         machine,
     })
 }

@@ -13,10 +13,13 @@ const FREE_BYTES_MIN: u64 = 512 << 20;
 const CLOCK_SKEW_MAX: u64 = 60;
 
 /// Commands that a node needs, with their packages in Debian and Ubuntu.
-const PACKAGES: [(&str, &str); 3] = [
+const PACKAGES: [(&str, &str); 5] = [
     ("dockerd", "docker.io"),
     ("ip", "iproute2"),
     ("nft", "nftables"),
+    ("wg", "wireguard-tools"),
+    // Machines whose kernel has WireGuard report this one too.
+    ("wireguard-go", "wireguard-go"),
 ];
 
 /// What a machine is to become.
@@ -149,7 +152,11 @@ fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), Refusal> {
 
 fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, Refusal> {
     let exists = |command| facts.has(command) || (command == "dockerd" && facts.docker_responds);
-    let missing = PACKAGES.iter().filter(|(command, _)| !exists(*command));
+    // Only encryption needs WireGuard, and the daemon says so where it is missing.
+    let is_needed = |package: &str| facts.has("apt-get") || !package.starts_with("wireguard");
+    let missing = PACKAGES
+        .iter()
+        .filter(|(command, package)| !exists(*command) && is_needed(package));
     let (commands, packages): (Vec<&str>, Vec<&str>) = missing.copied().unzip();
     let mut steps = Vec::new();
     if !packages.is_empty() {

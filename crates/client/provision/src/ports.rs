@@ -2,8 +2,10 @@
 
 use std::net::Ipv4Addr;
 
+use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::out;
+use wire::swarm::v1 as pb;
 
 use crate::address::is_private;
 use crate::apply::Machine;
@@ -21,8 +23,31 @@ pub(crate) struct Seed {
     /// The addresses of the other managers that are up.
     pub others: Vec<String>,
     pub vxlan_port: u32,
+    /// `None` unless the cluster uses WireGuard.
+    pub wireguard_port: Option<u32>,
+    /// Whether all traffic goes through WireGuard, so that the VXLAN port may be closed.
+    pub is_encrypted: bool,
+    pub has_ingress: bool,
     /// `None` if the user cannot run commands as root there.
     pub machine: Option<(Session, Facts)>,
+}
+
+impl Seed {
+    /// Finds out which further ports the cluster uses. Managers before 0.3.0 use none.
+    pub(crate) async fn read_features(&mut self, client: &Client) {
+        let (mut networks, mut ingress) = (client.networks(), client.ingress());
+        if let Ok(status) = call(
+            ATTEMPT,
+            networks.get_encryption(pb::GetEncryptionRequest {}),
+        )
+        .await
+        {
+            self.wireguard_port = status.is_in_use.then_some(status.port);
+            self.is_encrypted = status.mode() == pb::TrafficEncryption::On;
+        }
+        let status = call(ATTEMPT, ingress.get(pb::GetIngressRequest {})).await;
+        self.has_ingress = status.is_ok_and(|status| status.enabled);
+    }
 }
 
 /// One end of a probe.
@@ -42,12 +67,15 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
     }
     if let Some((own, _)) = route {
         machine.say(format_args!("reaches the managers from {own}"));
-        warn_if_public(machine, own, seed.vxlan_port);
+        if !seed.is_encrypted {
+            warn_if_public(machine, own, seed.vxlan_port);
+        }
     }
     let (Some((own, peer)), Some((session, facts))) = (route, &seed.machine) else {
         out::note(&format!(
             "warning: {}: port {}/udp was not checked, which needs IPv4 and root on the manager",
-            machine.login, seed.vxlan_port
+            machine.login,
+            seed.wireguard_port.unwrap_or(seed.vxlan_port)
         ));
         return Ok(());
     };
@@ -61,8 +89,29 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
         facts,
         ip: peer,
     };
-    probe(new, old, "udp", seed.vxlan_port).await?;
-    probe(old, new, "udp", seed.vxlan_port).await?;
+    // A private address that reaches a public one is behind NAT, where WireGuard needs no way in.
+    let is_behind_nat = is_private(own) && !is_private(peer);
+    let plain = (!seed.is_encrypted).then_some(seed.vxlan_port);
+    for port in plain.into_iter().chain(seed.wireguard_port) {
+        probe(new, old, "udp", port).await?;
+        if plain == Some(port) || !is_behind_nat {
+            probe(old, new, "udp", port).await?;
+        }
+    }
+    if seed.has_ingress {
+        let port = u32::from(types::defaults::LISTEN_PORT) + 1;
+        let theirs = split_address(&seed.addr).and_then(|(_, port)| port);
+        probe(
+            new,
+            old,
+            "tcp",
+            theirs.map_or(port, |port| u32::from(port) + 1),
+        )
+        .await?;
+        if !is_behind_nat {
+            probe(old, new, "tcp", port).await?;
+        }
+    }
     if is_manager {
         probe(old, new, "tcp", types::defaults::LISTEN_PORT.into()).await?;
     }

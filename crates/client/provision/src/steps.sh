@@ -108,7 +108,10 @@ step_facts() {
     say architecture "$(uname -m)"
     [ "${SUDO_UID:-0}" = 0 ] || say sudo
     ! has_systemd || say systemd
-    for name in apt-get dockerd firewall-cmd ip nft ufw; do ! has $name || say command $name; done
+    for name in apt-get dockerd firewall-cmd ip nft ufw wg; do ! has $name || say command $name; done
+    if has wireguard-go || [ -d /sys/module/wireguard ] || modprobe -nq wireguard 2>/dev/null; then
+        say command wireguard-go
+    fi
     ! has_restic || say command restic
     if dpkg-query -W -f '${Status}' swarmd 2>/dev/null | grep -q ' installed$' ||
         { has rpm && [ -d /var/lib/rpm ] && rpm -q --quiet swarmd 2>/dev/null; }; then
@@ -245,8 +248,8 @@ step_probe() {
 
 # Creates a cluster, or joins the one with this manager.
 step_enter() {
-    local advertise manager token flags=(--detach)
-    take advertise manager token
+    local advertise manager token encrypt flags=(--detach)
+    take advertise manager token encrypt
     lock
     [ ! -e $state/cluster ] || return 0
     [ -z "$advertise" ] || flags+=("--advertise-addr=$advertise")
@@ -254,6 +257,7 @@ step_enter() {
     # The daemon must not choose host processes because the engine is not ready.
     export SWARMD_EXECUTOR=docker
     if [ -z "$manager" ]; then
+        [ "$encrypt" != yes ] || flags+=(--encrypt-traffic)
         quietly with_settings init "${flags[@]}" </dev/null
     else
         quietly with_settings join "${flags[@]}" --token-file - "$manager" < <(echo "$token")

@@ -126,7 +126,8 @@ pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<
                 state: IssuanceState::Rotate,
                 ..issued(id, NodeRole::Worker, Vec::new(), Vec::new())
             };
-            let node = new_node(id, NodeRole::Worker, Availability::Active, wanted, port);
+            let mut node = new_node(id, NodeRole::Worker, Availability::Active, wanted, port);
+            node.data_path.must_encrypt = crate::data_path::must_encrypt(draft.state());
             admitted.push(crud::create(draft, node, State::nodes)?.id);
         }
     }
@@ -186,7 +187,8 @@ pub fn renew(
 
 /// Adds a node. A machine that got no answer asks again with the same request, and is given the
 /// node of its first attempt, so that no record stays behind that nobody comes for.
-pub fn enter(draft: &mut Draft, node: Node) -> Result<Arc<Node>> {
+pub fn enter(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
+    node.data_path.must_encrypt = crate::data_path::must_encrypt(draft.state());
     let is_same = |known: &&Arc<Node>| {
         known.description.is_none()
             && known.role == node.role

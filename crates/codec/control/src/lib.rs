@@ -4,6 +4,7 @@
 //!   [`filter`]; [`pages`] for lists of tasks that no message holds.
 //! - [`standalone`]: the tasks that stand for containers of `docker run`.
 //! - [`attachment`]: what nodes may ask for their containers that are no tasks.
+//! - [`data_path`]: the addresses and WireGuard keys of nodes, and what is encrypted.
 //! - [`volume`]: the claims and inventories of local volumes.
 //! - [`image`]: the names and the use of stored images.
 //! - [`backup`]: backup targets, and the operations that back up and restore.
@@ -24,6 +25,7 @@ pub mod certificate;
 pub mod check;
 pub mod cluster;
 pub mod crud;
+pub mod data_path;
 pub mod error;
 pub mod events;
 pub mod explain;

@@ -137,6 +137,9 @@ pub fn create_network(
 ) -> Result<Arc<Network>> {
     validate::counts(&spec, None)?;
     validate::network(&spec)?;
+    if spec.is_encrypted() {
+        crate::data_path::check_available(draft.state(), "an encrypted network")?;
+    }
     let network = allocator::settle(draft.state(), spec, entropy);
     let network = network.map_err(|error| ControlError::Precondition(error.to_string()))?;
     crud::create(draft, network, State::networks)

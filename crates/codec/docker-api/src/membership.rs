@@ -26,6 +26,8 @@ pub enum Command {
         address_pool: Vec<String>,
         /// Prefix length of those subnets; 0 for the usual one.
         subnet_size: u32,
+        /// UDP port of the traffic between tasks; 0 for the usual one.
+        data_path_port: u16,
         /// Whether managers are locked.
         autolock: bool,
     },
@@ -52,6 +54,8 @@ pub struct NodeOptions {
     pub listen_addr: Option<SocketAddr>,
     /// Where others reach it.
     pub advertise_addr: Option<String>,
+    /// Where the traffic of its tasks is sent.
+    pub data_path_addr: Option<String>,
     /// Whether it takes tasks.
     pub availability: Option<Availability>,
 }
@@ -63,14 +67,19 @@ pub struct NodeOptions {
 pub fn init(body: &Value) -> Result<Command> {
     let json = Json::new(body);
     let port: u32 = json.get("DataPathPort")?;
-    let is_usual = port == 0 || port == u32::from(overlay::VXLAN_PORT_DEFAULT);
-    json.refuse(!is_usual, "DataPathPort", "other ports than 4789")?;
+    let is_allowed = |port: &u16| matches!(port, 0 | 1_024..=49_151);
+    let data_path_port = u16::try_from(port).ok().filter(is_allowed).ok_or_else(|| {
+        ApiError::invalid(format!(
+            "DataPathPort: {port} is not between 1024 and 49151"
+        ))
+    })?;
     rehearse_settings(body)?;
     Ok(Command::Init {
         node: node_options(&json)?,
         force_new_cluster: json.get("ForceNewCluster")?,
         address_pool: json.get("DefaultAddrPool")?,
         subnet_size: json.get("SubnetSize")?,
+        data_path_port,
         autolock: json.get("AutoLockManagers")?,
     })
 }
@@ -158,14 +167,11 @@ fn rehearse_settings(init: &Value) -> Result<()> {
 fn node_options(json: &Json<'_>) -> Result<NodeOptions> {
     let advertised: String = json.get("AdvertiseAddr")?;
     let data_path: String = json.get("DataPathAddr")?;
+    // The advertised address is the default, and need not be one of the machine's.
     let host = advertised.rsplit_once(':').map_or("", |(host, _)| host);
     let is_same = ["", host, &advertised].contains(&data_path.as_str());
-    json.refuse(
-        !is_same,
-        "DataPathAddr",
-        "other addresses than the advertised one",
-    )?;
     Ok(NodeOptions {
+        data_path_addr: (!is_same).then_some(data_path),
         listen_addr: listen_addr(&json.get::<String>("ListenAddr")?)?,
         advertise_addr: Some(advertised).filter(|addr| !addr.is_empty()),
         availability: availability(&json.get::<String>("Availability")?)?,

@@ -206,6 +206,8 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
         feature_level: cluster.feature_level,
         volume_policy: v1::VolumePolicy::from(cluster.volume_policy).into(),
         keep_images: cluster.keep_images,
+        traffic_encryption: v1::TrafficEncryption::from(cluster.traffic_encryption).into(),
+        traffic_key_generation: cluster.traffic_key_generation,
     }
 }
 
@@ -213,7 +215,11 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     let cluster = record.cluster.ok_or(RecordError::Unknown("cluster"))?;
     let policy = v1::VolumePolicy::try_from(record.volume_policy);
     let policy = policy.map_err(|_| RecordError::Unknown("volume_policy"))?;
+    let encryption = v1::TrafficEncryption::try_from(record.traffic_encryption);
+    let encryption = encryption.map_err(|_| RecordError::Unknown("traffic_encryption"))?;
     Ok(Cluster {
+        traffic_encryption: encryption.into(),
+        traffic_key_generation: record.traffic_key_generation,
         feature_level: record.feature_level,
         volume_policy: policy.into(),
         keep_images: record.keep_images,
@@ -222,11 +228,13 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
 }
 
 fn node(node: &types::Node) -> object_record::Object {
+    let data_path = Some(&node.data_path).filter(|path| **path != Default::default());
     match &node.certificate.previous_key[..] {
-        [] => object_record::Object::Node(Box::new(node.into())),
+        [] if data_path.is_none() => object_record::Object::Node(Box::new(node.into())),
         key => object_record::Object::NodeRecord(Box::new(v1::NodeRecord {
             node: Some(node.into()),
             previous_key: Bytes::copy_from_slice(key),
+            data_path: data_path.map(Into::into),
         })),
     }
 }
@@ -234,6 +242,7 @@ fn node(node: &types::Node) -> object_record::Object {
 fn read_node(record: v1::NodeRecord) -> Result<types::Node> {
     let mut node = types::Node::try_from(record.node.ok_or(RecordError::Unknown("node"))?)?;
     node.certificate.previous_key = record.previous_key.into();
+    node.data_path = record.data_path.unwrap_or_default().try_into()?;
     Ok(node)
 }
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use store::State;
+use types::data_path::{ENCRYPTED_MTU, TrafficEncryption};
 use types::network::{IpFamily, IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
 use types::subnet::number;
 use types::{Driver, Entropy, Meta, Network, NetworkId, NetworkSpec, Subnet, network_status};
@@ -69,6 +70,12 @@ pub fn settle(
         config.gateway.clone_from(&asked.gateway);
     }
     let mut options = spec.driver.clone().unwrap_or_default().options;
+    let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
+    // The mesh outlasts the setting, and fits its MTU to the tunnel by itself.
+    if spec.is_encrypted() || (mode == Some(TrafficEncryption::On) && !spec.ingress) {
+        let mtu = options.entry(types::network::MTU_OPTION.to_owned());
+        mtu.or_insert_with(|| ENCRYPTED_MTU.to_string());
+    }
     options.insert(VNI_OPTION.to_owned(), choose_vni(view, entropy).to_string());
     let driver = Driver {
         name: OVERLAY.to_owned(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use types::{Network, NetworkId, NodeId, TaskId};
 
+use crate::encryption::Encryption;
 use crate::mesh::Mesh;
 use crate::names::Meaning;
 use crate::news::News;
@@ -67,6 +68,8 @@ pub struct Attached {
     pub networks: BTreeMap<NetworkId, Arc<Directory>>,
     /// The ports that every node opens, if this one takes part.
     pub mesh: Option<Arc<Mesh>>,
+    /// Present while the cluster uses WireGuard.
+    pub encryption: Option<Encryption>,
 }
 
 impl Attached {
@@ -76,6 +79,7 @@ impl Attached {
             node,
             networks: BTreeMap::new(),
             mesh: None,
+            encryption: None,
         }
     }
 
@@ -126,6 +130,9 @@ impl Attached {
                 let mesh = self.mesh.as_mut();
                 mesh.into_iter()
                     .for_each(|mesh| Arc::make_mut(mesh).learn(news.clone()));
+            }
+            News::Encryption(news) => {
+                self.encryption = Encryption::learn(self.encryption.take(), news);
             }
             News::Left(network) => {
                 self.networks.remove(&network);

@@ -6,6 +6,7 @@
 //! chooses an address (the allocator does), sends a message or touches a kernel.
 
 mod directory;
+mod encryption;
 mod mesh;
 mod names;
 mod news;
@@ -16,11 +17,12 @@ mod reserved;
 mod tests;
 
 pub use directory::{Attached, Directory, Entry};
+pub use encryption::{Encryption, EncryptionNews, EncryptionSettings, KeyStep, Peer, Underlay};
 pub use mesh::{Backend, Gate, Mesh, MeshNews};
 pub use names::{
     ATTACHED_SUFFIX, Next, SHORT_ID_LEN, attached_network_name, engine_network_name,
     read_attached_network_name,
 };
 pub use news::{ENTRIES_PER_NEWS_MAX, News, Told};
-pub use registry::{Registry, VXLAN_PORT_DEFAULT};
+pub use registry::{Registry, VXLAN_PORT_DEFAULT, data_path_port};
 pub use reserved::{Reservation, ReservedNames};

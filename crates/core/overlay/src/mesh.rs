@@ -136,7 +136,7 @@ pub(crate) fn put<K: Ord + Clone, V: Clone + PartialEq>(
     true
 }
 
-fn differences<K: Ord + Clone, V: Clone + PartialEq>(
+pub(crate) fn differences<K: Ord + Clone, V: Clone + PartialEq>(
     old: &OrdMap<K, V>,
     new: &OrdMap<K, V>,
 ) -> Vec<(K, Option<V>)> {

@@ -1,6 +1,6 @@
 //! What a node is told, and what it was told before.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use imbl::ordmap::DiffItem;
 use types::{Network, NetworkId, NodeId};
 
 use crate::directory::{Directory, Entry};
+use crate::encryption::{Encryption, EncryptionNews};
 use crate::mesh::{Mesh, MeshNews};
 use crate::registry::{Place, Registry, Roster};
 use crate::reserved::{self, OnNetwork, Reservation};
@@ -44,6 +45,8 @@ pub enum News {
     },
     /// The mesh changed.
     Mesh(MeshNews),
+    /// The WireGuard settings or peers changed.
+    Encryption(EncryptionNews),
     /// The node is not on this network any more.
     Left(NetworkId),
 }
@@ -77,6 +80,8 @@ pub struct Told {
     rosters: BTreeMap<NetworkId, Arc<Roster>>,
     reserved: BTreeMap<NetworkId, OnNetwork>,
     mesh: Option<Mesh>,
+    encryption: Option<Encryption>,
+    knows_encryption: bool,
 }
 
 impl Told {
@@ -87,17 +92,40 @@ impl Told {
             rosters: BTreeMap::new(),
             reserved: BTreeMap::new(),
             mesh: None,
+            encryption: None,
+            knows_encryption: true,
         }
+    }
+
+    /// For a node of a release without encryption. It hears of nothing that is encrypted, because
+    /// it would send that traffic in cleartext.
+    pub fn of_older_node(node: NodeId) -> Self {
+        Self {
+            knows_encryption: false,
+            ..Self::new(node)
+        }
+    }
+
+    fn may_know(&self, registry: &Registry, network: &Network) -> bool {
+        self.knows_encryption || !Encryption::covers(registry.encryption.as_ref(), network)
+    }
+
+    fn encryption_news(&mut self, registry: &Registry) -> Option<News> {
+        let known = registry.encryption.as_ref();
+        let known = known.filter(|_| self.knows_encryption);
+        let told = std::mem::replace(&mut self.encryption, known.cloned());
+        Encryption::news(told.as_ref(), known).map(News::Encryption)
     }
 
     /// What the node is to be told to know what `registry` knows of its networks.
     pub fn news(&mut self, registry: &Registry) -> Vec<News> {
-        let mut news = Vec::new();
-        let networks = registry
-            .networks_of
-            .get(&self.node)
-            .cloned()
-            .unwrap_or_default();
+        let mut news = Vec::from_iter(self.encryption_news(registry));
+        let own = registry.networks_of.get(&self.node).into_iter().flatten();
+        let is_told = |id: &&NetworkId| {
+            let roster = registry.rosters.get(*id);
+            roster.is_some_and(|roster| self.may_know(registry, &roster.network))
+        };
+        let networks: BTreeSet<_> = own.filter(is_told).copied().collect();
         self.rosters.retain(|id, _| {
             let stays = networks.contains(id);
             if !stays {
@@ -147,6 +175,7 @@ impl Told {
     fn mesh_news(&mut self, registry: &Registry, news: &mut Vec<News>) {
         let mesh = registry.mesh.as_ref();
         let mesh = mesh.filter(|mesh| mesh.nodes.contains_key(&self.node));
+        let mesh = mesh.filter(|mesh| self.may_know(registry, &mesh.network));
         let id = |mesh: &Mesh| mesh.network.id;
         if let Some(left) = self
             .mesh

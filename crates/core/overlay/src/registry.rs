@@ -14,12 +14,20 @@ use types::{
 };
 
 use crate::directory::Entry;
+use crate::encryption::{Encryption, Peer};
 use crate::mesh::{Backend, Gate, Mesh, MeshNews, put};
 use crate::names::SHORT_ID_LEN;
 use crate::reserved::Reservations;
 
 /// UDP port of the traffic between nodes where the cluster names none (IANA's for VXLAN).
 pub const VXLAN_PORT_DEFAULT: u16 = 4_789;
+
+/// The UDP port of the cluster's VXLAN traffic.
+pub fn data_path_port(view: &State) -> u16 {
+    let port = view.cluster().map(|cluster| cluster.vxlan_udp_port);
+    let port = port.and_then(|port| u16::try_from(port).ok());
+    port.filter(|port| *port != 0).unwrap_or(VXLAN_PORT_DEFAULT)
+}
 
 /// Who is on each network. Cloning costs nothing, and a clone never changes.
 #[derive(Debug, Clone)]
@@ -30,6 +38,7 @@ pub struct Registry {
     pub(crate) vxlan_port: u16,
     pub(crate) mesh: Option<Mesh>,
     pub(crate) reserved: Reservations,
+    pub(crate) encryption: Option<Encryption>,
 }
 
 /// Who is on one network.
@@ -65,13 +74,11 @@ struct Whereabouts {
 impl Registry {
     /// Reads the tables.
     pub fn new(view: &State) -> Self {
-        let port = view
-            .cluster()
-            .and_then(|c| u16::try_from(c.vxlan_udp_port).ok());
         let mut registry = Self {
             rosters: OrdMap::new(),
             networks_of: OrdMap::new(),
-            vxlan_port: port.filter(|p| *p != 0).unwrap_or(VXLAN_PORT_DEFAULT),
+            vxlan_port: data_path_port(view),
+            encryption: Encryption::read(view),
             mesh: None,
             reserved: Reservations::default(),
         };
@@ -108,9 +115,25 @@ impl Registry {
 
     /// Takes a change into account; `view` holds it already. Returns whether it mattered.
     pub fn observe(&mut self, change: &Change, view: &State) -> bool {
+        let of_encryption = self.observe_encryption(change, view);
         let of_mesh = self.observe_mesh(change, view);
         let of_networks = self.observe_networks(change, view);
-        of_mesh || of_networks
+        of_encryption || of_mesh || of_networks
+    }
+
+    fn observe_encryption(&mut self, change: &Change, view: &State) -> bool {
+        match (change, &mut self.encryption) {
+            (Change::Node(diff), Some(known)) => {
+                let peer = diff.new.as_ref().and_then(|node| Peer::of(node, view));
+                return put(&mut known.peers, diff.latest().id, peer);
+            }
+            // The first manager starts before there is a cluster.
+            (Change::Cluster(_), _) => self.vxlan_port = data_path_port(view),
+            (Change::Network(diff), _) if diff.latest().spec.is_encrypted() => {}
+            _ => return false,
+        }
+        let before = std::mem::replace(&mut self.encryption, Encryption::read(view));
+        before != self.encryption
     }
 
     fn observe_mesh(&mut self, change: &Change, view: &State) -> bool {
@@ -411,7 +434,7 @@ pub(crate) fn answers_probes(node: &Node) -> bool {
 
 /// Where others send packets for the tasks of a node. Tunnels are of IPv4.
 pub(crate) fn host_of(node: &Node) -> Option<Ipv4Addr> {
-    match node.status.ip()? {
+    match node.data_path_ip()? {
         IpAddr::V4(host) => Some(host).filter(|host| !host.is_loopback()),
         IpAddr::V6(host) => host.to_ipv4_mapped(),
     }

@@ -168,6 +168,10 @@ pub const TABLE: &[Row] = rows! {
         MEMBERS Leader: Watch;
         // The service itself keeps a node to attachable networks and its own containers.
         MEMBERS Leader: Find Attach Detach;
+        // A node reports only its own key: the service takes the node from the certificate.
+        MEMBERS Leader: ReportDataPath;
+        OPERATORS Read: GetEncryption;
+        OPERATORS Leader: SetEncryption RotateTrafficKeys;
     }
     "swarm.v1.Volumes" {
         OPERATORS Read: List;

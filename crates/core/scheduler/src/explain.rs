@@ -497,6 +497,10 @@ impl<'a> Look<'a> {
     }
 
     fn missing_plugins(&self, node: &Node) -> String {
+        if node.carries_networks() && filter::lacks_encryption(&self.asked, node) {
+            let needs = types::data_path::REQUIREMENTS;
+            return format!("cannot encrypt traffic, which needs {needs}");
+        }
         let missing: Vec<String> = self
             .asked
             .plugins

@@ -205,6 +205,9 @@ pub(crate) fn check_node(
     if described.is_some_and(|d| asked.plugins.iter().any(|p| !has_plugin(d, p))) {
         return Some(Filter::Plugins);
     }
+    if lacks_encryption(asked, node) {
+        return Some(Filter::Plugins);
+    }
     let hold = |all: &Vec<Constraint>| {
         let mut hard = all.iter().filter(|c| !c.is_soft());
         hard.all(|c| constraint::matches(c, node))
@@ -221,6 +224,13 @@ pub(crate) fn check_node(
     };
     let satisfied = constraints.affinities.as_ref().is_some_and(hold);
     (!satisfied).then_some(Filter::Affinity)
+}
+
+/// Whether a task's traffic must be encrypted, and the node cannot do that.
+pub(crate) fn lacks_encryption(asked: &Requirements, node: &Node) -> bool {
+    let asks = |name: &str| asked.plugins.iter().any(|plugin| plugin.name == name);
+    let is_covered = node.data_path.must_encrypt && asks(types::node::NETWORK_PLUGIN);
+    (is_covered || asks(types::data_path::PLUGIN)) && !node.can_encrypt()
 }
 
 /// The rule about run options that a node fails, and the rest of a sentence that says why.

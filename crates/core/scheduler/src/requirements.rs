@@ -210,6 +210,8 @@ fn plugins(task: &Task) -> Vec<Plugin> {
     let attaches = is_standalone && !task.spec().networks.is_empty();
     let is_reached = !task.networks.is_empty() || in_mesh || attaches;
     let networks = is_reached.then(|| ("Network", NETWORK_PLUGIN.to_owned()));
+    let is_encrypted = task.networks.iter().any(|a| a.network.spec.is_encrypted());
+    let encryption = is_encrypted.then(|| ("Network", types::data_path::PLUGIN.to_owned()));
     let attached = task.service_spec.attachments().iter();
     let sysctls = attached.filter(|a| a.driver_attachment_opts.contains_key(SYSCTLS_OPTION));
     let sysctls = sysctls.map(|_| ("Network", SYSCTLS_PLUGIN.to_owned()));
@@ -228,6 +230,7 @@ fn plugins(task: &Task) -> Vec<Plugin> {
     let mut all: Vec<Plugin> = volumes
         .chain(seeds)
         .chain(networks)
+        .chain(encryption)
         .chain(log)
         .chain(store)
         .chain(sysctls)

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use types::claim::VolumePolicy;
+use types::data_path::{DataPath, TrafficEncryption};
 use types::level::{
     JOB_DEADLINES, NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS,
     VOLUME_CLAIMS,
@@ -55,6 +56,8 @@ impl State {
             Action::Create(Object::Cluster(new)) if new.feature_level > NEWEST => {
                 return Err(ApplyError::UnknownLevel(new.feature_level));
             }
+            // The first transaction of a cluster brings its level along.
+            Action::Create(Object::Cluster(_)) => return Ok(()),
             Action::Raise { level } => level.saturating_sub(1)..=level.saturating_sub(1),
             Action::Evict { .. } => TYPED_EVICTIONS..=NEWEST,
             Action::Create(Object::Task(task)) | Action::Update(Object::Task(task))
@@ -66,6 +69,9 @@ impl State {
                 if service.spec.options.job_deadline.is_some() =>
             {
                 JOB_DEADLINES..=NEWEST
+            }
+            Action::Create(object) | Action::Update(object) if has_data_path(object) => {
+                types::level::DATA_PATHS..=NEWEST
             }
             _ if states_reason(action) => TYPED_REASONS..=NEWEST,
             Action::Create(Object::Node(node)) | Action::Update(Object::Node(node))
@@ -117,6 +123,17 @@ impl State {
             TYPED_EVICTIONS => self.tasks().iter().filter_map(|task| typed(task)).collect(),
             _ => Vec::new(),
         }
+    }
+}
+
+fn has_data_path(object: &Object) -> bool {
+    match object {
+        Object::Node(node) => node.data_path != DataPath::default(),
+        Object::Network(network) => network.spec.is_encrypted(),
+        Object::Cluster(new) => {
+            new.traffic_encryption != TrafficEncryption::Off || new.traffic_key_generation != 0
+        }
+        _ => false,
     }
 }
 

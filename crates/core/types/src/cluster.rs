@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::claim::VolumePolicy;
+use crate::data_path::TrafficEncryption;
 use crate::id::ClusterId;
 use crate::meta::{Annotations, Driver, Labels, Meta};
 use crate::options::ClusterOptions;
@@ -103,6 +104,10 @@ pub struct Cluster {
     pub subnet_size: u32,
     /// UDP port of the overlay; 0 is the default, 4789.
     pub vxlan_udp_port: u32,
+    /// Whether all traffic between tasks is encrypted.
+    pub traffic_encryption: TrafficEncryption,
+    /// Raising it has every node rotate its WireGuard key.
+    pub traffic_key_generation: u64,
     /// The feature level that every manager supports; rises only when all do.
     pub feature_level: u32,
     /// Whether tasks wait for the nodes of their volumes.
@@ -127,6 +132,8 @@ impl Cluster {
             default_address_pool: Vec::new(),
             subnet_size: 0,
             vxlan_udp_port: 0,
+            traffic_encryption: TrafficEncryption::Off,
+            traffic_key_generation: 0,
             feature_level: 0,
             volume_policy: VolumePolicy::default(),
             keep_images: false,

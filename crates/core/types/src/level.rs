@@ -65,6 +65,9 @@ pub const INGRESS: u32 = 3;
 /// A task whose volume has initial content is placed only on a node that can seed it.
 pub const SEEDED_VOLUMES: u32 = 3;
 
+/// Networks may be encrypted, and nodes have data path addresses and WireGuard keys.
+pub const DATA_PATHS: u32 = 3;
+
 /// The managers store images.
 pub const STORED_IMAGES: u32 = 3;
 

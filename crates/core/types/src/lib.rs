@@ -10,6 +10,7 @@ pub mod claim;
 pub mod cluster;
 pub mod config;
 pub mod container;
+pub mod data_path;
 pub mod defaults;
 pub mod entropy;
 pub mod id;

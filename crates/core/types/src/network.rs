@@ -21,6 +21,9 @@ pub const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// Driver option with the size of the largest packet in bytes; Docker's name.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 
+/// Driver option that encrypts a network; Docker's name. As in Docker, any value turns it on.
+pub const ENCRYPTED_OPTION: &str = "encrypted";
+
 /// What fits where machines send packets of 1,500 bytes: VXLAN takes 50 of them.
 pub const MTU_DEFAULT: u16 = 1_450;
 
@@ -46,6 +49,14 @@ pub struct NetworkSpec {
     pub ingress: bool,
     /// Takes its settings from this network of the node.
     pub config_from: Option<String>,
+}
+
+impl NetworkSpec {
+    /// Whether it has the option [`ENCRYPTED_OPTION`].
+    pub fn is_encrypted(&self) -> bool {
+        let driver = self.driver.as_ref();
+        driver.is_some_and(|driver| driver.options.contains_key(ENCRYPTED_OPTION))
+    }
 }
 
 /// Address management of a network.

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use crate::data_path::DataPath;
 use crate::id::NodeId;
 use crate::meta::{Annotations, Labels, Meta};
 use crate::network::NetworkAttachment;
@@ -95,6 +96,8 @@ pub struct Node {
     pub attachments: Vec<NetworkAttachment>,
     /// UDP port of the overlay; 0 is the default, 4789.
     pub vxlan_udp_port: u32,
+    /// How the traffic of tasks reaches it.
+    pub data_path: DataPath,
 }
 
 impl Node {
@@ -110,6 +113,7 @@ impl Node {
             certificate: Certificate::default(),
             attachments: Vec::new(),
             vxlan_udp_port: 0,
+            data_path: DataPath::default(),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use types::network::{INGRESS, IpamConfig, IpamOptions, MTU_OPTION, NODE_NETWORKS, OVERLAY};
+use types::network::{
+    ENCRYPTED_OPTION, INGRESS, IpamConfig, IpamOptions, MTU_OPTION, NODE_NETWORKS, OVERLAY,
+};
 use types::{Driver, NetworkSpec, Subnet, VolumeSpec};
 
 use crate::names::check_name;
@@ -72,8 +74,11 @@ fn check_driver(check: &mut Check, driver: Option<&Driver>) {
                 path,
                 format_args!("{value:?} is not a size between 576 and 65485 bytes"),
             ),
-            "encrypted" => check.fail(path, "encryption of networks is not supported yet"),
-            _ => check.fail(path, format_args!("unknown; {MTU_OPTION} can be set")),
+            ENCRYPTED_OPTION => {}
+            _ => check.fail(
+                path,
+                format_args!("unknown; {ENCRYPTED_OPTION} and {MTU_OPTION} can be set"),
+            ),
         }
     }
 }

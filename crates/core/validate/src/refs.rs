@@ -120,9 +120,13 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
     if wanted.is_empty() {
         return;
     }
-    let tunnel = (tunnel_port(view), Protocol::Udp);
     let stored = id.and_then(|id| view.services().get(id));
-    if let Some((at, _)) = wanted.get(&tunnel) {
+    let wireguard = overlay::EncryptionSettings::of(view).map(|settings| settings.port);
+    for port in wireguard.into_iter().chain([overlay::data_path_port(view)]) {
+        let tunnel = (u32::from(port), Protocol::Udp);
+        let Some((at, _)) = wanted.get(&tunnel) else {
+            continue;
+        };
         check.require(
             stored.is_some_and(|own| published(own).any(|port| key(port) == tunnel)),
             format_args!("endpoint.ports[{at}].published_port"),
@@ -155,14 +159,6 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
             );
         }
     }
-}
-
-fn tunnel_port(view: &State) -> u32 {
-    let chosen = view
-        .cluster()
-        .map(|c| c.vxlan_udp_port)
-        .filter(|port| *port != 0);
-    chosen.unwrap_or(overlay::VXLAN_PORT_DEFAULT.into())
 }
 
 fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {

@@ -686,8 +686,8 @@ fn what_a_network_cannot_do_is_refused_by_name() {
         ["driver.name"]
     );
     assert_eq!(
-        refused(|s| s.driver = Some(driver("", &[("encrypted", "")]))),
-        ["driver.options[encrypted]"]
+        refused(|s| s.driver = Some(driver("", &[("encrypted", ""), ("fast", "")]))),
+        ["driver.options[fast]"]
     );
     let mtu = |size: &'static str| driver("", &[("com.docker.network.driver.mtu", size)]);
     let with_mtu = |size| {

@@ -35,7 +35,10 @@ async fn listen(
     known: &watch::Sender<Option<Attached>>,
 ) -> Result<(), Status> {
     let mut client = NetworksClient::new(session).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let stream = client.watch(WatchNetworksRequest {}).await?;
+    let request = WatchNetworksRequest {
+        knows_encryption: true,
+    };
+    let stream = client.watch(request).await?;
     let mut stream = stream.into_inner();
     let mut attached = Attached::new(node);
     while let Some(message) = stream.message().await? {

@@ -109,7 +109,7 @@ async fn probe_path(
     port: u16,
     is_tunneled: bool,
 ) -> Result<PathProbe, CommandError> {
-    let link = on_own_thread(move || Ok(link_mtu(peer))).await?;
+    let link = on_own_thread(move || Ok(host::mtu_towards(peer.into()))).await?;
     let large_bytes = link.map_or(ETHERNET_MTU, |mtu| mtu.min(ETHERNET_MTU));
     let (port, overhead) = match is_tunneled {
         true => (PORT, HEADER_BYTES + VXLAN_BYTES),
@@ -131,11 +131,6 @@ async fn probe_path(
         true => namespace_of(VNI).within(work).await,
         false => on_own_thread(work).await,
     }
-}
-
-fn link_mtu(peer: Ipv4Addr) -> Option<u16> {
-    let route = Tool::Ip.run(&["-4", "route", "get", &peer.to_string()]);
-    host::mtu_of(host::word_after(&route.ok()?, "dev")?)
 }
 
 /// Whether a datagram comes back as "port unreachable".

@@ -33,6 +33,12 @@ pub(crate) fn mtu_at(address: Ipv4Addr) -> Option<u16> {
     mtu_of(shown.split_whitespace().nth(1)?)
 }
 
+/// The MTU of the link that leads to an address.
+pub(crate) fn mtu_towards(peer: std::net::IpAddr) -> Option<u16> {
+    let route = Tool::Ip.run(&["route", "get", &peer.to_string()]);
+    mtu_of(word_after(&route.ok()?, "dev")?)
+}
+
 /// The MTU of a link.
 pub(crate) fn mtu_of(device: &str) -> Option<u16> {
     let link = Tool::Ip.run(&["-o", "link", "show", "dev", device]).ok()?;

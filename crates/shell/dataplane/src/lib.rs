@@ -10,6 +10,7 @@
 //! | `plane` | makes the kernel hold what managers say |
 //! | `segment` | one network in the kernel |
 //! | `mesh` | the ports that every node opens |
+//! | `wireguard` | the interface that carries encrypted networks, its peers and its keys |
 //! | `drain` | holds the stop of a task back until nothing is sent to it |
 //! | `conntrack` | deletes UDP flows that lead to tasks which have gone |
 //! | `probe`, `firewall`, `trouble` | whether packets pass between nodes, and what else is wrong |
@@ -39,6 +40,7 @@ mod resolver;
 mod script;
 mod segment;
 mod trouble;
+mod wireguard;
 
 pub use diagnosis::{KernelSettings, PathProbe, probe_paths};
 pub use host::routes;
@@ -51,3 +53,4 @@ pub use plugin::{
 };
 pub use resolver::{Names, name_servers};
 pub use script::MAC_PREFIX;
+pub use wireguard::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};

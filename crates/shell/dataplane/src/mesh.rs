@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use overlay::{Gate, Mesh};
+use overlay::{Gate, Mesh, Underlay};
 use types::{NodeId, TaskId};
 
 use self::rules::Ways;
@@ -18,8 +18,8 @@ use self::tunnel::{BRIDGES, MARK, MARK_MASK, RULE_PRIORITY, Tunnels};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::plane::Running;
 use crate::script::{Changes, Reach, mac};
-use crate::segment::set;
-use crate::{conntrack, host};
+use crate::segment::{add_vxlan, set};
+use crate::{conntrack, host, wireguard};
 
 /// The engine's chain for rules of others; it drops what nothing lets through.
 const USER_CHAIN: &str = "DOCKER-USER";
@@ -52,12 +52,27 @@ pub(crate) struct Gateway {
 }
 
 /// What managers say that a node's mesh is.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Told<'a> {
     pub(crate) node: NodeId,
     pub(crate) mesh: &'a Mesh,
     /// Those of the networks that the node is on.
     pub(crate) subnets: &'a [String],
+    pub(crate) underlay: Underlay,
+}
+
+impl Told<'_> {
+    /// The mesh with the addresses that VXLAN packets are sent to as its hosts.
+    fn routed(&self) -> Mesh {
+        let route = |(node, gate): (&NodeId, &Gate)| {
+            let host = self.underlay.destination(*node, gate.host);
+            (*node, Gate { host, ..*gate })
+        };
+        Mesh {
+            nodes: self.mesh.nodes.iter().map(route).collect(),
+            ..self.mesh.clone()
+        }
+    }
 }
 
 impl Gateway {
@@ -67,7 +82,9 @@ impl Gateway {
         told: Option<Told<'_>>,
         running: &Running,
     ) -> Result<(), CommandError> {
-        let gate = told.and_then(|told| Some((told, told.mesh.nodes.get(&told.node)?)));
+        let gate = told
+            .as_ref()
+            .and_then(|told| Some((told, told.mesh.nodes.get(&told.node)?)));
         let Some((told, gate)) = gate else {
             if !self.is_clean {
                 *self = Self::default();
@@ -83,12 +100,13 @@ impl Gateway {
 
     async fn followed(
         mut self,
-        told: Told<'_>,
+        told: &Told<'_>,
         gate: Gate,
         running: &Running,
     ) -> Result<Self, CommandError> {
-        let wanted = tunnel::tunnels(told.mesh, told.node);
-        let own = Device::of(told.mesh, gate.address);
+        let mesh = told.routed();
+        let wanted = tunnel::tunnels(&mesh, told.node);
+        let own = Device::of(&mesh, gate.address, told.underlay.is_encrypted());
         if self.own != Some(own) {
             open(own, gate.host, wanted.clone()).await?;
             self.own = Some(own);
@@ -105,7 +123,11 @@ impl Gateway {
         let local = self.local.iter();
         let local = local.filter_map(|(task, (_, at))| Some((*task, (*at, running.get(task)?.1))));
         let local = local.collect();
-        let rules = rules::rules(told.mesh, told.node, told.subnets, &local);
+        let hosts = tunnel::tunnels(told.mesh, told.node);
+        let mut rules = rules::rules(&mesh, told.node, (&hosts, told.subnets), &local);
+        if own.is_encrypted {
+            rules += &rules::confined();
+        }
         if rules != self.rules {
             let text = rules.clone();
             on_own_thread(move || {
@@ -115,7 +137,7 @@ impl Gateway {
             .await?;
             self.rules = rules;
         }
-        let udp = Ways::find(told.mesh, told.node, &local).of_udp();
+        let udp = Ways::find(&mesh, told.node, &local).of_udp();
         if self.udp.as_ref() != Some(&udp) {
             self.udp = Some(udp.clone());
             on_own_thread(move || forget_flows(&udp)).await?;
@@ -124,7 +146,7 @@ impl Gateway {
     }
 
     /// Finds out the addresses of the tasks here that ports lead to.
-    async fn find(&mut self, told: Told<'_>, running: &Running) {
+    async fn find(&mut self, told: &Told<'_>, running: &Running) {
         let process = |task: &TaskId| {
             let backend = told.mesh.backends.get(task)?;
             let here = running.get(task).filter(|_| backend.node == told.node);
@@ -229,14 +251,20 @@ struct Device {
     mtu: u16,
     /// UDP port of the traffic between nodes.
     port: u16,
+    /// Whether its socket is in the namespace of WireGuard.
+    is_encrypted: bool,
 }
 
 impl Device {
-    fn of(mesh: &Mesh, address: Ipv4Addr) -> Self {
+    fn of(mesh: &Mesh, address: Ipv4Addr, is_encrypted: bool) -> Self {
         Self {
             address,
             vni: mesh.network.vni().unwrap_or_default(),
-            mtu: mesh.network.mtu(),
+            mtu: match is_encrypted {
+                true => mesh.network.mtu().min(types::data_path::ENCRYPTED_MTU),
+                false => mesh.network.mtu(),
+            },
+            is_encrypted,
             port: mesh.vxlan_port,
         }
     }
@@ -250,14 +278,18 @@ impl Device {
         );
         let port = format!(" dstport {} ", self.port);
         addresses.is_ok_and(|text| text.contains(&own))
-            && link.is_ok_and(|text| text.contains(&vni) && text.contains(&port))
+            && link.is_ok_and(|text| {
+                let is_encrypted = text.contains(" link-netns");
+                text.contains(&vni) && text.contains(&port) && is_encrypted == self.is_encrypted
+            })
     }
 
     /// Corrects the settings that other programs of the machine change, or that follow its link.
     fn tune(&self, host: Option<Ipv4Addr>) -> Result<(), CommandError> {
         // Not every link passes fragments.
         if let Some(link) = host.and_then(host::mtu_at) {
-            let mtu = self.mtu.min(link.saturating_sub(VXLAN_BYTES));
+            let overhead = VXLAN_BYTES + u16::from(self.is_encrypted) * wireguard::OVERHEAD_BYTES;
+            let mtu = self.mtu.min(link.saturating_sub(overhead));
             if host::mtu_of(TUNNEL) != Some(mtu) {
                 Tool::Ip.script(&format!("link set {TUNNEL} mtu {mtu}\n"))?;
             }
@@ -270,31 +302,37 @@ impl Device {
         }
     }
 
-    fn make(&self) -> Result<(), CommandError> {
-        Tool::Ip.try_script(&format!("link del {TUNNEL}\n"));
+    async fn make(self) -> Result<(), CommandError> {
+        let _not_there = on_own_thread(|| Tool::Ip.run(&["link", "del", TUNNEL])).await;
         let Self {
             address,
             vni,
             mtu,
             port,
+            is_encrypted,
         } = self;
-        let mac = mac(*address);
-        Tool::Ip.script(&format!(
-            "link add {TUNNEL} address {mac} mtu {mtu} \
-             type vxlan id {vni} dstport {port} nolearning proxy\n\
-             link set {TUNNEL} up\n\
-             addr add {address}/32 dev {TUNNEL}\n"
-        ))
+        let place = match is_encrypted {
+            true => format!("netns {} ", std::process::id()),
+            false => String::new(),
+        };
+        let vxlan = format!(
+            "link add {TUNNEL} {place}address {} mtu {mtu} \
+             type vxlan id {vni} dstport {port} nolearning proxy\n",
+            mac(address)
+        );
+        add_vxlan(vxlan, is_encrypted).await?;
+        let up = format!("link set {TUNNEL} up\naddr add {address}/32 dev {TUNNEL}\n");
+        on_own_thread(move || Tool::Ip.script(&up)).await
     }
 }
 
 /// Makes the device of the tunnels, unless an earlier process did, and closes those that it has and
 /// should not have.
 async fn open(own: Device, host: Option<Ipv4Addr>, wanted: Tunnels) -> Result<(), CommandError> {
+    if !on_own_thread(move || Ok(own.is_there())).await? {
+        own.make().await?;
+    }
     on_own_thread(move || {
-        if !own.is_there() {
-            own.make()?;
-        }
         own.tune(host)?;
         if !is_let_through()? {
             let_through("-I")?;

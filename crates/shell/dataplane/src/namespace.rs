@@ -48,6 +48,8 @@ pub(crate) enum Tool {
     Nft,
     /// The engine's own rules, which let nothing through that they do not know.
     Iptables,
+    /// Keys and peers of WireGuard, in the kernel or in userspace.
+    Wg,
 }
 
 impl Tool {
@@ -57,6 +59,7 @@ impl Tool {
             Self::Bridge => "bridge",
             Self::Nft => "nft",
             Self::Iptables => "iptables",
+            Self::Wg => "wg",
         }
     }
 
@@ -64,6 +67,7 @@ impl Tool {
         match self {
             Self::Ip | Self::Bridge => "iproute2",
             Self::Nft => "nftables",
+            Self::Wg => "wireguard-tools",
             Self::Iptables => "iptables",
         }
     }
@@ -80,7 +84,7 @@ impl Tool {
         }
         let args: &[&str] = match self {
             Self::Ip | Self::Bridge => &["-batch", "-"],
-            Self::Nft | Self::Iptables => &["-f", "-"],
+            Self::Nft | Self::Iptables | Self::Wg => &["-f", "-"],
         };
         self.feed(args, script).map(drop)
     }
@@ -93,7 +97,8 @@ impl Tool {
         let _some_failed = self.feed(&["-force", "-batch", "-"], script);
     }
 
-    fn feed(self, args: &[&str], input: &str) -> Result<String, CommandError> {
+    /// Runs it with this on its standard input, and returns what it prints.
+    pub(crate) fn feed(self, args: &[&str], input: &str) -> Result<String, CommandError> {
         let mut command = Command::new(self.name());
         command.args(args).stdin(Stdio::piped());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use overlay::{Attached, Directory, Entry, News, VXLAN_PORT_DEFAULT};
+use overlay::{Attached, Directory, Entry, News, Underlay, VXLAN_PORT_DEFAULT};
 use tokio::sync::watch;
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use types::data_path::TunnelReport;
 use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
 use types::{Driver, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
@@ -22,7 +23,7 @@ use crate::plugin::{self, Attaching, BindError};
 use crate::probe::{self, Peers, Prober};
 use crate::segment::{self, Segment};
 use crate::trouble::{self, Topic, Troubles};
-use crate::{drain, resolver};
+use crate::{drain, resolver, wireguard};
 
 /// Pause before the kernel is told again what it refused.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -73,11 +74,12 @@ pub struct Plane {
     known: watch::Receiver<AppliedNetworks>,
     running: watch::Sender<Running>,
     troubles: Troubles,
+    wireguard: Arc<wireguard::Status>,
     plugin_dir: PathBuf,
     /// Ends the tasks that change the kernel, each after its present step.
     stop: CancellationToken,
     changers: TaskTracker,
-    _tasks: [AbortOnDropHandle<()>; 3],
+    _tasks: [AbortOnDropHandle<()>; 4],
 }
 
 /// A network on this node, and who answers for names on it.
@@ -104,7 +106,13 @@ impl Plane {
         let (knows, known) = watch::channel(AppliedNetworks::new());
         let (running, runs) = watch::channel(Running::new());
         let (troubles, stop) = (Troubles::default(), CancellationToken::new());
-        let changers = TaskTracker::new();
+        let (changers, wireguard) = (TaskTracker::new(), wireguard::Status::new().await);
+        let tunnel = changers.spawn(wireguard::run(
+            to_follow.clone(),
+            wireguard.clone(),
+            troubles.clone(),
+            stop.clone(),
+        ));
         let prober = changers.spawn(probe_peers(
             to_follow.clone(),
             troubles.clone(),
@@ -118,16 +126,27 @@ impl Plane {
             known,
             running,
             troubles,
+            wireguard,
             plugin_dir: plugin_dir.to_owned(),
             stop,
             changers,
-            _tasks: [keeper, prober, plugin].map(AbortOnDropHandle::new),
+            _tasks: [keeper, prober, tunnel, plugin].map(AbortOnDropHandle::new),
         })
     }
 
     /// What is wrong with the networks of this node, with the way out.
     pub fn trouble(&self) -> Option<String> {
         self.troubles.text()
+    }
+
+    /// Whether this node can carry encrypted networks.
+    pub fn can_encrypt(&self) -> bool {
+        self.wireguard.can_encrypt()
+    }
+
+    /// What the managers are to know of the WireGuard interface; `None` until that is found out.
+    pub fn tunnel(&self) -> Option<watch::Receiver<Option<TunnelReport>>> {
+        self.wireguard.report()
     }
 
     /// Stops following the managers, and does what [`take_down`] does.
@@ -220,6 +239,7 @@ async fn remove_all(plugin_dir: &Path) -> Result<(), CommandError> {
     let mesh = mesh::remove().await;
     let ports = segment::remove_stray_ports().await;
     let is_clean = segment::remove_others(&[]).await;
+    wireguard::remove_all().await;
     plugin::unbind(plugin_dir);
     mesh.and(ports)?;
     match is_clean {
@@ -330,6 +350,7 @@ async fn keep(
                 node: attached.node,
                 mesh,
                 subnets: &subnets,
+                underlay: attached.underlay(&mesh.network),
             });
             let error = gateway.follow(mesh, &running).await.err();
             is_done &= error.is_none();
@@ -429,14 +450,19 @@ async fn follow(
         segment.close().await;
     }
     for (id, directory) in &attached.networks {
-        if knows
+        let underlay = attached.underlay(&directory.network);
+        let is_known = knows
             .borrow()
             .get(id)
-            .is_some_and(|known| Arc::ptr_eq(known, directory))
-        {
+            .is_some_and(|known| Arc::ptr_eq(known, directory));
+        if is_known && open.get(id).is_some_and(|it| it.segment.uses(&underlay)) {
             continue;
         }
-        match follow_one(attached.node, directory, open, told).await {
+        let is_cut_off =
+            underlay.is_encrypted() && underlay.destination(attached.node, None).is_none();
+        match follow_one(attached.node, directory, &underlay, open, told).await {
+            // No container starts before the peers know this node's key.
+            Ok(()) if is_cut_off => {}
             Ok(()) => knows.send_modify(|known| drop(known.insert(*id, directory.clone()))),
             Err(error) => {
                 let name = &directory.network.spec.annotations.name;
@@ -459,15 +485,16 @@ fn subnets(attached: &Attached) -> Vec<String> {
 async fn follow_one(
     node: NodeId,
     directory: &Arc<Directory>,
+    underlay: &Underlay,
     open: &mut BTreeMap<NetworkId, Open>,
     told: &watch::Receiver<Option<Attached>>,
 ) -> Result<(), CommandError> {
     let id = directory.network.id;
     if let Some(open) = open.get_mut(&id) {
-        return open.segment.follow(directory, node).await;
+        return open.segment.follow(directory, node, underlay).await;
     }
     let mut segment = Segment::open(directory).await?;
-    segment.follow(directory, node).await?;
+    segment.follow(directory, node, underlay).await?;
     let sockets = segment::name_sockets(&directory.network).await?;
     let resolver = tokio::spawn(resolver::serve(sockets, id, told.clone()));
     let resolver = AbortOnDropHandle::new(resolver);

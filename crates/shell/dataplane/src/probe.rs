@@ -14,7 +14,7 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::namespace::{CommandError, Tool, on_own_thread};
+use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::script::{Reach, list, mac};
 use crate::segment::{self, device_of, namespace_of};
 
@@ -48,11 +48,14 @@ pub(crate) struct Peers {
 impl Peers {
     /// `None` where there is nobody.
     pub(crate) fn of(attached: &Attached) -> Option<Self> {
-        let tasks = attached.networks.values().flat_map(|directory| {
+        let is_plain = |network: &types::Network| !attached.underlay(network).is_encrypted();
+        let plain = attached.networks.values().filter(|d| is_plain(&d.network));
+        let tasks = plain.flat_map(|directory| {
             let entries = directory.entries().values();
             entries.map(|e| (e.node, e.host, e.answers_probes, directory.vxlan_port))
         });
-        let gates = attached.mesh.iter().flat_map(|mesh| {
+        let mesh = attached.mesh.iter().filter(|mesh| is_plain(&mesh.network));
+        let gates = mesh.flat_map(|mesh| {
             let gates = mesh.nodes.iter();
             gates.map(|(node, gate)| (*node, gate.host, gate.answers_probes, mesh.vxlan_port))
         });
@@ -97,16 +100,17 @@ impl Prober {
             prepare(self.made.take(), &peers).await?;
             self.made = Some(peers.clone());
         }
-        for (host, has_answered) in probe(self.due(&peers)).await? {
+        for (host, has_answered) in probe(&namespace_of(VNI), self.due(&peers.hosts)).await? {
             self.note(host, has_answered);
         }
         Ok(self.trouble(peers.vxlan_port))
     }
 
-    fn due(&mut self, peers: &Peers) -> Vec<Ipv4Addr> {
-        let answers = |host: &Ipv4Addr| peers.hosts.get(host) == Some(&true);
+    /// Whose turn it is, given whether each host is expected to answer.
+    pub(crate) fn due(&mut self, hosts: &BTreeMap<Ipv4Addr, bool>) -> Vec<Ipv4Addr> {
+        let answers = |host: &Ipv4Addr| hosts.get(host) == Some(&true);
         self.misses.retain(|host, _| answers(host));
-        let all: Vec<_> = peers.hosts.keys().copied().filter(answers).collect();
+        let all: Vec<_> = hosts.keys().copied().filter(answers).collect();
         self.turn = (self.turn + TURNS_MAX) % all.len().max(1);
         let in_turn = all.iter().cycle().skip(self.turn).take(TURNS_MAX);
         let suspects = self.misses.keys().take(TURNS_MAX);
@@ -116,21 +120,26 @@ impl Prober {
         due
     }
 
-    fn note(&mut self, host: Ipv4Addr, has_answered: bool) {
+    pub(crate) fn note(&mut self, host: Ipv4Addr, has_answered: bool) {
         let misses = self.misses.remove(&host).unwrap_or_default();
         if !has_answered {
             self.misses.insert(host, misses.saturating_add(1));
         }
     }
 
-    fn trouble(&self, port: u16) -> Option<String> {
+    /// Names some of the peers that have missed too many probes, if any has.
+    pub(crate) fn silent(&self, name: impl Fn(Ipv4Addr) -> Option<String>) -> Option<String> {
         let silent = self.misses.iter().filter(|(_, n)| **n >= MISSES_MIN);
-        let mut silent = silent.map(|(host, _)| host.to_string());
+        let mut silent = silent.filter_map(|(host, _)| name(*host));
         let named = list(silent.by_ref().take(NAMED_MAX));
         let more = silent.next().map_or("", |_| " and more");
-        (!named.is_empty()).then(|| {
+        (!named.is_empty()).then(|| format!("{named}{more}"))
+    }
+
+    fn trouble(&self, port: u16) -> Option<String> {
+        self.silent(|host| Some(host.to_string())).map(|named| {
             format!(
-                "no answer from {named}{more} at UDP port {port}, so tasks cannot reach those \
+                "no answer from {named} at UDP port {port}, so tasks cannot reach those \
                  there; open {port}/udp between the nodes, in both directions"
             )
         })
@@ -169,13 +178,16 @@ async fn make(own: Ipv4Addr, port: u16) -> Result<(), CommandError> {
 }
 
 /// Whether each of them answers.
-async fn probe(hosts: Vec<Ipv4Addr>) -> Result<Vec<(Ipv4Addr, bool)>, CommandError> {
+pub(crate) async fn probe(
+    from: &Namespace,
+    hosts: Vec<Ipv4Addr>,
+) -> Result<Vec<(Ipv4Addr, bool)>, CommandError> {
     let count = hosts.len();
     let open = move || {
         let sockets = (0..count).map(|_| TcpSocket::new_v4());
         Ok(sockets.collect::<io::Result<Vec<_>>>()?)
     };
-    let sockets = namespace_of(VNI).within(open).await?;
+    let sockets = from.within(open).await?;
     let probes = hosts
         .into_iter()
         .zip(sockets)
@@ -204,7 +216,7 @@ mod tests {
         };
         let mut prober = Prober::default();
         for round in 1..=12 {
-            let due = prober.due(&peers);
+            let due = prober.due(&peers.hosts);
             assert!(due.len() <= 2 * TURNS_MAX);
             for peer in due {
                 prober.note(peer, peer != host(7) && peer != host(8));
@@ -214,7 +226,7 @@ mod tests {
         let text = prober.trouble(4789).unwrap();
         assert!(text.starts_with("no answer from 192.0.2.7 at"), "{text}");
         peers.hosts.insert(host(7), false);
-        prober.due(&peers);
+        prober.due(&peers.hosts);
         assert_eq!(prober.trouble(4789), None);
     }
 }

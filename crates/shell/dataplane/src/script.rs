@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::Ipv4Addr;
 
-use overlay::Directory;
+use overlay::{Directory, Underlay};
 use types::NodeId;
 
 /// The bridge of a network, in the network's own namespace.
@@ -46,12 +46,14 @@ fn address_of(mac: &str) -> Option<Ipv4Addr> {
 
 impl Reach {
     /// What the kernel of a node is to hold.
-    pub(crate) fn wanted(directory: &Directory, node: NodeId) -> Self {
+    pub(crate) fn wanted(directory: &Directory, node: NodeId, underlay: &Underlay) -> Self {
         let others = directory.entries().iter();
         let others = others.filter(|(_, entry)| entry.node != node);
         Self {
             peers: others
-                .filter_map(|(address, entry)| Some((*address, entry.host?)))
+                .filter_map(|(address, entry)| {
+                    Some((*address, underlay.destination(entry.node, entry.host)?))
+                })
                 .collect(),
             virtual_ips: directory.virtual_ips().into_keys().collect(),
         }

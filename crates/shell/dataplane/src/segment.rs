@@ -6,14 +6,14 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::sync::Arc;
 
-use overlay::Directory;
+use overlay::{Directory, Underlay};
 use socket2::{Domain, Socket, Type};
 use types::network::IpamConfig;
 use types::{Network, NodeId, Subnet};
 
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::script::{BRIDGE, Changes, Reach, mac, rules};
-use crate::{answers, conntrack};
+use crate::{answers, conntrack, wireguard};
 
 /// Begins the names of all namespaces of ours.
 const PREFIX: &str = "swarmd-";
@@ -56,7 +56,10 @@ pub(crate) struct Port {
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
     namespace: Namespace,
+    vni: u32,
     device: String,
+    /// What the device sends through; `None` if that is to be found out.
+    underlay: Option<Underlay>,
     gateway: Ipv4Addr,
     /// What the kernel holds; `None` if that is to be found out.
     reach: Option<Reach>,
@@ -80,6 +83,20 @@ pub(crate) fn device_of(vni: u32) -> String {
     format!("vx{vni}")
 }
 
+/// The VXLAN device of a network whose packets go through WireGuard.
+fn encrypted_device_of(vni: u32) -> String {
+    format!("wx{vni}")
+}
+
+/// Runs `ip` where the sockets of a new VXLAN device are to be.
+pub(crate) async fn add_vxlan(script: String, is_encrypted: bool) -> Result<(), CommandError> {
+    let add = move || Tool::Ip.script(&script);
+    match is_encrypted {
+        true => wireguard::provide_namespace().await?.within(add).await,
+        false => on_own_thread(add).await,
+    }
+}
+
 pub(crate) fn namespace_of(vni: u32) -> Namespace {
     Namespace::named(&format!("{PREFIX}{vni}"))
 }
@@ -94,7 +111,9 @@ impl Segment {
         let (gateway, prefix_len) = gateway(network.subnet()).ok_or_else(unusable)?;
         let segment = Self {
             namespace: namespace_of(vni),
+            vni,
             device: device_of(vni),
+            underlay: None,
             gateway,
             reach: None,
             rules: String::new(),
@@ -108,8 +127,7 @@ impl Segment {
             }
             segment.namespace.remove(segment.device.clone()).await;
         }
-        let (mtu, port) = (network.mtu(), directory.vxlan_port);
-        if let Err(error) = segment.make(vni, prefix_len, mtu, port).await {
+        if let Err(error) = segment.make(prefix_len, network.mtu()).await {
             segment.close().await;
             return Err(error);
         }
@@ -126,15 +144,8 @@ impl Segment {
         }
     }
 
-    async fn make(
-        &self,
-        vni: u32,
-        prefix_len: u8,
-        mtu: u16,
-        port: u16,
-    ) -> Result<(), CommandError> {
-        let (name, device) = (self.namespace.name().to_owned(), self.device.clone());
-        let add = name.clone();
+    async fn make(&self, prefix_len: u8, mtu: u16) -> Result<(), CommandError> {
+        let add = self.namespace.name().to_owned();
         on_own_thread(move || Tool::Ip.run(&["netns", "add", &add])).await?;
         let bridge = format!(
             "link set lo up\n\
@@ -148,21 +159,46 @@ impl Segment {
             for (setting, value) in SETTINGS {
                 set(setting, value)?;
             }
-            Tool::Ip.script(&bridge)
-        };
-        self.namespace.within(prepare).await?;
-        // Made here, so that what it sends to other nodes leaves from here.
-        let vxlan = format!(
-            "link add {device} netns {name} mtu {mtu} \
-             type vxlan id {vni} dstport {port} nolearning proxy\n"
-        );
-        on_own_thread(move || Tool::Ip.script(&vxlan)).await?;
-        let connect = move || {
-            Tool::Ip.script(&format!("link set {device} master {BRIDGE} up\n"))?;
-            Tool::Bridge.script(&format!("link set dev {device} learning off\n"))?;
+            Tool::Ip.script(&bridge)?;
             Tool::Ip.script(&format!("addr add {gateway}/{prefix_len} dev {BRIDGE}\n"))
         };
+        self.namespace.within(prepare).await
+    }
+
+    /// Gives the bridge the VXLAN device of this underlay, and first removes that of the other.
+    async fn connect(&mut self, to: &Directory, is_encrypted: bool) -> Result<(), CommandError> {
+        let (vni, mtu, port) = (self.vni, to.network.mtu(), to.vxlan_port);
+        let (device, other) = match is_encrypted {
+            true => (encrypted_device_of(vni), device_of(vni)),
+            false => (device_of(vni), encrypted_device_of(vni)),
+        };
+        (self.device, self.reach) = (device.clone(), None);
+        let wanted = format!(": {device}");
+        let clear = move || {
+            let links = Tool::Ip.run(&["-o", "link", "show"])?;
+            if links.contains(&format!(": {other}")) {
+                Tool::Ip.run(&["link", "del", &other])?;
+            }
+            Ok(links.contains(&wanted))
+        };
+        if !self.namespace.within(clear).await? {
+            let vxlan = format!(
+                "link add {device} netns {} mtu {mtu} \
+                 type vxlan id {vni} dstport {port} nolearning proxy\n",
+                self.namespace.name()
+            );
+            add_vxlan(vxlan, is_encrypted).await?;
+        }
+        let connect = move || {
+            Tool::Ip.script(&format!("link set {device} master {BRIDGE} up\n"))?;
+            Tool::Bridge.script(&format!("link set dev {device} learning off\n"))
+        };
         self.namespace.within(connect).await
+    }
+
+    /// Whether the kernel was last told this underlay.
+    pub(crate) fn uses(&self, underlay: &Underlay) -> bool {
+        self.underlay.as_ref() == Some(underlay)
     }
 
     /// Makes the kernel hold what managers say. What failed is found out the next time.
@@ -170,8 +206,13 @@ impl Segment {
         &mut self,
         directory: &Arc<Directory>,
         node: NodeId,
+        underlay: &Underlay,
     ) -> Result<(), CommandError> {
-        let wanted = Reach::wanted(directory, node);
+        let was_encrypted = self.underlay.take().map(|had| had.is_encrypted());
+        if was_encrypted != Some(underlay.is_encrypted()) {
+            self.connect(directory, underlay.is_encrypted()).await?;
+        }
+        let wanted = Reach::wanted(directory, node, underlay);
         let (gone, new) = match self.reach.take() {
             Some(had) => (
                 had.without(&wanted, &self.device),
@@ -212,6 +253,7 @@ impl Segment {
         };
         self.namespace.within(tell).await?;
         (self.reach, self.rules) = (Some(wanted), rules);
+        self.underlay = Some(underlay.clone());
         Ok(())
     }
 
@@ -231,7 +273,7 @@ impl Segment {
 
     /// Removes the network from this node. Its sockets must be closed.
     pub(crate) async fn close(self) {
-        self.namespace.remove(self.device).await;
+        self.namespace.remove(device_of(self.vni)).await;
     }
 }
 
@@ -376,7 +418,11 @@ impl Namespace {
     /// Removes it, with the device first: a socket or a process that is still there would keep
     /// both, and the same network could not be made again.
     pub(crate) async fn remove(&self, device: String) {
-        let remove = move || Tool::Ip.run(&["link", "del", &device]);
+        let remove = move || {
+            let encrypted = device.replacen("vx", "wx", 1);
+            Tool::Ip.try_script(&format!("link del {device}\nlink del {encrypted}\n"));
+            Ok(())
+        };
         let _not_there = self.within(remove).await;
         let name = self.name().to_owned();
         let _not_there = on_own_thread(move || Tool::Ip.run(&["netns", "del", &name])).await;
@@ -410,7 +456,7 @@ pub(crate) async fn remove_others(vnis: &[u32]) -> bool {
 /// Tries all that a network needs of this machine, on one that nobody is on.
 pub(crate) async fn probe(directory: &Arc<Directory>, node: NodeId) -> Result<(), CommandError> {
     let mut segment = Segment::open(directory).await?;
-    let followed = segment.follow(directory, node).await;
+    let followed = segment.follow(directory, node, &Underlay::Plain).await;
     segment.close().await;
     followed
 }

@@ -16,6 +16,8 @@ const TEXT_CHARS_MAX: usize = 400;
 /// What a trouble is about; there is one of each at most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
+    WireGuard,
+    EncryptedPeers,
     Networks,
     Mesh,
     Firewall,

@@ -56,6 +56,7 @@ use overlay::Attached;
 use run_options::Offer;
 use tokio_util::task::AbortOnDropHandle;
 use types::container::PullOptions;
+use types::data_path::TunnelReport;
 use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
@@ -293,6 +294,10 @@ impl Executor for DockerExecutor {
 
     fn networks(&self) -> Option<&tokio::sync::watch::Sender<Option<Attached>>> {
         self.networks.told()
+    }
+
+    fn tunnel(&self) -> Option<tokio::sync::watch::Receiver<Option<TunnelReport>>> {
+        self.networks.tunnel()
     }
 
     fn attach_through(&self, managers: Arc<dyn Attacher>) {

@@ -20,7 +20,7 @@ use types::network_status::{
     PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, SYSCTLS_PLUGIN, TROUBLE_LABEL,
 };
 use types::node::{EngineDescription, PluginDescription};
-use types::{Network, TaskId};
+use types::{Network, TaskId, data_path};
 
 use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
@@ -101,6 +101,11 @@ impl Networks {
         self.plane.as_ref().ok().map(Plane::told)
     }
 
+    /// What the managers are to know of the WireGuard interface.
+    pub(crate) fn tunnel(&self) -> Option<watch::Receiver<Option<data_path::TunnelReport>>> {
+        self.plane.as_ref().ok()?.tunnel()
+    }
+
     /// Adds what the cluster is to know of this node's networking. That is not the engine's to say:
     /// it lists the driver once it was used, for ever.
     pub(crate) fn describe(&self, of: &Engine, engine: &mut EngineDescription, is_rootless: bool) {
@@ -113,6 +118,9 @@ impl Networks {
                 engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
                 engine.labels.insert(PROBES_LABEL.into(), "1".into());
                 engine.plugins.push(PluginDescription::of_networks());
+                engine
+                    .plugins
+                    .extend(plane.can_encrypt().then(data_path::plugin));
                 if of.api() >= API_INTERFACE_SYSCTLS {
                     engine.plugins.push(PluginDescription {
                         name: SYSCTLS_PLUGIN.to_owned(),

@@ -178,6 +178,10 @@ impl Executor for PatientDocker {
         self.connected.get()?.networks()
     }
 
+    fn tunnel(&self) -> Option<watch::Receiver<Option<types::data_path::TunnelReport>>> {
+        self.connected.get()?.tunnel()
+    }
+
     fn attach_through(&self, managers: Arc<dyn Attacher>) {
         // A session begins with a description, so the engine was reached.
         if let Some(docker) = self.connected.get() {

@@ -3,6 +3,7 @@
 pub use overlay::Attached;
 pub use tokio::sync::watch;
 pub use types::container::PullOptions;
+pub use types::data_path::TunnelReport;
 pub use types::{ContainerSpec, TaskId};
 
 /// Implements the methods of [`Executor`](crate::Executor) that need a Docker Engine, for an
@@ -39,6 +40,12 @@ macro_rules! without_engine {
         fn networks(
             &self,
         ) -> Option<&$crate::engineless::watch::Sender<Option<$crate::engineless::Attached>>> {
+            None
+        }
+
+        fn tunnel(
+            &self,
+        ) -> Option<$crate::engineless::watch::Receiver<Option<$crate::engineless::TunnelReport>>> {
             None
         }
 

@@ -239,6 +239,10 @@ pub trait Executor: Send + Sync + 'static {
     /// holds nothing until then. `None` where tasks cannot be on networks of the cluster.
     fn networks(&self) -> Option<&watch::Sender<Option<Attached>>>;
 
+    /// What the managers are to know of this node's WireGuard interface, while it has one. `None`
+    /// until the executor has heard of its networks, and where tasks cannot be on any.
+    fn tunnel(&self) -> Option<watch::Receiver<Option<types::data_path::TunnelReport>>>;
+
     /// Tells whom to ask for containers that are no tasks, in place of whom it asked before.
     fn attach_through(&self, managers: Arc<dyn Attacher>);
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::{ControlError, attachment};
+use control::{ControlError, attachment, data_path};
 use overlay::{Registry, Told};
 use store::Change;
 use tokio::sync::{mpsc, watch};
@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use transport::Caller;
-use types::{Attachment, NodeId, TaskId};
+use types::{Attachment, TaskId};
 use wire::swarm::v1 as pb;
 
 use crate::control_api::ControlApi;
@@ -113,10 +113,9 @@ fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> boo
 
 async fn tell(
     mut registry: watch::Receiver<Registry>,
-    node: NodeId,
+    mut told: Told,
     out: mpsc::Sender<Result<pb::NetworkNews, Status>>,
 ) {
-    let mut told = Told::new(node);
     let mut is_first = true;
     loop {
         let known = registry.borrow_and_update().clone();
@@ -154,7 +153,11 @@ impl pb::networks_server::Networks for NetworksApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (out, stream) = mpsc::channel(QUEUE);
-        tokio::spawn(tell(self.registry.clone(), node, out));
+        let told = match request.get_ref().knows_encryption {
+            true => Told::new(node),
+            false => Told::of_older_node(node),
+        };
+        tokio::spawn(tell(self.registry.clone(), told, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -198,6 +201,43 @@ impl pb::networks_server::Networks for NetworksApi {
         let detach = |draft: &mut _| attachment::detach(draft, node, &endpoint);
         self.control.edit(detach).await?;
         Ok(Response::new(pb::DetachContainerResponse {}))
+    }
+
+    async fn report_data_path(
+        &self,
+        request: Request<pb::ReportDataPathRequest>,
+    ) -> Result<Response<pb::ReportDataPathResponse>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let reported = <(Option<_>, Option<_>)>::try_from(request.into_inner());
+        let reported = reported.map_err(|e| refusal(e.into()))?;
+        let report = |draft: &mut _| data_path::report(draft, node, &reported, crate::clock::now());
+        self.control.edit(report).await?;
+        Ok(Response::new(pb::ReportDataPathResponse {}))
+    }
+
+    async fn get_encryption(
+        &self,
+        _: Request<pb::GetEncryptionRequest>,
+    ) -> Result<Response<pb::EncryptionStatus>, Status> {
+        let state = self.control.read().await?;
+        Ok(Response::new(data_path::status(&state)))
+    }
+
+    async fn set_encryption(
+        &self,
+        request: Request<pb::SetEncryptionRequest>,
+    ) -> Result<Response<pb::SetEncryptionResponse>, Status> {
+        let set = |draft: &mut _| data_path::set_encryption(draft, request.get_ref());
+        let changed = self.control.edit(set).await?.into_inner();
+        Ok(Response::new(pb::SetEncryptionResponse { changed }))
+    }
+
+    async fn rotate_traffic_keys(
+        &self,
+        _: Request<pb::RotateTrafficKeysRequest>,
+    ) -> Result<Response<pb::RotateTrafficKeysResponse>, Status> {
+        self.control.edit(data_path::rotate_keys).await?;
+        Ok(Response::new(pb::RotateTrafficKeysResponse {}))
     }
 }
 

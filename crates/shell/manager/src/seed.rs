@@ -35,6 +35,10 @@ pub struct Seed {
     pub subnet_size: u8,
     /// What managers are locked with, if they are.
     pub unlock_key: Option<seal::Key>,
+    /// UDP port of the traffic between tasks; 0 for the default.
+    pub data_path_port: u16,
+    /// Whether all of that traffic is encrypted.
+    pub encrypts_traffic: bool,
 }
 
 /// Creates the cluster object and this manager's node object where they are missing.
@@ -56,10 +60,9 @@ pub async fn bootstrap(
             .cluster()
             .is_some_and(|c| c.id == seed.cluster_id);
         if of_seed && draft.state().nodes().is_empty() {
-            crud::run(
-                draft,
-                Action::Create(first_manager(own, &seed.own_chain, seed.availability).into()),
-            )?;
+            let mut node = first_manager(own, &seed.own_chain, seed.availability);
+            node.data_path.must_encrypt = seed.encrypts_traffic;
+            crud::run(draft, Action::Create(node.into()))?;
         }
         Ok(())
     };
@@ -97,6 +100,11 @@ pub(crate) fn cluster(seed: &Seed) -> Cluster {
         volume_policy: types::claim::VolumePolicy::Pin,
         default_address_pool: seed.address_pool.clone(),
         subnet_size: seed.subnet_size.into(),
+        vxlan_udp_port: seed.data_path_port.into(),
+        traffic_encryption: match seed.encrypts_traffic {
+            true => types::data_path::TrafficEncryption::On,
+            false => types::data_path::TrafficEncryption::Off,
+        },
         ..Cluster::new(seed.cluster_id, spec)
     };
     seal::set_unlock_key(&mut cluster, seed.unlock_key.as_ref());

@@ -298,6 +298,7 @@ mod tests {
             metrics_addr: None,
             managers: Vec::new(),
             address_pool: None,
+            data_path: crate::DataPathOptions::default(),
         };
         let settled = Addresses::settle(&config, &Memory::default()).unwrap();
         assert_eq!(settled.advertise, "[fd00::1]:2377");

@@ -85,6 +85,8 @@ pub struct NodeConfig {
     pub managers: Vec<String>,
     /// Of the cluster that it founds; `None` takes the default.
     pub address_pool: Option<AddressPool>,
+    /// How the traffic of tasks travels.
+    pub data_path: DataPathOptions,
     /// Locks the cluster that it founds, or opens its state directory or its backup.
     pub unlock_key: Option<seal::Key>,
 }
@@ -107,6 +109,17 @@ pub struct AddressPool {
     pub ranges: Vec<String>,
     /// Prefix length of each subnet.
     pub subnet_size: u8,
+}
+
+/// How the traffic of tasks travels.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DataPathOptions {
+    /// This node's address or interface for it. Empty forgets the saved one; `None` keeps it.
+    pub addr: Option<String>,
+    /// Its UDP port in the cluster that the node creates; 0 for the default.
+    pub port: u16,
+    /// Whether that cluster encrypts all of it.
+    pub encrypt: bool,
 }
 
 /// What runs the tasks of a node.
@@ -142,6 +155,13 @@ pub struct Memory {
     /// Of the cluster that it founded, should it die before the tables hold that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address_pool: Option<AddressPool>,
+    /// Likewise; 0 for the default.
+    pub data_path_port: u16,
+    /// Likewise.
+    pub encrypts_traffic: bool,
+    /// The IP address or interface for the traffic of tasks, if one was chosen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_path_addr: Option<String>,
     /// Managers by node id, with their addresses.
     pub managers: BTreeMap<String, String>,
     /// The manager that it was given, for the time before it is told of all of them.

@@ -34,6 +34,8 @@ pub(crate) struct Doctor {
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) ledger: watch::Receiver<Option<Arc<Ledger>>>,
     pub(crate) managers: watch::Receiver<Vec<String>>,
+    /// The advertised address, if it was chosen and no data path address was.
+    pub(crate) advertised: Option<std::net::IpAddr>,
 }
 
 impl Doctor {
@@ -41,13 +43,14 @@ impl Doctor {
         request.manager_addrs.truncate(TARGETS_MAX);
         request.peer_ips.truncate(TARGETS_MAX);
         let (executor, dir) = (self.config.executor.as_ref(), &self.config.state_dir);
-        let (described, engine, state_disk, sync, (kernel, peers), managers) = tokio::join!(
+        let (described, engine, state_disk, sync, (kernel, peers), managers, silent) = tokio::join!(
             self.describe(),
             Box::pin(engine::facts(executor)),
             machine::file_system(dir),
             machine::sync_time(dir),
             self.data_path(&request),
             managers::probe(&request.manager_addrs),
+            silent_proxies(&request.proxy_addrs),
         );
         let executor_error = described.as_ref().err().cloned().unwrap_or_default();
         let mut described = described.unwrap_or_default();
@@ -71,6 +74,8 @@ impl Doctor {
             firewall: machine::firewall().to_owned(),
             managers,
             peers,
+            advertised_ip: self.advertised.map(|ip| ip.to_string()).unwrap_or_default(),
+            silent_proxy_addrs: silent,
         }
     }
 
@@ -110,6 +115,17 @@ impl Doctor {
         });
         (Some(kernel), probes.collect())
     }
+}
+
+/// Those of the ingress proxies that accept no connection.
+async fn silent_proxies(addrs: &[String]) -> Vec<String> {
+    let probe = |addr: std::net::SocketAddr| async move {
+        let connected = timeout(MEASUREMENT_TIME_MAX, tokio::net::TcpStream::connect(addr)).await;
+        (!matches!(connected, Ok(Ok(_)))).then(|| addr.to_string())
+    };
+    let addrs = addrs.iter().filter_map(|addr| addr.parse().ok());
+    let probes: tokio::task::JoinSet<_> = addrs.take(TARGETS_MAX).map(probe).collect();
+    probes.join_all().await.into_iter().flatten().collect()
 }
 
 fn too_slow(_: tokio::time::error::Elapsed) -> String {

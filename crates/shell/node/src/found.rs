@@ -12,7 +12,7 @@ use storage::StateDir;
 use types::node::Availability;
 use types::{Cluster, ClusterId, NodeId, NodeRole, SecretBytes, defaults};
 
-use crate::config::AddressPool;
+use crate::config::Memory;
 use crate::error::NodeError;
 use crate::files::{self, ROOT_KEY_FILE};
 use crate::key_files;
@@ -59,6 +59,8 @@ pub(crate) fn generate(availability: Availability) -> Result<Founded, NodeError>
         address_pool: Vec::new(),
         subnet_size: 0,
         unlock_key: None,
+        data_path_port: 0,
+        encrypts_traffic: false,
     };
     Ok(Founded { node, seed })
 }
@@ -120,13 +122,16 @@ pub(crate) fn unfinished(
     dir: &StateDir,
     node: &NodeCredentials,
     availability: Availability,
-    pool: AddressPool,
+    memory: &Memory,
 ) -> Result<Option<Seed>, NodeError> {
     let path = dir.certificates().join(ROOT_KEY_FILE);
     if !path.exists() {
         return Ok(None);
     }
+    let pool = memory.address_pool.clone().unwrap_or_default();
     Ok(Some(Seed {
+        data_path_port: memory.data_path_port,
+        encrypts_traffic: memory.encrypts_traffic,
         cluster_id: node.identity.cluster_id,
         root_cert: node.roots.pem().to_vec(),
         root_key: SecretBytes::new(key_files::read(dir.vault(), ROOT_KEY_FILE)?),

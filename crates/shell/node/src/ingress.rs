@@ -67,7 +67,7 @@ pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session)
 }
 
 /// Does work for as long as there is a session, and again after each failure.
-async fn with_each_session<F: Future<Output = Result<(), Status>>>(
+pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
     mut session: Session,
     work: impl Fn(Channel) -> F,
 ) -> Infallible {

@@ -30,7 +30,9 @@ use crate::handle::Handle;
 use crate::restore::{Backup, Restored};
 use crate::supervisor::{Bearing, Supervisor};
 use crate::waiting::{IF_MOVED, no_leader, no_session};
-use crate::{comeback, enroll, files, found, ingress, key_files, locked, metrics, repair, skew};
+use crate::{
+    comeback, data_path, enroll, files, found, ingress, key_files, locked, metrics, repair, skew,
+};
 
 /// How long a new node may take to serve.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -52,6 +54,8 @@ pub struct Ready {
     pub role: NodeRole,
     /// Where its manager is reached.
     pub advertise_addr: String,
+    /// The other IPv4 addresses of the machine, where it chose that one by itself.
+    pub other_addrs: Vec<String>,
     /// Join tokens (worker, manager), where this node leads a cluster it has just founded.
     pub join_tokens: Option<(String, String)>,
     /// The unlock key, where this node has just founded a cluster that locks its managers.
@@ -324,6 +328,10 @@ fn note(memory: &mut Memory, config: &NodeConfig, addresses: &Addresses) {
     if config.address_pool.is_some() {
         memory.address_pool.clone_from(&config.address_pool);
     }
+    if matches!(config.start, Start::Init) {
+        memory.data_path_port = config.data_path.port;
+        memory.encrypts_traffic = config.data_path.encrypt;
+    }
     memory.runner.clone_from(&config.runner);
     addresses.remember(memory);
 }
@@ -347,6 +355,21 @@ fn amend(
     })
 }
 
+/// Starts the agent, or stops what the supervisor has begun.
+async fn start_agent(
+    config: agent::Config,
+    routed: &Arc<ingress::Tasks>,
+    supervisor: &mut Supervisor,
+) -> Result<Agent, NodeError> {
+    let error = match Agent::start_with(config, Some(routed.clone())) {
+        Ok(agent) => return Ok(agent),
+        Err(error) => error.to_string(),
+    };
+    supervisor.stop_manager().await;
+    supervisor.stop_control().await;
+    Err(NodeError::Agent(error))
+}
+
 impl Node {
     /// Starts a node; it serves once [`Node::ready`] returns.
     ///
@@ -357,7 +380,9 @@ impl Node {
         let addresses = Addresses::settle(&config, &memory)?;
         let metrics = metrics::bind(config.metrics_addr).await?;
         drop(LocalListener::bind(&config.control_socket).await?);
+        data_path::settle(&config, &addresses, &mut memory)?;
         note(&mut memory, &config, &addresses);
+        let data_path = memory.data_path_addr.clone();
         // Boxed, for the sake of those who wait for a whole node.
         let beginning = Box::pin(begin(&dir, &config, &addresses, &mut memory)).await?;
         let credentials = Credentials::new(beginning.credentials)?;
@@ -384,14 +409,7 @@ impl Node {
             amend: amend(&config, supervisor.stored_tls()),
             examiner: Some(Arc::new(supervisor.doctor())),
         };
-        let agent = match Agent::start_with(agent, Some(routed.clone())) {
-            Ok(agent) => agent,
-            Err(error) => {
-                supervisor.stop_manager().await;
-                supervisor.stop_control().await;
-                return Err(NodeError::Agent(error.to_string()));
-            }
-        };
+        let agent = start_agent(agent, &routed, &mut supervisor).await?;
         let (cluster, node) = (identity.cluster_id, identity.node_id);
         let images = crate::image_source::Managers::new(node, connect, agent.facts());
         config.executor.fetch_images_from(images);
@@ -403,8 +421,10 @@ impl Node {
         let backups = Backups::start(&config, &worker, &agent, &stop);
         let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
         let usage = crate::usage::run(config.executor.clone(), processes.clone(), agent.channel());
+        let report = data_path::report(config.executor.clone(), data_path, agent.channel());
         let supervised = Box::pin(beside(supervisor.run(agent, stop.clone()), usage));
-        let task = tokio::spawn(beside(beside(backups.during(supervised), ingress), metrics));
+        let work = beside(backups.during(supervised), Box::pin(report));
+        let task = tokio::spawn(beside(beside(work, ingress), metrics));
         Ok(Self {
             stop,
             task,
@@ -459,6 +479,7 @@ impl Node {
             node_id: identity.node_id,
             role: identity.role,
             advertise_addr: self.addresses.advertise.clone(),
+            other_addrs: data_path::alternatives(&self.addresses),
             join_tokens: self.join_tokens(),
             unlock_key: self.vault.unlock_key().filter(|_| self.founded),
             restored: self.restored.clone(),

@@ -150,6 +150,8 @@ impl Supervisor {
     /// What answers `swarmctl doctor`, in every role.
     pub(crate) fn doctor(&self) -> Doctor {
         Doctor {
+            advertised: crate::data_path::advertised(&self.addresses)
+                .filter(|_| self.memory.data_path_addr.is_none()),
             config: self.config.clone(),
             credentials: self.credentials.clone(),
             ledger: self.tables(),
@@ -546,8 +548,8 @@ impl Supervisor {
     /// the end. A founder that never had a session founds again; nobody else was there.
     fn origin(&self) -> Result<Origin, NodeError> {
         let current = self.credentials.current();
-        let pool = self.memory.address_pool.clone().unwrap_or_default();
-        let seed = found::unfinished(&self.dir, current.node(), self.config.availability, pool)?;
+        let memory = &self.memory;
+        let seed = found::unfinished(&self.dir, current.node(), self.config.availability, memory)?;
         let known = manager::offline::member_of(&self.dir.raft()).is_some();
         Ok(match seed {
             None if !known => match self.other_managers() {

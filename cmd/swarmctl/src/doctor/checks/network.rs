@@ -15,11 +15,67 @@ const CONNTRACK_PERCENT_MAX: u64 = 90;
 pub(super) fn judge(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
     manager_ports(evidence, name, node, report);
     data_path(evidence, name, node, report);
+    proxy_ports(evidence, name, node, report);
     if let Some(facts) = &node.kernel {
         kernel(facts, &mut report.check(Check::Network, name));
     }
     if !node.network_problem.is_empty() {
         reported(name, &node.network_problem, report);
+    }
+}
+
+/// Judges which addresses the traffic of tasks uses, and how it is encrypted.
+pub(super) fn judge_cluster(evidence: &Evidence, report: &mut Report) {
+    let survey = &evidence.survey;
+    let up = || survey.nodes.iter().filter(|node| !node.is_down);
+    for node in up() {
+        let name = name_of(evidence, &node.id);
+        let advertised = evidence.examined.get(&node.id).map(|e| &e.advertised_ip);
+        if let Some(ip) = advertised.filter(|ip| !ip.is_empty() && **ip != node.ip) {
+            let problem = format!(
+                "the node advertises {ip}, but its tasks' traffic uses {}",
+                node.ip
+            );
+            let fix = format!("restart it with --data-path-addr {ip}, or with the address in use");
+            report.check(Check::Network, name).warn(problem, &fix);
+        }
+        if survey.wireguard_port != 0 && node.lacks_wireguard && node.network_problem.is_empty() {
+            let problem = "the node cannot encrypt, so it gets no tasks on encrypted networks";
+            let fix = format!("it needs {}", types::data_path::REQUIREMENTS);
+            report
+                .check(Check::Network, name)
+                .warn(problem.into(), &fix);
+        }
+    }
+    let port = match survey.wireguard_port {
+        0 => return,
+        port => format!("{port}/udp"),
+    };
+    if survey.prepares_encryption {
+        let problem =
+            "traffic is not encrypted yet: not all nodes reach each other through WireGuard";
+        let fix = format!("open {port} between the nodes");
+        report.check(Check::Network, "").warn(problem.into(), &fix);
+    }
+    let count = |kind| up().filter(|node| node.wireguard == kind).count();
+    let scope = match survey.encrypts_traffic {
+        true => "all networks and the routing mesh",
+        false => "the networks with the option \"encrypted\"",
+    };
+    report.notes.push(format!(
+        "WireGuard on {port} encrypts {scope} (nodes: {} kernel, {} userspace).",
+        count("kernel"),
+        count("userspace")
+    ));
+}
+
+fn proxy_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
+    for addr in &node.silent_proxy_addrs {
+        let peer = evidence.survey.nodes.iter().find(|n| n.proxy_addr == *addr);
+        let port = format!("{}/tcp", addr.rsplit(':').next().unwrap_or_default());
+        let fix = opening(evidence, &[peer.map_or(addr, |peer| &peer.id)], &port);
+        let problem = format!("cannot reach the ingress proxy at {addr}");
+        report.check(Check::Ports, name).fail(problem, &fix);
     }
 }
 

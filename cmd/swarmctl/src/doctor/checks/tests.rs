@@ -185,3 +185,20 @@ fn engines_with_known_faults_are_named() {
     });
     finds("", |e| engine(e).version = "26.1.3".into());
 }
+
+#[test]
+fn the_ingress_port_encryption_and_an_unused_advertised_address_are_judged() {
+    finds("allow 2378/tcp", |e| {
+        node(e, "a").silent_proxy_addrs = vec!["192.0.2.2:2378".into()];
+    });
+    finds("--data-path-addr 192.0.2.99", |e| {
+        node(e, "b").advertised_ip = "192.0.2.99".into();
+    });
+    finds("wireguard-tools", |e| {
+        (e.survey.wireguard_port, e.survey.nodes[1].lacks_wireguard) = (4790, true);
+    });
+    finds("", |e| e.survey.nodes[1].lacks_wireguard = true);
+    finds("open 4790/udp", |e| {
+        (e.survey.wireguard_port, e.survey.prepares_encryption) = (4790, true);
+    });
+}

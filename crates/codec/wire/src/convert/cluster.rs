@@ -251,6 +251,8 @@ impl TryFrom<api::Cluster> for Cluster {
             default_address_pool: cluster.default_address_pool,
             subnet_size: cluster.subnet_size,
             vxlan_udp_port: cluster.vxlanudp_port,
+            traffic_encryption: types::data_path::TrafficEncryption::Off,
+            traffic_key_generation: 0,
             feature_level: 0,
             volume_policy: types::claim::VolumePolicy::default(),
             keep_images: false,

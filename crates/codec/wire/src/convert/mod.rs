@@ -8,6 +8,7 @@
 mod cluster;
 mod config;
 mod container;
+mod data_path;
 mod meta;
 mod mount;
 mod network;

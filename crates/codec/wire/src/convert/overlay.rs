@@ -194,6 +194,7 @@ fn reservation((service, names): &Reservation) -> names_reserved::Service {
 pub fn network_news(message: v1::NetworkNews) -> Result<Option<News>> {
     Ok(Some(match message.news {
         None => return Ok(None),
+        Some(Told::Encryption(news)) => News::Encryption(news.try_into()?),
         Some(Told::Left(network)) => News::Left(id("left", &network)?),
         Some(Told::Joined(joined)) => {
             let network: Network = required("joined.network", joined.network)?;
@@ -250,6 +251,7 @@ impl From<&News> for v1::NetworkNews {
                 gates: mesh.nodes.iter().map(gate).collect(),
                 backends: mesh.backends.iter().map(backend).collect(),
             }),
+            News::Encryption(news) => Told::Encryption(news.into()),
             News::Left(network) => Told::Left(network.to_string()),
         };
         Self {

@@ -640,6 +640,11 @@ pub struct ClusterRecord {
     /// Whether managers keep a copy of the registry images of services.
     #[prost(bool, tag = "45")]
     pub keep_images: bool,
+    #[prost(enumeration = "TrafficEncryption", tag = "110")]
+    pub traffic_encryption: i32,
+    /// Raising it has every node rotate its WireGuard key.
+    #[prost(uint64, tag = "111")]
+    pub traffic_key_generation: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetaRecord {
@@ -725,6 +730,35 @@ pub struct NodeRecord {
     /// The key that it still has if its last certificate never reached it: SubjectPublicKeyInfo, DER.
     #[prost(bytes = "bytes", tag = "2")]
     pub previous_key: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "110")]
+    pub data_path: ::core::option::Option<DataPathRecord>,
+}
+/// How the traffic of tasks reaches a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DataPathRecord {
+    /// Empty for the address that managers see.
+    #[prost(string, tag = "1")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub must_encrypt: bool,
+    #[prost(message, optional, tag = "3")]
+    pub tunnel: ::core::option::Option<TunnelRecord>,
+}
+/// The WireGuard interface of a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TunnelRecord {
+    #[prost(fixed32, tag = "1")]
+    pub address: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub public_key: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "3")]
+    pub key_since_ns: u64,
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
+    #[prost(bool, tag = "5")]
+    pub is_userspace: bool,
+    #[prost(bool, tag = "6")]
+    pub is_ready: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskRecord {
@@ -1046,6 +1080,37 @@ impl ObjectKind {
             "OBJECT_KIND_INGRESS" => Some(Self::Ingress),
             "OBJECT_KIND_PROXY" => Some(Self::Proxy),
             "OBJECT_KIND_HOST_CERTIFICATE" => Some(Self::HostCertificate),
+            _ => None,
+        }
+    }
+}
+/// Whether all networks and the routing mesh are encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TrafficEncryption {
+    Off = 0,
+    /// Not yet: the nodes check that they reach each other through WireGuard.
+    Preparing = 1,
+    On = 2,
+}
+impl TrafficEncryption {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Off => "TRAFFIC_ENCRYPTION_OFF",
+            Self::Preparing => "TRAFFIC_ENCRYPTION_PREPARING",
+            Self::On => "TRAFFIC_ENCRYPTION_ON",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TRAFFIC_ENCRYPTION_OFF" => Some(Self::Off),
+            "TRAFFIC_ENCRYPTION_PREPARING" => Some(Self::Preparing),
+            "TRAFFIC_ENCRYPTION_ON" => Some(Self::On),
             _ => None,
         }
     }
@@ -5575,6 +5640,112 @@ pub mod lock_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportDataPathRequest {
+    /// Empty for the address that managers see.
+    #[prost(string, tag = "1")]
+    pub addr: ::prost::alloc::string::String,
+    /// Absent while the node has no WireGuard interface.
+    #[prost(message, optional, tag = "2")]
+    pub tunnel: ::core::option::Option<TunnelReport>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TunnelReport {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub public_key: ::prost::bytes::Bytes,
+    /// The key that the node changes to as soon as it is published; may be empty.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next_public_key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub is_userspace: bool,
+    /// The peers that answer, while the cluster prepares to encrypt.
+    #[prost(string, repeated, tag = "4")]
+    pub answering_node_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportDataPathResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetEncryptionRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EncryptionStatus {
+    #[prost(enumeration = "TrafficEncryption", tag = "1")]
+    pub mode: i32,
+    /// Whether the nodes run WireGuard: for the whole cluster, or for an encrypted network.
+    #[prost(bool, tag = "2")]
+    pub is_in_use: bool,
+    #[prost(uint32, tag = "3")]
+    pub port: u32,
+    /// The nodes that can run tasks on overlay networks, about 100 bytes each.
+    #[prost(message, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeEncryption>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeEncryption {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_down: bool,
+    #[prost(bool, tag = "4")]
+    pub can_encrypt: bool,
+    /// Absent while the node has no WireGuard interface.
+    #[prost(message, optional, tag = "5")]
+    pub tunnel: ::core::option::Option<TunnelRecord>,
+    #[prost(bool, tag = "6")]
+    pub is_key_due: bool,
+    /// Where other nodes send the traffic of its tasks.
+    #[prost(string, tag = "7")]
+    pub data_path_addr: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetEncryptionRequest {
+    #[prost(bool, tag = "1")]
+    pub enabled: bool,
+    /// Do not wait until all nodes reach each other.
+    #[prost(bool, tag = "2")]
+    pub force: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetEncryptionResponse {
+    #[prost(bool, tag = "1")]
+    pub changed: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateTrafficKeysRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateTrafficKeysResponse {}
+/// Sent while the nodes run WireGuard, and once when they stop.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EncryptionChanged {
+    /// 0 when the nodes stop.
+    #[prost(uint32, tag = "1")]
+    pub port: u32,
+    #[prost(enumeration = "TrafficEncryption", tag = "2")]
+    pub mode: i32,
+    #[prost(message, repeated, tag = "3")]
+    pub peers: ::prost::alloc::vec::Vec<encryption_changed::Peer>,
+}
+/// Nested message and enum types in `EncryptionChanged`.
+pub mod encryption_changed {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Peer {
+        #[prost(string, tag = "1")]
+        pub node_id: ::prost::alloc::string::String,
+        /// Empty if the node is no longer a peer.
+        #[prost(bytes = "bytes", tag = "2")]
+        pub public_key: ::prost::bytes::Bytes,
+        #[prost(fixed32, tag = "3")]
+        pub address: u32,
+        /// An IP address; empty if unknown.
+        #[prost(string, tag = "4")]
+        pub endpoint: ::prost::alloc::string::String,
+        #[prost(bool, tag = "5")]
+        pub is_up: bool,
+        #[prost(bool, tag = "6")]
+        pub is_key_due: bool,
+    }
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SurveyRequest {
     #[prost(bool, tag = "1")]
@@ -5597,6 +5768,15 @@ pub struct SurveyResponse {
     /// The most recently changed ones, at most 2,000.
     #[prost(message, repeated, tag = "6")]
     pub tasks: ::prost::alloc::vec::Vec<SurveyedTask>,
+    /// Whether all networks and the routing mesh are encrypted, so that the data path port is unused.
+    #[prost(bool, tag = "110")]
+    pub encrypts_traffic: bool,
+    /// Whether the cluster waits to turn that on.
+    #[prost(bool, tag = "111")]
+    pub prepares_encryption: bool,
+    /// 0 unless the nodes run WireGuard.
+    #[prost(uint32, tag = "112")]
+    pub wireguard_port: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SurveyedNode {
@@ -5626,6 +5806,15 @@ pub struct SurveyedNode {
     pub certificate_expires_ns: u64,
     #[prost(string, tag = "11")]
     pub availability: ::prost::alloc::string::String,
+    /// It can run tasks on overlay networks, but cannot encrypt.
+    #[prost(bool, tag = "110")]
+    pub lacks_wireguard: bool,
+    /// "kernel" or "userspace" while it runs WireGuard.
+    #[prost(string, tag = "111")]
+    pub wireguard: ::prost::alloc::string::String,
+    /// HOST:PORT at which its ingress proxy expects the other proxies; empty if it has none.
+    #[prost(string, tag = "112")]
+    pub proxy_addr: ::prost::alloc::string::String,
 }
 /// No error text: that can quote the output of the task.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5655,6 +5844,9 @@ pub struct ExamineRequest {
     pub peer_ips: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint32, tag = "3")]
     pub data_path_port: u32,
+    /// IP:PORT of the ingress proxies to connect to. The first 64 count.
+    #[prost(string, repeated, tag = "110")]
+    pub proxy_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Examination {
@@ -5698,6 +5890,12 @@ pub struct Examination {
     pub managers: ::prost::alloc::vec::Vec<ManagerProbe>,
     #[prost(message, repeated, tag = "16")]
     pub peers: ::prost::alloc::vec::Vec<PeerProbe>,
+    /// The IP address that the node advertises, if that was given and no data path address was.
+    #[prost(string, tag = "110")]
+    pub advertised_ip: ::prost::alloc::string::String,
+    /// Those of `proxy_addrs` that accepted no connection.
+    #[prost(string, repeated, tag = "111")]
+    pub silent_proxy_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FileSystemFacts {
@@ -9369,14 +9567,18 @@ pub struct DetachContainerRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DetachContainerResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WatchNetworksRequest {}
+pub struct WatchNetworksRequest {
+    /// Other nodes hear of no encrypted network, because they would send its traffic in cleartext.
+    #[prost(bool, tag = "110")]
+    pub knows_encryption: bool,
+}
 /// Something new. Without any of its parts it says only that nothing more follows for now.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkNews {
     /// More of the same moment follows. What was told is of use only when nothing more does.
     #[prost(bool, tag = "4")]
     pub more: bool,
-    #[prost(oneof = "network_news::News", tags = "1, 2, 3, 5, 6")]
+    #[prost(oneof = "network_news::News", tags = "1, 2, 3, 5, 6, 110")]
     pub news: ::core::option::Option<network_news::News>,
 }
 /// Nested message and enum types in `NetworkNews`.
@@ -9394,6 +9596,8 @@ pub mod network_news {
         Mesh(super::MeshChanged),
         #[prost(message, tag = "6")]
         Reserved(super::NamesReserved),
+        #[prost(message, tag = "110")]
+        Encryption(super::EncryptionChanged),
     }
 }
 /// A task of the node is on this network, or the node takes part in the mesh, if the network is that of
@@ -9708,6 +9912,106 @@ pub mod networks_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Networks", "Detach"));
             self.inner.unary(req, path, codec).await
         }
+        /// Stores the data path address and the WireGuard key of the calling node. May be repeated.
+        pub async fn report_data_path(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportDataPathRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportDataPathResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Networks/ReportDataPath",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Networks", "ReportDataPath"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What is encrypted, and with which keys.
+        pub async fn get_encryption(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetEncryptionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EncryptionStatus>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Networks/GetEncryption",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Networks", "GetEncryption"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Turns the encryption of all networks and of the routing mesh on or off.
+        pub async fn set_encryption(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetEncryptionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetEncryptionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Networks/SetEncryption",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Networks", "SetEncryption"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Has every node replace its WireGuard key.
+        pub async fn rotate_traffic_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RotateTrafficKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RotateTrafficKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Networks/RotateTrafficKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Networks", "RotateTrafficKeys"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -9758,6 +10062,38 @@ pub mod networks_server {
             request: tonic::Request<super::DetachContainerRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DetachContainerResponse>,
+            tonic::Status,
+        >;
+        /// Stores the data path address and the WireGuard key of the calling node. May be repeated.
+        async fn report_data_path(
+            &self,
+            request: tonic::Request<super::ReportDataPathRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportDataPathResponse>,
+            tonic::Status,
+        >;
+        /// What is encrypted, and with which keys.
+        async fn get_encryption(
+            &self,
+            request: tonic::Request<super::GetEncryptionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EncryptionStatus>,
+            tonic::Status,
+        >;
+        /// Turns the encryption of all networks and of the routing mesh on or off.
+        async fn set_encryption(
+            &self,
+            request: tonic::Request<super::SetEncryptionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetEncryptionResponse>,
+            tonic::Status,
+        >;
+        /// Has every node replace its WireGuard key.
+        async fn rotate_traffic_keys(
+            &self,
+            request: tonic::Request<super::RotateTrafficKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RotateTrafficKeysResponse>,
             tonic::Status,
         >;
     }
@@ -10003,6 +10339,186 @@ pub mod networks_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DetachSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/ReportDataPath" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportDataPathSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::ReportDataPathRequest>
+                    for ReportDataPathSvc<T> {
+                        type Response = super::ReportDataPathResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportDataPathRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::report_data_path(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportDataPathSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/GetEncryption" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetEncryptionSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::GetEncryptionRequest>
+                    for GetEncryptionSvc<T> {
+                        type Response = super::EncryptionStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetEncryptionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::get_encryption(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetEncryptionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/SetEncryption" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetEncryptionSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::SetEncryptionRequest>
+                    for SetEncryptionSvc<T> {
+                        type Response = super::SetEncryptionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetEncryptionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::set_encryption(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetEncryptionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/RotateTrafficKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct RotateTrafficKeysSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::RotateTrafficKeysRequest>
+                    for RotateTrafficKeysSvc<T> {
+                        type Response = super::RotateTrafficKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RotateTrafficKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::rotate_traffic_keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RotateTrafficKeysSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

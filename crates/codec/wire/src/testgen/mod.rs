@@ -200,6 +200,8 @@ impl Gen {
             feature_level: self.pick(&[types::level::OLDEST, types::level::NEWEST]),
             volume_policy: types::claim::VolumePolicy::Warn,
             keep_images: false,
+            traffic_encryption: types::data_path::TrafficEncryption::Off,
+            traffic_key_generation: 0,
         }
     }
 
@@ -394,6 +396,7 @@ impl Gen {
             role: self.role(),
             attachments: self.list(Self::attachment),
             vxlan_udp_port: self.half(),
+            data_path: types::data_path::DataPath::default(),
         }
     }
 

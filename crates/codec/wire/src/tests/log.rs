@@ -5,6 +5,8 @@ use proptest::prelude::*;
 use prost::Message;
 use store::{Action, Digest, Key, NewTask, Object, Transaction};
 use types::claim::VolumePolicy;
+use types::data_path::TrafficEncryption::{Off, On, Preparing};
+use types::data_path::{DataPath, PublicKey, Tunnel};
 use types::task::Eviction;
 use types::{ClusterId, NetworkId, NodeId, ServiceId, TaskId, TaskState, TaskStatus, Timestamp};
 
@@ -19,11 +21,14 @@ fn object(g: &mut Gen) -> Object {
             let mut cluster = g.cluster();
             cluster.volume_policy = g.pick(&[VolumePolicy::Warn, VolumePolicy::Pin]);
             cluster.keep_images = g.pick(&[false, true]);
+            cluster.traffic_encryption = g.pick(&[Off, Preparing, On]);
+            cluster.traffic_key_generation = g.number();
             cluster.into()
         }
         1 => {
             let mut node = g.node();
             node.certificate.previous_key = node.certificate.csr.clone();
+            node.data_path = g.maybe(data_path).unwrap_or_default();
             node.into()
         }
         2 => g.service().into(),
@@ -42,6 +47,22 @@ fn object(g: &mut Gen) -> Object {
         76 => g.proxy().into(),
         77 => g.host_certificate().into(),
         _ => g.resource().into(),
+    }
+}
+
+fn data_path(g: &mut Gen) -> DataPath {
+    let tunnel = |g: &mut Gen| Tunnel {
+        address: [100, 64, 0, g.pick(&[1, 255])].into(),
+        key: PublicKey([g.pick(&[0, 7]); 32]),
+        key_since: types::Timestamp(g.number()),
+        generation: g.number(),
+        is_userspace: g.pick(&[false, true]),
+        is_ready: g.pick(&[false, true]),
+    };
+    DataPath {
+        addr: g.pick(&["", "192.0.2.1", "fd00::1"]).parse().ok(),
+        must_encrypt: g.pick(&[false, true]),
+        tunnel: g.maybe(tunnel).map(Box::new),
     }
 }
 

@@ -8,7 +8,7 @@ use overlay::Mesh;
 use types::service::Protocol;
 use types::{NodeId, TaskId};
 
-use super::tunnel::{BRIDGES, MARK, MARK_MASK, TUNNEL, far_end, mark, tunnels};
+use super::tunnel::{BRIDGES, FAR_ENDS, MARK, MARK_MASK, TUNNEL, Tunnels, far_end, mark, tunnels};
 use crate::conntrack::Flow;
 use crate::plane::Stage;
 use crate::script::{line, list, mac};
@@ -113,9 +113,14 @@ fn rank(stage: Stage) -> u8 {
     }
 }
 
-/// The rules of a node, which is on networks with these subnets. They replace all earlier ones in
-/// one step.
-pub(crate) fn rules(mesh: &Mesh, node: NodeId, subnets: &[String], local: &Local) -> String {
+/// The rules of a node, given the addresses of the other machines and the subnets of its networks.
+/// They replace all earlier ones in one step.
+pub(crate) fn rules(
+    mesh: &Mesh,
+    node: NodeId,
+    (hosts, subnets): (&Tunnels, &[String]),
+    local: &Local,
+) -> String {
     let mut text = no_rules();
     let ways = Ways::find(mesh, node, local);
     line(&mut text, format_args!("table ip swarmd_mesh {{"));
@@ -142,9 +147,20 @@ pub(crate) fn rules(mesh: &Mesh, node: NodeId, subnets: &[String], local: &Local
     missed(&mut text, &ways, &elsewhere);
     let tunnels = tunnels(mesh, node);
     marking(&mut text, tunnels.keys());
-    leaving(&mut text, tunnels.values(), subnets, local);
+    let own = mesh.nodes.get(&node).map(|gate| gate.address);
+    leaving(&mut text, own, hosts.values(), subnets, local);
     line(&mut text, format_args!("}}"));
     text
+}
+
+/// Keeps the packets of an encrypted mesh off the default route while its own routes are missing.
+pub(crate) fn confined() -> String {
+    let astray = format!("oifname != \"{TUNNEL}\" ct mark and {MARK_MASK} == {MARK}");
+    format!(
+        "table ip swarmd_mesh {{ chain confined {{ type filter hook postrouting priority -151; \
+         {astray} ip daddr {FAR_ENDS}/18 drop; \
+         {astray} ct mark != {MARK} ct direction reply drop; }}; }}\n"
+    )
 }
 
 /// Takes the rules away.
@@ -258,13 +274,16 @@ fn marking<'a>(text: &mut String, peers: impl Iterator<Item = &'a Ipv4Addr>) {
 /// Connections that this node has to seem to ask for itself, or the answer would go astray.
 fn leaving<'a>(
     text: &mut String,
+    own: Option<Ipv4Addr>,
     hosts: impl Iterator<Item = &'a Ipv4Addr>,
     subnets: &[String],
     local: &Local,
 ) {
+    // Masqueraded connections would end when the device is replaced to turn encryption on or off.
+    let as_own = own.map_or("masquerade".to_owned(), |own| format!("snat to {own}"));
     // A node drops what seems to come from itself.
     let to_peers = format!("oifname \"{TUNNEL}\" ip saddr");
-    let to_peers = about(&to_peers, hosts, "masquerade");
+    let to_peers = about(&to_peers, hosts, &as_own);
     // A container looks for such a client on its own network.
     let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
     let look_alike = format!("oifname {{ {} }} {of_mesh} ip saddr", bridges());
@@ -281,6 +300,7 @@ fn leaving<'a>(
         text,
         format_args!(
             "chain leaving {{ type nat hook postrouting priority 99; \
+             ip saddr 127.0.0.0/8 oifname \"{TUNNEL}\" {as_own}; \
              ip saddr 127.0.0.0/8 oifname != \"lo\" masquerade; {to_peers}{look_alike}{own}{} }}",
             same.join(" ")
         ),

@@ -132,14 +132,14 @@ fn every_node_has_an_address_of_its_own_for_a_peer() {
 fn a_mesh_without_ports_lets_nothing_through_its_tunnels() {
     let mut idle = mesh();
     idle.backends.clear();
-    let text = rules(&idle, node(1), &[], &BTreeMap::new());
+    let text = rules(&idle, node(1), (&BTreeMap::new(), &[]), &BTreeMap::new());
     assert!(text.contains("hook input") && text.contains("hook forward"));
     assert!(!text.contains("dnat to"), "{text}");
 }
 
 #[test]
 fn answers_go_back_through_the_tunnel_that_the_question_came_through() {
-    let text = rules(&mesh(), node(1), &[], &BTreeMap::new());
+    let text = rules(&mesh(), node(1), (&BTreeMap::new(), &[]), &BTreeMap::new());
     let mark = 0x5377_0000 + 64 * 256 + 2;
     assert!(
         text.contains(&format!("map {{ 02:0a:a9:fe:40:02 : {mark} }}")),

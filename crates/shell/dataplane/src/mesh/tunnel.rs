@@ -35,7 +35,7 @@ const SHORT_CUT_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
 
 /// The range of the far ends of tunnels, as large as that of the nodes' own addresses. It lies
 /// above those of clouds' metadata services.
-const FAR_ENDS: Ipv4Addr = Ipv4Addr::new(169, 254, 192, 0);
+pub(crate) const FAR_ENDS: Ipv4Addr = Ipv4Addr::new(169, 254, 192, 0);
 const FAR_ENDS_MASK: u32 = (1 << 14) - 1;
 
 /// Where each tunnel of a node leads.

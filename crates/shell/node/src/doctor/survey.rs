@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use pki::NodeChain;
 use store::State;
+use types::data_path::TrafficEncryption;
 use types::naming::task_name;
 use types::{Node, NodeState, Task, network_status};
 use wire::swarm::v1 as pb;
@@ -11,8 +12,8 @@ use wire::swarm::v1 as pb;
 const TASKS_MAX: usize = 2_000;
 
 pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse {
-    let port = state.cluster().map(|cluster| cluster.vxlan_udp_port);
-    let port = port.filter(|port| *port != 0);
+    let encryption = overlay::EncryptionSettings::of(state);
+    let mode = encryption.map(|settings| settings.mode);
     let mut tasks = Vec::new();
     if with_tasks {
         tasks.extend(state.tasks().iter());
@@ -21,14 +22,31 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
     }
     pb::SurveyResponse {
         is_manager: true,
-        nodes: state.nodes().iter().map(|found| node(found)).collect(),
-        data_path_port: port.unwrap_or(overlay::VXLAN_PORT_DEFAULT.into()),
+        nodes: state
+            .nodes()
+            .iter()
+            .map(|found| node(state, found))
+            .collect(),
+        data_path_port: overlay::data_path_port(state).into(),
+        encrypts_traffic: mode == Some(TrafficEncryption::On),
+        prepares_encryption: mode == Some(TrafficEncryption::Preparing),
+        wireguard_port: encryption.map_or(0, |settings| settings.port.into()),
         tasks: tasks.into_iter().map(|found| task(state, found)).collect(),
         ..pb::SurveyResponse::default()
     }
 }
 
-fn node(node: &Node) -> pb::SurveyedNode {
+/// Where the other proxies reach that of a node, if it runs.
+fn proxy_addr(state: &State, node: &Node) -> Option<String> {
+    let proxy = state.proxies().get(node.id);
+    let mut addr = proxy.filter(|proxy| !proxy.fingerprint.is_empty())?.address;
+    if addr.ip().is_unspecified() {
+        addr.set_ip(node.status.ip()?);
+    }
+    Some(addr.to_string())
+}
+
+fn node(state: &State, node: &Node) -> pb::SurveyedNode {
     let described = node.description.as_deref();
     let pem = String::from_utf8_lossy(&node.certificate.certificate);
     let chain = NodeChain::parse(&pem).ok();
@@ -40,10 +58,16 @@ fn node(node: &Node) -> pb::SurveyedNode {
         is_down: node.status.state == NodeState::Down,
         message: node.status.message.clone(),
         ip: node
-            .status
-            .ip()
+            .data_path_ip()
             .map(|ip| ip.to_string())
             .unwrap_or_default(),
+        lacks_wireguard: node.carries_networks() && !node.can_encrypt(),
+        wireguard: match &node.data_path.tunnel {
+            Some(tunnel) if tunnel.is_userspace => "userspace".to_owned(),
+            Some(_) => "kernel".to_owned(),
+            None => String::new(),
+        },
+        proxy_addr: proxy_addr(state, node).unwrap_or_default(),
         is_stock_engine: described.is_some_and(|d| !d.is_of_own_agent()),
         answers_probes: network_status::answers_probes(node),
         engine_version: version.unwrap_or_default(),

@@ -114,6 +114,7 @@ impl Machine {
             metrics_addr: None,
             managers: Vec::new(),
             address_pool: None,
+            data_path: node::DataPathOptions::default(),
             unlock_key: None,
         }
     }

@@ -1,0 +1,135 @@
+//! The encryption of traffic between tasks: turning it on, rotating its keys, and showing it.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use wire::swarm::v1::{
+    EncryptionStatus, GetEncryptionRequest, NodeEncryption, RotateTrafficKeysRequest,
+    SetEncryptionRequest, TrafficEncryption,
+};
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out;
+
+/// How long a command waits without seeing another node finish.
+const STALL_MAX: Duration = Duration::from_secs(45);
+
+const POLL_PERIOD: Duration = Duration::from_millis(500);
+
+/// Lists and the status of the cluster must not wait for a leader.
+const ASK_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Nodes that a message names.
+const NAMED_MAX: usize = 10;
+
+/// The status, if the cluster tells it at once. Managers before 0.3.0 do not.
+pub(crate) async fn status(client: &Client) -> Option<EncryptionStatus> {
+    let mut networks = client.networks();
+    let asked = Box::pin(networks.get_encryption(GetEncryptionRequest {}));
+    Some(timeout(ASK_TIME_MAX, asked).await.ok()?.ok()?.into_inner())
+}
+
+/// What a node encrypts with, for `node ls`.
+pub(crate) fn of_node(status: &EncryptionStatus, node: &NodeEncryption) -> &'static str {
+    match &node.tunnel {
+        _ if !status.is_in_use => "",
+        _ if !node.can_encrypt => "Unavailable",
+        None => "Starting",
+        Some(tunnel) if tunnel.is_userspace => "WireGuard (userspace)",
+        Some(_) => "WireGuard (kernel)",
+    }
+}
+
+/// Warns if encryption was asked for and is not in effect.
+pub(crate) fn warn(status: &EncryptionStatus) {
+    if status.mode() == TrafficEncryption::Preparing {
+        let names = names(waiting(status, is_unready));
+        out::note(&format!(
+            "warning: traffic is not encrypted yet: waiting for {names} to reach all other nodes \
+             at {}/udp",
+            status.port
+        ));
+    }
+}
+
+fn is_unready(status: &EncryptionStatus, node: &NodeEncryption) -> bool {
+    let is_ready = node.tunnel.as_ref().is_some_and(|tunnel| tunnel.is_ready);
+    status.mode() == TrafficEncryption::Preparing && !is_ready
+}
+
+type IsWaiting = fn(&EncryptionStatus, &NodeEncryption) -> bool;
+
+fn waiting(status: &EncryptionStatus, is_waiting: IsWaiting) -> Vec<&str> {
+    let nodes = status.nodes.iter();
+    let nodes = nodes.filter(|node| !node.is_down && is_waiting(status, node));
+    nodes.map(|node| node.hostname.as_str()).collect()
+}
+
+fn names(mut all: Vec<&str>) -> String {
+    all.sort_unstable();
+    let more = if all.len() > NAMED_MAX {
+        " and more"
+    } else {
+        ""
+    };
+    all.truncate(NAMED_MAX);
+    format!("{}{more}", out::escape::line(&all.join(", ")))
+}
+
+/// Waits until no node is waited for, or none makes progress. Returns the last status.
+async fn wait(client: &Client, is_waiting: IsWaiting) -> Result<EncryptionStatus> {
+    let (mut fewest, mut deadline) = (usize::MAX, Instant::now());
+    loop {
+        let mut networks = client.networks();
+        let asked = networks.get_encryption(GetEncryptionRequest {});
+        let status = call("read the state of encryption", asked).await?;
+        let left = waiting(&status, is_waiting).len();
+        if left < fewest {
+            (fewest, deadline) = (left, Instant::now() + STALL_MAX);
+        }
+        if left == 0 || Instant::now() >= deadline {
+            return Ok(status);
+        }
+        sleep(POLL_PERIOD).await;
+    }
+}
+
+/// Carries out `--encrypt-traffic`. Returns whether that changed anything.
+pub(super) async fn set(client: &Client, value: &str) -> Result<bool> {
+    let (enabled, force) = (value != "false", value == "force");
+    let (mut networks, request) = (client.networks(), SetEncryptionRequest { enabled, force });
+    let set = call("set --encrypt-traffic", networks.set_encryption(request)).await?;
+    if !enabled || force {
+        return Ok(set.changed);
+    }
+    let status = wait(client, is_unready).await?;
+    if status.mode() == TrafficEncryption::On {
+        return Ok(set.changed);
+    }
+    crate::node::trouble::warn_of_all(client).await;
+    Err(CliError::NotConverged(format!(
+        "traffic is not encrypted yet: these nodes do not reach all others through WireGuard: \
+         {}\nhint: open {}/udp between the nodes, and encryption starts by itself; use \
+         --encrypt-traffic=force to start it now, or --encrypt-traffic=false to cancel",
+        names(waiting(&status, is_unready)),
+        status.port
+    )))
+}
+
+/// `cluster rotate-traffic-keys`.
+pub(super) async fn rotate(client: &Client) -> Result<()> {
+    let mut networks = client.networks();
+    let asked = networks.rotate_traffic_keys(RotateTrafficKeysRequest {});
+    call("rotate the traffic keys", asked).await?;
+    let is_due: IsWaiting = |_, node| node.is_key_due;
+    let status = wait(client, is_due).await?;
+    match waiting(&status, is_due) {
+        none if none.is_empty() => out::print("All nodes that are up have new traffic keys."),
+        left => Err(CliError::NotConverged(format!(
+            "these nodes still use their old keys: {}\nhint: the rotation continues by itself when \
+             every node is ready or down",
+            names(left)
+        ))),
+    }
+}

@@ -1,0 +1,179 @@
+//! Which nodes are WireGuard peers of each other, and which traffic goes through WireGuard.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use imbl::OrdMap;
+use store::State;
+use types::data_path::{PublicKey, TrafficEncryption, wireguard_port};
+use types::{Network, Node, NodeId, NodeState};
+
+use crate::directory::Attached;
+use crate::mesh::{differences, put};
+use crate::registry::data_path_port;
+
+/// How a cluster uses WireGuard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EncryptionSettings {
+    /// Whether that is for all traffic.
+    pub mode: TrafficEncryption,
+    /// Its UDP port on every node.
+    pub port: u16,
+}
+
+/// A node that runs WireGuard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Peer {
+    /// The only key that is accepted from it.
+    pub key: PublicKey,
+    /// Its address inside WireGuard.
+    pub address: Ipv4Addr,
+    /// Where it is reached, unless it is behind NAT.
+    pub endpoint: Option<IpAddr>,
+    /// Whether it is expected to answer.
+    pub is_up: bool,
+    /// Whether it is to rotate its key.
+    pub is_key_due: bool,
+}
+
+/// What every node knows while the cluster uses WireGuard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Encryption {
+    /// The settings.
+    pub settings: EncryptionSettings,
+    /// All nodes that have published a key.
+    pub peers: OrdMap<NodeId, Peer>,
+}
+
+/// A change of [`Encryption`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EncryptionNews {
+    /// `None` when the cluster stops using WireGuard.
+    pub settings: Option<EncryptionSettings>,
+    /// The peers that changed; `None` for those that are gone.
+    pub peers: Vec<(NodeId, Option<Peer>)>,
+}
+
+/// What carries the VXLAN packets of a network between nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Underlay {
+    /// The machine's own network.
+    #[default]
+    Plain,
+    /// WireGuard, in which nodes have these addresses.
+    Encrypted(BTreeMap<NodeId, Ipv4Addr>),
+}
+
+/// What a node does about its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyStep {
+    /// Nothing.
+    Keep,
+    /// Generate the next key and report it.
+    Propose,
+    /// Use the next key, which the peers now expect.
+    Switch,
+}
+
+impl KeyStep {
+    /// Decides from what the managers have published about the node.
+    pub fn of(published: Option<&Peer>, key: PublicKey, next: Option<PublicKey>) -> Self {
+        match (published, next) {
+            (Some(own), Some(next)) if own.key == next => Self::Switch,
+            (Some(own), None) if own.key == key && own.is_key_due => Self::Propose,
+            _ => Self::Keep,
+        }
+    }
+}
+
+impl EncryptionSettings {
+    /// `None` if nothing in the cluster is encrypted.
+    pub fn of(view: &State) -> Option<Self> {
+        let mode = view.cluster().map(|c| c.traffic_encryption);
+        let mode = mode.unwrap_or_default();
+        let has_network = || view.networks().iter().any(|n| n.spec.is_encrypted());
+        (mode != TrafficEncryption::Off || has_network()).then(|| Self {
+            mode,
+            port: wireguard_port(data_path_port(view)),
+        })
+    }
+}
+
+impl Peer {
+    /// `None` for a node without a key.
+    pub fn of(node: &Node, view: &State) -> Option<Self> {
+        let tunnel = node.data_path.tunnel.as_ref()?;
+        let generation = view.cluster().map_or(0, |c| c.traffic_key_generation);
+        let endpoint = node.data_path_ip().map(|ip| ip.to_canonical());
+        Some(Self {
+            key: tunnel.key,
+            address: tunnel.address,
+            endpoint: endpoint.filter(|ip| !ip.is_loopback()),
+            is_up: node.status.state != NodeState::Down,
+            is_key_due: tunnel.generation < generation,
+        })
+    }
+}
+
+impl Encryption {
+    pub(crate) fn read(view: &State) -> Option<Self> {
+        let settings = EncryptionSettings::of(view)?;
+        let nodes = view.nodes().iter();
+        let peers = nodes.filter_map(|node| Some((node.id, Peer::of(node, view)?)));
+        Some(Self {
+            settings,
+            peers: peers.collect(),
+        })
+    }
+
+    /// Whether the traffic of a network must go through WireGuard.
+    pub(crate) fn covers(known: Option<&Self>, network: &Network) -> bool {
+        network.spec.is_encrypted()
+            || known.is_some_and(|known| known.settings.mode == TrafficEncryption::On)
+    }
+
+    /// What turns `told` into `known`, if they differ.
+    pub(crate) fn news(told: Option<&Self>, known: Option<&Self>) -> Option<EncryptionNews> {
+        let none = OrdMap::new();
+        let before = told.map_or(&none, |told| &told.peers);
+        let news = EncryptionNews {
+            settings: known.map(|known| known.settings),
+            peers: known.map_or_else(Vec::new, |known| differences(before, &known.peers)),
+        };
+        (news.settings != told.map(|told| told.settings) || !news.peers.is_empty()).then_some(news)
+    }
+
+    pub(crate) fn learn(known: Option<Self>, news: EncryptionNews) -> Option<Self> {
+        let mut peers = known.map(|known| known.peers).unwrap_or_default();
+        for (node, peer) in news.peers {
+            put(&mut peers, node, peer);
+        }
+        news.settings.map(|settings| Self { settings, peers })
+    }
+}
+
+impl Attached {
+    /// What carries the traffic of a network, or of the routing mesh.
+    pub fn underlay(&self, network: &Network) -> Underlay {
+        if !Encryption::covers(self.encryption.as_ref(), network) {
+            return Underlay::Plain;
+        }
+        let peers = self.encryption.iter().flat_map(|known| &known.peers);
+        Underlay::Encrypted(peers.map(|(node, peer)| (*node, peer.address)).collect())
+    }
+}
+
+impl Underlay {
+    /// Whether it is WireGuard.
+    pub fn is_encrypted(&self) -> bool {
+        matches!(self, Self::Encrypted(_))
+    }
+
+    /// Where packets for a node with the address `host` go. Encrypted ones never go to `host`.
+    pub fn destination(&self, node: NodeId, host: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
+        match self {
+            Self::Plain => host,
+            Self::Encrypted(addresses) => addresses.get(&node).copied(),
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! How the traffic between tasks reaches a node, and whether it is encrypted with WireGuard.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::node::PluginDescription;
+use crate::{Node, NodeId, Timestamp};
+
+/// The network plugin that a node lists while it can encrypt.
+pub const PLUGIN: &str = "swarmd-wireguard";
+
+/// What a node needs to list [`PLUGIN`].
+pub const REQUIREMENTS: &str = "swarmd 0.3.0 with Docker, wireguard-tools, and wireguard-go if \
+                                the kernel has no WireGuard";
+
+/// The default MTU of encrypted networks: 1,500 bytes less 80 for WireGuard and 50 for VXLAN.
+pub const ENCRYPTED_MTU: u16 = 1_370;
+
+/// Whether all networks and the routing mesh are encrypted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TrafficEncryption {
+    /// Only networks with the option `encrypted` are.
+    #[default]
+    Off,
+    /// As `Off`, until every node reaches every other one through WireGuard.
+    Preparing,
+    /// All are.
+    On,
+}
+
+/// A WireGuard public key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PublicKey(pub [u8; 32]);
+
+/// What the cluster stores about the data path of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DataPath {
+    /// The address that its operator chose. Without one, the address that managers see is used.
+    pub addr: Option<IpAddr>,
+    /// Repeats that the cluster encrypts all traffic, because filters see only the node.
+    pub must_encrypt: bool,
+    /// Present while its WireGuard interface is up.
+    pub tunnel: Option<Box<Tunnel>>,
+}
+
+/// The WireGuard interface of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tunnel {
+    /// Its address inside WireGuard.
+    pub address: Ipv4Addr,
+    /// The key that peers accept.
+    pub key: PublicKey,
+    /// When that key was published.
+    pub key_since: Timestamp,
+    /// The key is due for rotation once the cluster's generation is higher.
+    pub generation: u64,
+    /// Whether it is `wireguard-go` and not the kernel's.
+    pub is_userspace: bool,
+    /// Whether it has reached all other nodes while the cluster prepares to encrypt.
+    pub is_ready: bool,
+}
+
+/// What a node reports about its WireGuard interface.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TunnelReport {
+    /// The key in use.
+    pub key: PublicKey,
+    /// The key that it changes to as soon as the managers publish it.
+    pub next_key: Option<PublicKey>,
+    /// See [`Tunnel::is_userspace`].
+    pub is_userspace: bool,
+    /// The peers that answer. Empty unless the cluster prepares to encrypt.
+    pub answering: Vec<NodeId>,
+    /// Whether the node waits for the managers to act on this report, and so repeats it.
+    pub is_pending: bool,
+}
+
+/// See [`PLUGIN`].
+pub fn plugin() -> PluginDescription {
+    PluginDescription {
+        name: PLUGIN.to_owned(),
+        ..PluginDescription::of_networks()
+    }
+}
+
+/// The UDP port of WireGuard in a cluster with this data path port.
+pub fn wireguard_port(data_path_port: u16) -> u16 {
+    data_path_port.saturating_add(1)
+}
+
+impl Node {
+    /// Where other nodes send the traffic of its tasks.
+    pub fn data_path_ip(&self) -> Option<IpAddr> {
+        self.data_path.addr.or_else(|| self.status.ip())
+    }
+
+    /// Whether it says that it can encrypt.
+    pub fn can_encrypt(&self) -> bool {
+        self.lists(&plugin())
+    }
+
+    /// Whether it says that it can run tasks on overlay networks.
+    pub fn carries_networks(&self) -> bool {
+        self.lists(&PluginDescription::of_networks())
+    }
+
+    fn lists(&self, plugin: &PluginDescription) -> bool {
+        let described = self.description.as_ref();
+        described.is_some_and(|d| d.engine.plugins.contains(plugin))
+    }
+}

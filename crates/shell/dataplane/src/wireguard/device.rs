@@ -1,0 +1,240 @@
+//! Creates and configures the interface: the kernel's, or else that of `wireguard-go`.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+
+use overlay::Peer;
+
+use super::keys::{self, KeyPair};
+use super::peers::{self, Configured};
+use crate::host;
+use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+
+/// The name of the interface and of its namespace.
+const NAME: &str = "swarmd-wg";
+
+const USERSPACE: &str = "wireguard-go";
+
+/// Where `wg` reaches `wireguard-go`, which exits when this file is removed.
+const SOCKET: &str = "/var/run/wireguard/swarmd-wg.sock";
+
+/// The hidden command under which this program must call [`run_userspace_wireguard`].
+pub const USERSPACE_LAUNCHER: &str = "userspace-wireguard";
+
+/// What WireGuard adds to a packet over IPv6. Over IPv4 it is 20 bytes less.
+pub(crate) const OVERHEAD_BYTES: u16 = 80;
+
+/// The MTU that is assumed while the node has no peer.
+const ETHERNET_MTU: u16 = 1_500;
+
+/// Peers in one call of `wg`, which takes them as arguments.
+const PEERS_PER_CALL: usize = 500;
+
+/// The interface as it is.
+pub(super) struct Shown {
+    pub(super) key: KeyPair,
+    pub(super) peers: Configured,
+}
+
+pub(crate) fn namespace() -> Namespace {
+    Namespace::named(NAME)
+}
+
+/// Creates the namespace unless it exists. It stays until the node leaves, because the VXLAN
+/// devices of encrypted networks would vanish with it.
+pub(crate) async fn provide_namespace() -> Result<Namespace, CommandError> {
+    static CREATING: Mutex<()> = Mutex::new(());
+    let provide = || {
+        let _one_at_a_time = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
+        if !namespace().exists() {
+            Tool::Ip.run(&["netns", "add", NAME])?;
+        }
+        Ok(namespace())
+    };
+    on_own_thread(provide).await
+}
+
+fn has_userspace() -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|dir| dir.join(USERSPACE).is_file())
+}
+
+fn no_implementation() -> CommandError {
+    io::Error::other("the kernel has no WireGuard; install wireguard-go").into()
+}
+
+/// Finds out whether this machine can run WireGuard.
+///
+/// # Errors
+/// What to install.
+pub fn check_wireguard() -> Result<(), CommandError> {
+    const TRIAL: &str = "swarmd-wg-try";
+    Tool::Wg.run(&["--version"])?;
+    if has_userspace() {
+        return Ok(());
+    }
+    let _added = Tool::Ip.run(&["link", "add", TRIAL, "type", "wireguard"]);
+    let removed = Tool::Ip.run(&["link", "del", TRIAL]);
+    removed.map(drop).map_err(|_| no_implementation())
+}
+
+/// Replaces this process with `wireguard-go`, which continues in the background. Returns only if
+/// that fails.
+pub fn run_userspace_wireguard() -> io::Error {
+    Command::new(USERSPACE).arg(NAME).exec()
+}
+
+pub(super) fn is_userspace() -> bool {
+    Path::new(SOCKET).exists()
+}
+
+/// Takes over the interface, or creates it with `key` or a new one.
+pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<Shown, CommandError> {
+    let namespace = provide_namespace().await?;
+    match namespace.within(move || show(port)).await {
+        Ok(Some(shown)) => return Ok(shown),
+        // An interface that works is not given up for a program that is missing.
+        Err(error @ (CommandError::NotRun { .. } | CommandError::Io(_))) => return Err(error),
+        Ok(None) | Err(CommandError::Failed { .. }) => remove().await,
+    }
+    let key = on_own_thread(move || key.map_or_else(KeyPair::generate, Ok)).await?;
+    on_own_thread(move || create(port)).await?;
+    let configure = move || {
+        Tool::Wg.run(&["set", NAME, "listen-port", &port.to_string()])?;
+        set_key(&key)?;
+        let peers = Configured::new();
+        Ok(Shown { key, peers })
+    };
+    let shown = namespace.within(configure).await?;
+    tracing::info!(port, userspace = is_userspace(), "started WireGuard");
+    Ok(shown)
+}
+
+/// `None` for an interface that was not set up to the end.
+fn show(port: u16) -> Result<Option<Shown>, CommandError> {
+    let dump = Tool::Wg.run(&["show", NAME, "dump"])?;
+    let mut lines = dump.lines();
+    let own: Vec<_> = lines.next().unwrap_or_default().split('\t').collect();
+    let [private, public, listens, ..] = own[..] else {
+        return Ok(None);
+    };
+    let is_here = host::mtu_of(NAME).is_some();
+    let public = keys::parse(public).filter(|_| is_here && listens.parse() == Ok(port));
+    Ok(public.map(|public| Shown {
+        key: KeyPair {
+            private: private.to_owned(),
+            public,
+        },
+        peers: peers::read(lines),
+    }))
+}
+
+/// The UDP socket of an interface stays in the namespace in which that was created.
+fn create(port: u16) -> Result<(), CommandError> {
+    // `wireguard-go` would not report this.
+    if UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
+        .is_err_and(|e| e.kind() == ErrorKind::AddrInUse)
+    {
+        let why = format!("another program uses port {port}/udp; stop it or change its port");
+        return Err(io::Error::other(why).into());
+    }
+    let in_kernel = Tool::Ip.run(&["link", "add", NAME, "type", "wireguard"]);
+    if in_kernel.is_err() {
+        start_userspace()?;
+    }
+    Tool::Ip.script(&format!("link set {NAME} netns {NAME}\n"))
+}
+
+/// The process outlives the daemon, so it gets none of its files, variables or signals.
+fn start_userspace() -> Result<(), CommandError> {
+    if !has_userspace() {
+        return Err(no_implementation());
+    }
+    let status = Command::new("/proc/self/exe")
+        .arg(USERSPACE_LAUNCHER)
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+        .current_dir("/")
+        .process_group(0)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status()?;
+    status.success().then_some(()).ok_or(CommandError::Failed {
+        program: USERSPACE,
+        says: format!("{status}; check that /dev/net/tun exists"),
+    })
+}
+
+/// The key goes through a pipe: arguments are visible to all users.
+fn set_key(key: &KeyPair) -> Result<(), CommandError> {
+    let args = ["set", NAME, "private-key", "/dev/stdin"];
+    Tool::Wg.feed(&args, &key.private).map(drop)
+}
+
+fn set_peers(changes: &str) -> Result<(), CommandError> {
+    let lines: Vec<_> = changes.lines().collect();
+    for part in lines.chunks(PEERS_PER_CALL) {
+        let words = part.iter().flat_map(|line| line.split(' '));
+        Tool::Wg.run(&["set", NAME].into_iter().chain(words).collect::<Vec<_>>())?;
+    }
+    Ok(())
+}
+
+/// Applies what [`peers::changes`] returns.
+pub(super) async fn set(changes: String) -> Result<(), CommandError> {
+    namespace().within(move || set_peers(&changes)).await
+}
+
+/// Replaces the key, which ends all sessions, and starts new ones.
+pub(super) async fn switch_key(key: KeyPair, peers: &[Peer]) -> Result<(), CommandError> {
+    let handshakes = peers::handshakes(peers);
+    let switch = move || {
+        set_key(&key)?;
+        handshakes.iter().try_for_each(|call| set_peers(call))
+    };
+    namespace().within(switch).await
+}
+
+/// Brings the interface up with its address, and with an MTU that fits the link to a peer.
+pub(super) async fn tune(
+    address: Option<Ipv4Addr>,
+    peer: Option<IpAddr>,
+) -> Result<(), CommandError> {
+    let link = on_own_thread(move || Ok(peer.and_then(host::mtu_towards))).await?;
+    let mtu = link.unwrap_or(ETHERNET_MTU).saturating_sub(OVERHEAD_BYTES);
+    let tune = move || {
+        let shown = Tool::Ip.run(&["addr", "show", "dev", NAME])?;
+        let mut script = String::new();
+        if !shown.contains(&format!(" mtu {mtu} ")) || !shown.contains(",UP") {
+            script += &format!("link set {NAME} mtu {mtu} up\n");
+        }
+        // The prefix is that of the range from which managers assign addresses.
+        if let Some(own) = address.filter(|own| !shown.contains(&format!(" {own}/10 "))) {
+            script += &format!("addr flush dev {NAME}\naddr add {own}/10 dev {NAME}\n");
+        }
+        Tool::Ip.script(&script)
+    };
+    namespace().within(tune).await
+}
+
+/// Removes the interface with its key, wherever its creation got to.
+pub(super) async fn remove() {
+    if !namespace().exists() {
+        return;
+    }
+    let delete = || Tool::Ip.run(&["link", "del", NAME]);
+    let _not_there = namespace().within(delete).await;
+    let _not_there = on_own_thread(delete).await;
+    let _not_there = std::fs::remove_file(SOCKET);
+}
+
+/// Removes the interface and its namespace.
+pub(crate) async fn remove_all() {
+    remove().await;
+    let _not_there = on_own_thread(|| Tool::Ip.run(&["netns", "del", NAME])).await;
+}

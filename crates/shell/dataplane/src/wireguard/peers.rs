@@ -1,0 +1,155 @@
+//! What `wg` shows of the peers, and what it is told about them. Runs nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use overlay::Peer;
+use types::data_path::PublicKey;
+use types::network::plain_address;
+
+use super::keys;
+
+/// Seconds between packets that keep the way through NAT open; WireGuard's recommendation.
+const KEEPALIVE: u8 = 25;
+
+/// The endpoints that the managers named last, by the peer's address inside WireGuard.
+pub(super) type Endpoints = BTreeMap<Ipv4Addr, Option<IpAddr>>;
+
+/// The peers that the interface has.
+pub(super) type Configured = BTreeMap<PublicKey, Entry>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Entry {
+    address: Option<Ipv4Addr>,
+    /// Where its packets last came from, which NAT may have chosen.
+    endpoint: Option<SocketAddr>,
+    has_keepalive: bool,
+}
+
+/// Reads the lines of `wg show dump` that follow the first.
+pub(super) fn read<'a>(lines: impl Iterator<Item = &'a str>) -> Configured {
+    let entry = |line: &str| {
+        let fields: Vec<_> = line.split('\t').collect();
+        let [key, _, endpoint, allowed, .., keepalive] = fields[..] else {
+            return None;
+        };
+        let entry = Entry {
+            address: plain_address(allowed).filter(|_| !allowed.contains(',')),
+            endpoint: endpoint.parse().ok(),
+            has_keepalive: keepalive != "off",
+        };
+        Some((keys::parse(key)?, entry))
+    };
+    lines.filter_map(entry).collect()
+}
+
+pub(super) fn endpoints(peers: &[Peer]) -> Endpoints {
+    peers.iter().map(|p| (p.address, p.endpoint)).collect()
+}
+
+/// The arguments of `wg set`, one line for each peer that changes. The others keep their sessions.
+pub(super) fn changes(had: &Configured, named: &Endpoints, wanted: &[Peer], port: u16) -> String {
+    let keys: BTreeSet<_> = wanted.iter().map(|peer| peer.key).collect();
+    let gone = had.keys().filter(|key| !keys.contains(key));
+    let gone = gone.map(|key| format!("peer {} remove\n", keys::text(*key)));
+    let change = |peer: &Peer| {
+        let is_its = |entry: &&Entry| entry.address == Some(peer.address);
+        let before = named.get(&peer.address);
+        let has_moved = before.is_some_and(|before| *before != peer.endpoint);
+        let is_whole =
+            |e: &Entry| e.has_keepalive && e.endpoint.is_some() >= peer.endpoint.is_some();
+        if had.get(&peer.key).filter(is_its).is_some_and(is_whole) && !has_moved {
+            return None;
+        }
+        // A node behind NAT that has rotated its key is still where it was.
+        let learned = had.values().find(is_its).and_then(|entry| entry.endpoint);
+        let learned = learned.filter(|_| before == Some(&peer.endpoint));
+        let endpoint = learned.or(peer.endpoint.map(|ip| SocketAddr::new(ip, port)));
+        let endpoint = endpoint.map_or_else(String::new, |at| format!(" endpoint {at}"));
+        let (key, address) = (keys::text(peer.key), peer.address);
+        Some(format!(
+            "peer {key}{endpoint} allowed-ips {address}/32 persistent-keepalive {KEEPALIVE}\n"
+        ))
+    };
+    gone.chain(wanted.iter().filter_map(change)).collect()
+}
+
+/// Two calls of `wg set` that start a handshake with each peer: a keepalive that is turned on is
+/// sent at once.
+pub(super) fn handshakes(peers: &[Peer]) -> [String; 2] {
+    [0, KEEPALIVE].map(|seconds| {
+        let keys = peers.iter().map(|peer| keys::text(peer.key));
+        keys.map(|key| format!("peer {key} persistent-keepalive {seconds}\n"))
+            .collect()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn peer(n: u8) -> Peer {
+        Peer {
+            key: PublicKey([n; 32]),
+            address: [100, 64, 0, n].into(),
+            endpoint: Some([192, 0, 2, n].into()),
+            is_up: true,
+            is_key_due: false,
+        }
+    }
+
+    /// An interface that has heard these peers from a port that NAT chose.
+    fn configured(peers: &[Peer]) -> Configured {
+        let line = |peer: &Peer| {
+            let (key, ip) = (keys::text(peer.key), peer.endpoint.unwrap());
+            format!(
+                "{key}\t(none)\t{ip}:999\t{}/32\t1\t2\t3\t25\n",
+                peer.address
+            )
+        };
+        read(peers.iter().map(line).collect::<String>().lines())
+    }
+
+    #[test]
+    fn a_node_that_joins_or_leaves_a_hundred_is_one_change() {
+        let all: Vec<_> = (1..=101).map(peer).collect();
+        let fewer = &all[..100];
+        for named in [endpoints(fewer), Endpoints::new()] {
+            assert_eq!(changes(&configured(fewer), &named, fewer, 4790), "");
+            let added = changes(&configured(fewer), &named, &all, 4790);
+            assert_eq!(added.lines().count(), 1);
+            assert!(added.contains("endpoint 192.0.2.101:4790 allowed-ips 100.64.0.101/32"));
+        }
+        let removed = changes(&configured(&all), &endpoints(&all), fewer, 4790);
+        assert_eq!(
+            removed,
+            format!("peer {} remove\n", keys::text(all[100].key))
+        );
+    }
+
+    #[test]
+    fn a_learned_endpoint_outlasts_a_rotation_but_not_a_new_address() {
+        let before = [peer(1)];
+        let change = |now| changes(&configured(&before), &endpoints(&before), &[now], 4790);
+        let key = PublicKey([9; 32]);
+        let rotated = change(Peer { key, ..peer(1) });
+        assert!(rotated.contains(" remove\n") && rotated.contains("endpoint 192.0.2.1:999 "));
+        let endpoint = "fd00::1".parse().ok();
+        assert!(
+            change(Peer {
+                endpoint,
+                ..peer(1)
+            })
+            .contains("endpoint [fd00::1]:4790 ")
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn no_text_without_a_key_is_taken_for_a_peer(text in "[ -<>-~\t\n]{0,200}") {
+            prop_assert!(read(text.lines()).is_empty());
+        }
+    }
+}

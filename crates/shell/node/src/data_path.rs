@@ -1,0 +1,196 @@
+//! The address that the traffic of tasks is sent to, and the report of it and of the node's
+//! WireGuard key to the managers.
+
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use executor::Executor;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use wire::swarm::v1::ReportDataPathRequest;
+use wire::swarm::v1::networks_client::NetworksClient;
+
+use crate::addresses::Addresses;
+use crate::config::{Memory, NodeConfig, Start};
+use crate::error::NodeError;
+use crate::ingress::with_each_session;
+
+/// How often a report is repeated while the node waits for its effect.
+const PENDING_PERIOD: Duration = Duration::from_secs(1);
+
+/// How often it is repeated otherwise. The leader then finds keys that are due for rotation.
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
+
+/// How often the executor is asked until it has heard of its networks.
+const START_PERIOD: Duration = Duration::from_millis(200);
+
+/// The IPv4 address of this machine that an address or the name of an interface stands for.
+fn local(given: &str) -> Option<IpAddr> {
+    let all = if_addrs::get_if_addrs().ok()?.into_iter();
+    let mut own = all.filter(|interface| interface.ip().is_ipv4());
+    let found = own.find(|it| it.name == given || given.parse() == Ok(it.ip()));
+    found.map(|interface| interface.ip())
+}
+
+/// The advertised address, if the operator chose it and VXLAN can use it.
+pub(crate) fn advertised(addresses: &Addresses) -> Option<IpAddr> {
+    let chosen = Some(&addresses.advertise).filter(|_| !addresses.guessed)?;
+    let ip = chosen.parse().ok().map(|addr: SocketAddr| addr.ip());
+    ip.filter(|ip| ip.is_ipv4() && !ip.is_loopback())
+}
+
+/// The addresses that the node could have advertised instead of the one that it chose by itself.
+pub(crate) fn alternatives(addresses: &Addresses) -> Vec<String> {
+    let is_free = addresses.guessed && addresses.listen.ip().is_unspecified();
+    let chosen = addresses
+        .advertise
+        .parse()
+        .map(|addr: SocketAddr| addr.ip());
+    let is_other = |it: &if_addrs::Interface| {
+        let is_of_containers = ["docker", "br-"].iter().any(|of| it.name.starts_with(of));
+        let is_usable = it.ip().is_ipv4() && !it.is_loopback() && !it.is_link_local();
+        is_free && is_usable && !is_of_containers && Ok(it.ip()) != chosen
+    };
+    let all = if_addrs::get_if_addrs().unwrap_or_default().into_iter();
+    let shown = |it: if_addrs::Interface| format!("{} ({})", it.ip(), it.name);
+    all.filter(is_other).map(shown).collect()
+}
+
+/// Decides what to remember as the data path address. A node that is in a cluster already keeps
+/// what it has, unless its flags change it. `memory` must still be that of the last start.
+///
+/// # Errors
+/// If the given address is not one of this machine's.
+pub(crate) fn settle(
+    config: &NodeConfig,
+    addresses: &Addresses,
+    memory: &mut Memory,
+) -> Result<(), NodeError> {
+    match config.data_path.addr.as_deref() {
+        Some("") => memory.data_path_addr = None,
+        // An interface may get its address after this node has started.
+        Some(given) if memory.data_path_addr.as_deref() == Some(given) => {}
+        Some(given) if local(given).is_some() => memory.data_path_addr = Some(given.to_owned()),
+        Some(given) => {
+            return Err(NodeError::Address {
+                flag: "--data-path-addr",
+                value: given.to_owned(),
+                why: "it is not an IPv4 address of this machine or an interface that has one"
+                    .to_owned(),
+            });
+        }
+        None if matches!(config.start, Start::Run { .. }) && !has_moved(addresses, memory) => {}
+        None => memory.data_path_addr = of_new_node(addresses),
+    }
+    Ok(())
+}
+
+/// Whether the data path address was the advertised one, and the node now advertises another.
+fn has_moved(addresses: &Addresses, memory: &Memory) -> bool {
+    let before = [
+        Some(&memory.advertise_addr),
+        memory.advertise_interface.as_ref(),
+    ];
+    let mut before = before.into_iter().flatten();
+    let is_saved = |addr: &String| addr.split(':').next() == memory.data_path_addr.as_deref();
+    addresses.advertise != memory.advertise_addr && before.any(is_saved)
+}
+
+/// An advertised address that is not the machine's belongs to NAT or a proxy, which may forward
+/// nothing but the manager's port.
+fn of_new_node(addresses: &Addresses) -> Option<String> {
+    if addresses.guessed {
+        return None;
+    }
+    let mut resolved = addresses.advertise.to_socket_addrs().ok()?;
+    let ip = resolved.find_map(|addr| local(&addr.ip().to_string()));
+    let ip = ip.filter(|ip| !ip.is_loopback())?;
+    let interface = addresses.interface.as_deref();
+    let interface = interface.and_then(|named| named.split(':').next());
+    Some(interface.map_or_else(|| ip.to_string(), str::to_owned))
+}
+
+/// Keeps the managers informed until it is dropped.
+pub(crate) async fn report(
+    executor: Arc<dyn Executor>,
+    addr: Option<String>,
+    session: watch::Receiver<Option<Channel>>,
+) -> Infallible {
+    let announce = |channel| announce(channel, executor.as_ref(), addr.as_deref());
+    with_each_session(session, announce).await
+}
+
+async fn announce(
+    channel: Channel,
+    executor: &dyn Executor,
+    addr: Option<&str>,
+) -> Result<(), Status> {
+    if executor.networks().is_none() {
+        return std::future::pending().await;
+    }
+    let mut tunnel = loop {
+        match executor.tunnel() {
+            Some(tunnel) => break tunnel,
+            None => sleep(START_PERIOD).await,
+        }
+    };
+    let mut client = NetworksClient::new(channel);
+    loop {
+        let report = tunnel.borrow_and_update().clone();
+        let ip = addr.and_then(|addr| addr.parse().ok().or_else(|| local(addr)));
+        let request = ReportDataPathRequest {
+            addr: ip.map(|ip| ip.to_string()).unwrap_or_default(),
+            tunnel: report.as_ref().map(Into::into),
+        };
+        match client.report_data_path(request).await {
+            Ok(_) => {}
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                tracing::warn!(
+                    reason = status.message(),
+                    "the data path address is not in use"
+                );
+            }
+            Err(status) => return Err(status),
+        }
+        let is_pending = report.is_some_and(|report| report.is_pending);
+        let period = if is_pending {
+            PENDING_PERIOD
+        } else {
+            IDLE_PERIOD
+        };
+        if let Ok(Err(_ended)) = timeout(period, tunnel.changed()).await {
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_data_path_address_that_was_the_advertised_one_moves_with_it() {
+        let moves = |saved: Option<&str>, now: &str| {
+            let memory = Memory {
+                advertise_addr: "192.0.2.1:2377".to_owned(),
+                data_path_addr: saved.map(str::to_owned),
+                ..Memory::default()
+            };
+            let addresses = Addresses {
+                listen: ([0; 4], 2377).into(),
+                advertise: format!("{now}:2377"),
+                guessed: false,
+                interface: None,
+            };
+            has_moved(&addresses, &memory)
+        };
+        assert!(moves(Some("192.0.2.1"), "192.0.2.2"));
+        assert!(!moves(Some("192.0.2.1"), "192.0.2.1"));
+        assert!(!moves(Some("192.0.2.9"), "192.0.2.2"));
+        assert!(!moves(None, "192.0.2.2"));
+    }
+}

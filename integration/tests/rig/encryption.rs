@@ -1,0 +1,346 @@
+//! Encrypted networks and an encrypted routing mesh, as the switch between the hosts sees them.
+
+use anyhow::{Context, Result, ensure};
+use integration::{Cluster, Role};
+
+use crate::overlay::{create, within};
+use crate::support::{SOON, cluster, prepared};
+
+const PAYLOAD: &str = "a-known-payload";
+
+/// Serves the payload and a large file, and echoes lines at port 7.
+const SERVER: &str = "mkdir /www; echo a-known-payload >/www/index.html; seq 50000 >/www/large; \
+                      nc -ll -p 7 -e cat & httpd -h /www; exec sleep 900";
+
+/// Sends VXLAN packets with a ping from `source` to `target`: host, VNI, source, target.
+const PING_IN_CLEARTEXT: &str = r#"
+import socket, struct, sys
+host, vni, source, target = sys.argv[1], int(sys.argv[2]), *map(socket.inet_aton, sys.argv[3:])
+def summed(data, at):
+    total = sum(struct.unpack(f"!{len(data) // 2}H", data))
+    return data[:at] + struct.pack("!H", 0xFFFF - total % 0xFFFF) + data[at + 2:]
+ip = summed(struct.pack("!BBHIBBH", 0x45, 0, 28, 0, 64, 1, 0) + source + target, 10)
+frame = b"\2\n" + target + b"\2\n" + source + b"\x08\0" + ip + summed(b"\x08" + bytes(7), 2)
+for _ in range(3):
+    packet = struct.pack("!II", 0x08000000, vni << 8) + frame
+    socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(packet, (host, 4789))
+"#;
+
+fn ctl(cluster: &Cluster, line: &str) -> Result<String> {
+    cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())
+}
+
+fn shows(cluster: &Cluster, line: &str, text: &str) -> Result<()> {
+    cluster.wait(text, 3 * SOON, |cluster| {
+        let said = cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())?;
+        let said = said.out + &said.err;
+        ensure!(said.contains(text), "{said}");
+        eprintln!("$ swarmctl {line}\n{said}");
+        Ok(Some(()))
+    })
+}
+
+fn sh(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
+    cluster.rig()?.on(host, &["sh", "-c", script])
+}
+
+/// Runs a server on a node, with further flags.
+fn serve(cluster: &Cluster, name: &str, node: &str, flags: &str) -> Result<()> {
+    let flags = format!("--update-monitor=10ms --constraint=node.hostname=={node} {flags}");
+    create(cluster, name, &flags.split(' ').collect::<Vec<_>>(), SERVER)
+}
+
+/// Whether the payload crosses the switch's port of host 2 in cleartext while `fetch` gets it.
+fn is_visible(cluster: &Cluster, fetch: impl Fn() -> Result<String>) -> Result<bool> {
+    let (rig, file) = (cluster.rig()?, cluster.dir().join("capture"));
+    let file = file.display();
+    let start = format!(
+        "timeout 60 tcpdump -Z root -i p2 -U --immediate-mode -w {file} udp \
+         >/dev/null 2>{file}.log & \
+         echo $!; for i in $(seq 300); do grep -q listening {file}.log && break; sleep 0.1; done"
+    );
+    let pid = rig.client(&["sh", "-c", &format!("rm -f {file}.log; {start}")])?;
+    cluster.wait("the payload", SOON, |_| {
+        Ok(fetch()?.contains(PAYLOAD).then_some(()))
+    })?;
+    let stop = format!("sleep 1; kill {pid}");
+    rig.client(&["sh", "-c", &stop])?;
+    let captured = std::fs::read(file.to_string())?;
+    ensure!(captured.len() > 500, "nothing was captured");
+    Ok(String::from_utf8_lossy(&captured).contains(PAYLOAD))
+}
+
+/// Whether cleartext VXLAN from the client, which is not a node, reaches a task on host 2.
+fn takes_cleartext(cluster: &Cluster, network: &str, service: &str) -> Result<bool> {
+    let pings = || {
+        within(
+            cluster,
+            1,
+            service,
+            "grep ^Icmp: /proc/net/snmp | cut -d' ' -f2",
+        )
+    };
+    let shown = ctl(cluster, &format!("network inspect {network}"))?;
+    let vni = shown
+        .split("vxlanid_list")
+        .nth(1)
+        .and_then(|rest| rest.split('"').nth(2));
+    let shown = within(cluster, 1, service, "ip -4 -o addr show dev eth0")?;
+    let target = shown
+        .split_whitespace()
+        .nth(3)
+        .and_then(|a| a.split('/').next());
+    let (vni, target) = vni.zip(target).context("no VNI or no address")?;
+    let source = format!("{}.200", target.rsplit_once('.').context("no address")?.0);
+    let (before, rig) = (pings()?, cluster.rig()?);
+    let host = rig.address(2);
+    rig.client(&[
+        "python3",
+        "-c",
+        PING_IN_CLEARTEXT,
+        &host,
+        vni,
+        &source,
+        target,
+    ])?;
+    Ok(pings()? != before)
+}
+
+fn get(cluster: &Cluster, from: &str, name: &str) -> Result<String> {
+    within(
+        cluster,
+        0,
+        from,
+        &format!("timeout 20 wget -qO- http://{name}/"),
+    )
+}
+
+fn keys(cluster: &Cluster, host: usize, what: &str) -> Result<String> {
+    sh(
+        cluster,
+        host,
+        &format!("ip netns exec swarmd-wg wg show swarmd-wg {what}"),
+    )
+}
+
+fn drop_input(cluster: &Cluster, host: usize, rule: &str) -> Result<()> {
+    let script = format!(
+        "table ip test; delete table ip test; \
+         table ip test {{ chain input {{ type filter hook input priority 0; {rule} }}; }}"
+    );
+    cluster.rig()?.on(host, &["nft", &script]).map(drop)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let stack = cluster.dir().join("stack.yml");
+    let file = "services:\n  idle:\n    image: busybox\n    networks: [safe]\n    \
+                deploy: {replicas: 0}\nnetworks:\n  safe:\n    driver_opts: {encrypted: ''}\n";
+    std::fs::write(&stack, file)?;
+    ctl(
+        &cluster,
+        &format!(
+            "stack deploy --resolve-image=never -c {} s",
+            stack.display()
+        ),
+    )?;
+    ctl(&cluster, "network create open")?;
+    serve(&cluster, "secret", "n2", "--network=s_safe")?;
+    serve(&cluster, "public", "n2", "--network=open")?;
+    serve(&cluster, "client", "n1", "--network=s_safe --network=open")?;
+    shows(&cluster, "node ls", "WireGuard (")?;
+    ensure!(is_visible(&cluster, || get(&cluster, "client", "public"))?);
+    ensure!(!is_visible(&cluster, || get(&cluster, "client", "secret"))?);
+    ensure!(get(&cluster, "client", "secret/large?")?.ends_with("50000\n"));
+    ensure!(takes_cleartext(&cluster, "open", "public")?);
+    ensure!(!takes_cleartext(&cluster, "s_safe", "secret")?);
+
+    // The daemon restores a lost interface with the same key.
+    let key = keys(&cluster, 2, "public-key")?;
+    sh(&cluster, 2, "ip -n swarmd-wg link del swarmd-wg")?;
+    ensure!(!is_visible(&cluster, || get(&cluster, "client", "secret"))?);
+    ensure!(keys(&cluster, 2, "public-key")? == key);
+
+    drop_input(&cluster, 2, "udp dport 4790 drop;")?;
+    shows(&cluster, "doctor", "open 4790/udp between the nodes")?;
+    drop_input(&cluster, 2, "")?;
+
+    // The removed node keeps its interface and its task, because its daemon never hears of it.
+    cluster.kill(1)?;
+    ctl(&cluster, "node rm --force n2")?;
+    cluster.wait("the peer to go", SOON, |cluster| {
+        Ok(keys(cluster, 1, "peers")?.trim().is_empty().then_some(()))
+    })?;
+    ensure!(within(&cluster, 1, "secret", "timeout 5 wget -qO- http://client/").is_err());
+    ctl(&cluster, "service rm client")?;
+    cluster.stop(0)?;
+    cluster.swarmd(0, &["leave", "--force"])?.ok()?;
+    ensure!(
+        sh(&cluster, 1, "ip netns; ss -Hlun sport = 4790")?
+            .trim()
+            .is_empty()
+    );
+    Ok(())
+}
+
+/// A shell script that sends numbered lines over one connection until the file `stop` exists, and
+/// records those that come back.
+fn chatter(dir: &str, nc: &str, to: &str) -> String {
+    format!(
+        "cd {dir}; (n=0; until [ -e stop ] || [ $n = 3000 ]; do n=$((n+1)); \
+         echo $n $(seq 900); sleep 0.2; done; echo end; sleep 10) 2>/dev/null </dev/null | \
+         {nc} {to} >echoed 2>&1 &"
+    )
+}
+
+/// Ends [`chatter`], and fails unless every line came back.
+const CHECK_CHATTER: &str = "touch stop; tail -n 1 echoed | grep -qx end && \
+                             awk '$1 != NR && $1 != \"end\" {exit 1}' echoed";
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    ctl(&cluster, "network create front")?;
+    serve(
+        &cluster,
+        "web",
+        "n2",
+        "--network=front -p=8080:80 -p=8007:7",
+    )?;
+    serve(&cluster, "client", "n1", "--network=front")?;
+    let entry = cluster.rig()?.address(1);
+    let through_mesh = |cluster: &Cluster| {
+        let url = format!("http://{entry}:8080/");
+        cluster.rig()?.client(&["curl", "-sm20", &url])
+    };
+    ensure!(is_visible(&cluster, || through_mesh(&cluster))?);
+    let [outside, own] = ["outside", "own"].map(|name| cluster.dir().join(name));
+    [&outside, &own]
+        .into_iter()
+        .try_for_each(std::fs::create_dir)?;
+    let (outside, own) = (outside.display().to_string(), own.display().to_string());
+    let from_outside = chatter(&outside, "busybox nc", &format!("{entry} 8007"));
+    cluster.rig()?.client(&["sh", "-c", &from_outside])?;
+    sh(&cluster, 1, &chatter(&own, "busybox nc", "127.0.0.1 8007"))?;
+    within(&cluster, 0, "client", &chatter("/", "nc", "web 7"))?;
+
+    // While the port is blocked the cluster waits, and then starts by itself.
+    drop_input(&cluster, 2, "udp dport 4790 drop;")?;
+    let said = cluster
+        .ctl(0, &["cluster", "update", "--encrypt-traffic"])?
+        .refused(3)?;
+    ensure!(said.contains("open 4790/udp"), "{said}");
+    shows(&cluster, "node ls", "traffic is not encrypted yet")?;
+    drop_input(&cluster, 2, "")?;
+    shows(
+        &cluster,
+        "doctor",
+        "encrypts all networks and the routing mesh",
+    )?;
+    ensure!(!is_visible(&cluster, || through_mesh(&cluster))?);
+    ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
+    ensure!(!takes_cleartext(&cluster, "front", "web")?);
+    ensure!(get(&cluster, "client", "web/large?")?.ends_with("50000\n"));
+
+    let old = keys(&cluster, 2, "public-key")?;
+    ctl(&cluster, "cluster rotate-traffic-keys")?;
+    let new = cluster.wait("a new key", SOON, |cluster| {
+        Ok(Some(keys(cluster, 2, "public-key")?).filter(|key| *key != old))
+    })?;
+    for node in [1, 0] {
+        cluster.stop(node)?;
+        ensure!(through_mesh(&cluster)?.contains(PAYLOAD));
+        cluster.resume(node)?;
+    }
+    ensure!(!is_visible(&cluster, || through_mesh(&cluster))?);
+    ensure!(keys(&cluster, 1, "peers")? == new);
+    ctl(&cluster, "cluster update --encrypt-traffic=false")?;
+    cluster.wait("cleartext", SOON, |cluster| {
+        Ok(is_visible(cluster, || through_mesh(cluster))?.then_some(()))
+    })?;
+
+    cluster.wait("every line to come back", SOON, |cluster| {
+        let results = [
+            within(cluster, 0, "client", &format!("cd /; {CHECK_CHATTER}")).is_ok(),
+            sh(cluster, 1, &format!("cd {outside}; {CHECK_CHATTER}")).is_ok(),
+            sh(cluster, 1, &format!("cd {own}; {CHECK_CHATTER}")).is_ok(),
+        ];
+        ensure!(results == [true; 3], "task, outside, own: {results:?}");
+        Ok(Some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireguard() -> Result<()>
+{
+    let Some(mut cluster) = prepared(3)? else {
+        return Ok(());
+    };
+    sh(&cluster, 1, "ip addr add 198.18.0.101/24 dev eth0")?;
+    // Host 2 is reached only through the connections that it opens, and from another port.
+    let nat = "table ip test_nat { chain out { type nat hook postrouting priority 0; \
+               udp sport 5001 snat to 198.18.0.2:40000; }; }";
+    cluster.rig()?.on(2, &["nft", nat])?;
+    drop_input(
+        &cluster,
+        2,
+        "iifname eth0 meta l4proto udp ct state new drop;",
+    )?;
+    let first = cluster.add(&[]);
+    let init = ["init", "--encrypt-traffic", "--data-path-port=5000"];
+    let wrong = [&init[..], &["--data-path-addr=198.18.0.77"]].concat();
+    let said = cluster.swarmd(first, &wrong)?.refused(1)?;
+    ensure!(
+        said.contains("not an IPv4 address of this machine"),
+        "{said}"
+    );
+    cluster.start(
+        first,
+        &[&init[..], &["--data-path-addr=198.18.0.101"]].concat(),
+    )?;
+    cluster.ready(first)?;
+    cluster.join(first, Role::Worker, &[])?;
+    let tool = sh(&cluster, 3, "command -v wg")?;
+    let hide = format!("mount --bind /dev/null {}", tool.trim());
+    sh(&cluster, 3, &hide)?;
+    cluster.join(first, Role::Worker, &[])?;
+
+    ctl(&cluster, "network create front")?;
+    serve(&cluster, "web", "n2", "--network=front")?;
+    serve(&cluster, "client", "n1", "--network=front")?;
+    ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
+    ensure!(keys(&cluster, 1, "endpoints")?.contains("198.18.0.2:40000"));
+    shows(
+        &cluster,
+        "node ls --format {{.DataPathAddr}}",
+        "198.18.0.101",
+    )?;
+    ctl(&cluster, "cluster rotate-traffic-keys")?;
+    ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
+
+    let waits = "service create -d --no-resolve-image --name=waits --network=front \
+                 --constraint=node.hostname==n3 busybox sleep 900";
+    ctl(&cluster, waits)?;
+    shows(&cluster, "node ls", "install wireguard-tools")?;
+    shows(
+        &cluster,
+        "task explain waits.1",
+        "cannot encrypt traffic, which needs",
+    )?;
+    sh(&cluster, 3, &format!("umount {}", tool.trim()))?;
+    cluster.wait_running(0, "waits", 1, 2 * SOON)?;
+
+    sh(&cluster, 1, "ip link set eth0 mtu 1400")?;
+    cluster.wait("the MTU to follow", SOON, |cluster| {
+        let link = sh(cluster, 1, "ip -n swarmd-wg link show swarmd-wg")?;
+        Ok(link.contains(" mtu 1320 ").then_some(()))
+    })
+}
