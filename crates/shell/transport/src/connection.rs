@@ -14,11 +14,13 @@ use tokio::net::UnixStream;
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::transport::server::Connected;
 
 use crate::capacity::{Capacity, Permit};
+use crate::credentials::Credentials;
 use crate::network::Stream;
+use crate::revocation;
 
 /// A peer has this long after its handshake to say something. Keep-alive probes begin only then.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -57,6 +59,7 @@ pub struct Connection {
     deadline: Option<Pin<Box<Sleep>>>,
     has_spoken: bool,
     _permit: Option<Permit>,
+    _revocation: Option<AbortOnDropHandle<()>>,
 }
 
 /// Closes all connections of a listener, also those it has handed out.
@@ -121,6 +124,7 @@ impl Connection {
         addr: SocketAddr,
         closer: &Closer,
         capacity: &Capacity,
+        credentials: Arc<Credentials>,
     ) -> io::Result<Self> {
         let (_, session) = stream.get_ref();
         let peer = match session.peer_certificates().and_then(<[_]>::first) {
@@ -140,7 +144,12 @@ impl Connection {
         let close = closer.token();
         let permit = capacity.admit(role, addr.ip(), &close);
         let permit = permit.ok_or_else(|| io::Error::other("no room for another connection"))?;
+        let revocation = session.peer_certificates().map(|chain| {
+            let watch = revocation::watch(credentials, chain.to_vec(), close.clone());
+            AbortOnDropHandle::new(tokio::spawn(watch))
+        });
         Ok(Self {
+            _revocation: revocation,
             io: Io::Tls(Box::new(stream)),
             peer,
             closed: Box::pin(close.cancelled_owned()),
@@ -159,6 +168,7 @@ impl Connection {
             deadline: None,
             has_spoken: false,
             _permit: None,
+            _revocation: None,
         }
     }
 

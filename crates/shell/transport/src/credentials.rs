@@ -89,7 +89,8 @@ impl Credentials {
         self.network.clone()
     }
 
-    /// Takes new credentials into use for every handshake from now on. Connections that exist stay.
+    /// Takes new credentials into use for every handshake from now on. Connections that exist stay,
+    /// unless they were accepted with a certificate of a root that is gone.
     ///
     /// # Errors
     /// As [`Credentials::new`]; then nothing changes.

@@ -27,6 +27,7 @@ mod metadata;
 mod network;
 mod prefixed_io;
 mod replay_body;
+mod revocation;
 mod routes;
 mod server;
 mod until_over;

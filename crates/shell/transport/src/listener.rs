@@ -167,11 +167,11 @@ impl Listener {
                 }
             };
             handshakes.make_room().await;
-            let acceptor = TlsAcceptor::from(self.credentials.current().server.clone());
+            let credentials = self.credentials.clone();
             let (ready, closer, capacity) = (ready.clone(), closer.clone(), capacity.clone());
             let strangers = strangers.clone();
             handshakes.begin(addr.ip(), async move {
-                match handshake(acceptor, stream, addr, &closer, &capacity).await {
+                match handshake(credentials, stream, addr, &closer, &capacity).await {
                     // The server is gone only when it shuts down.
                     Ok(connection) => drop(ready.send(connection).await),
                     Err(error)
@@ -188,12 +188,13 @@ impl Listener {
 }
 
 async fn handshake(
-    acceptor: TlsAcceptor,
+    credentials: Arc<Credentials>,
     stream: Stream,
     addr: SocketAddr,
     closer: &Closer,
     capacity: &Capacity,
 ) -> io::Result<Connection> {
+    let acceptor = TlsAcceptor::from(credentials.current().server.clone());
     stream.set_nodelay()?;
     let limit = Duration::from_millis(HANDSHAKE_MS_MAX);
     let stream = timeout(limit, acceptor.accept(stream))
@@ -201,7 +202,7 @@ async fn handshake(
         .map_err(|_| {
             io::Error::new(io::ErrorKind::TimedOut, "the peer did not finish in time")
         })??;
-    Connection::tls(stream, addr, closer, capacity)
+    Connection::tls(stream, addr, closer, capacity, credentials)
 }
 
 // === impl Incoming ===

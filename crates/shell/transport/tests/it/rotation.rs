@@ -105,3 +105,35 @@ async fn roots_that_would_lock_the_node_out_are_not_taken() {
     assert!(matches!(error, ReplaceError::Check(_)), "{error}");
     assert_eq!(own.current().generation(), 0);
 }
+
+#[tokio::test]
+async fn a_connection_ends_with_the_root_of_its_certificate() {
+    let (old, new) = (authority(), authority());
+    let crossed = old.cross_sign(new.certificate_pem(), Serial::new([6; 16]));
+    let signer = RootCa::from_pem(new.certificate_pem(), new.key_pem()).expect("load");
+    let signer = signer.with_cross_signed(crossed.expect("cross"));
+    let renewed = |wanted| {
+        let mut node = credentials(&signer, wanted);
+        node.roots = old.bundle().clone();
+        Credentials::new(node).expect("usable")
+    };
+    let server = serve(renewed(manager(1)), Leader::Here).await;
+    let addr = server.addr.to_string();
+    let dialers = [shared(&old, worker(7)), renewed(worker(8))].map(Dialer::member);
+    let stale = dialers[0].connect(&addr).await.expect("connect");
+    let fresh = dialers[1].connect(&addr).await.expect("connect");
+    call(&stale, HEARTBEAT).await.expect("before");
+    let root = new.certificate_pem();
+    server
+        .credentials
+        .replace_roots(root)
+        .expect("the new root");
+    let closed = async {
+        while call(&stale, HEARTBEAT).await.is_ok() {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    let limit = std::time::Duration::from_secs(60);
+    tokio::time::timeout(limit, closed).await.expect("closed");
+    call(&fresh, HEARTBEAT).await.expect("renewed in time");
+}
