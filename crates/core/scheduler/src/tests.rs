@@ -12,4 +12,5 @@ mod reference;
 mod run_options;
 mod simulating;
 mod strategies;
+mod upgrading;
 mod waiting;

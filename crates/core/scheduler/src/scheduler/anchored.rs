@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::Step;
+use store::{Guard, Step};
+use types::level::VOLUME_CLAIMS;
 use types::{NodeId, NodeState, ServiceId, Task};
 use volumes::{Binding, Required};
 
@@ -162,7 +163,7 @@ impl Run<'_> {
     pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {
         let all = volumes::uses(self.view, task);
         if all.is_empty() {
-            return Some(Step::default());
+            return Some(self.without_claims(task));
         }
         let keys = || {
             all.iter()
@@ -177,5 +178,17 @@ impl Run<'_> {
             self.claimed.extend(keys());
         }
         Some(step)
+    }
+
+    /// If only the feature level spares the task a claim, its assignment must not outlive that
+    /// level: the rise may enter the log between this plan and its proposal.
+    fn without_claims(&self, task: &Task) -> Step {
+        let mut step = Step::default();
+        if self.view.feature_level() < VOLUME_CLAIMS && volumes::needs_review(task) {
+            let version = self.view.cluster().map(|cluster| cluster.meta.version);
+            step.guards
+                .extend(version.map(|version| Guard::Cluster { version }));
+        }
+        step
     }
 }
