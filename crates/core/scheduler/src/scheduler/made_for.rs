@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use types::{Node, NodeId, NodeState, Task};
+use types::{Node, NodeId, NodeState, SlotKey, Task, TaskState};
 
 use super::{Run, Scheduler};
 use crate::account::Account;
@@ -69,6 +69,10 @@ impl Scheduler {
             run.full = true;
             return false;
         }
+        if self.awaits_earlier_standby(&applicant, place, run) {
+            // No reason is stated, because a refusal would stop the predecessor.
+            return true;
+        }
         applicant.affinities.learn(run.view);
         let promised = self.take_promises(&[task.id]).remove(&task.id);
         let Some(failed) = self.objection(&applicant, place, run) else {
@@ -103,6 +107,27 @@ impl Scheduler {
                 run.tell(task, &text)
             }
         }
+    }
+
+    /// Whether a standby needs room that the standby of an earlier update still holds. A
+    /// predecessor lends its ports and reservations to one task at a time.
+    fn awaits_earlier_standby(&self, applicant: &Applicant, place: Place, run: &Run) -> bool {
+        let (task, entry) = (applicant.task, self.index.entry(place));
+        let (Some(node), Some(service)) = (&entry.node, task.service_id) else {
+            return false;
+        };
+        let Some(old) = predecessor_on(node, task, run) else {
+            return false;
+        };
+        let is_stopping = |other: &&Arc<Task>| {
+            SlotKey::of(other) == SlotKey::of(task)
+                && other.is_active()
+                && other.desired_state >= TaskState::Shutdown
+        };
+        let here = run.view.tasks().of_service_on_node(service, node.id);
+        let room = || without(&entry.account, Some(old));
+        here.iter().any(is_stopping)
+            && filter::check_room(&applicant.asked, node, &room()).is_some()
     }
 
     /// The first rule that the node fails.
