@@ -25,8 +25,9 @@ fn update(api: &Docker, spec: &Value) -> Result<Value> {
         let version = &api.http("GET /services/web", "")?.1["Version"]["Index"];
         let request = format!("POST /services/web/update?version={version}");
         let (status, answer) = api.http(&request, &spec.to_string())?;
-        anyhow::ensure!(status == 200, "{answer}");
-        Ok(Some(()))
+        let is_stale = answer.to_string().contains("update out of sequence");
+        assert!(status == 200 || is_stale, "{answer}");
+        Ok((status == 200).then_some(()))
     })?;
     Ok(api.http("GET /services/web", "")?.1["Spec"].take())
 }

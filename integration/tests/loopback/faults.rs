@@ -151,9 +151,7 @@ fn without_a_majority_a_write_is_refused_in_time_with_the_reason() -> anyhow::Re
     let said = cluster.ctl(0, &line)?.refused(1)?;
     // Only the manager says this: a command that gives up waiting for it names neither.
     assert!(
-        ["leader", "does not lead", "majority"]
-            .iter()
-            .any(|why| said.contains(why)),
+        said.contains("leader") || said.contains("majority"),
         "{said}"
     );
     // The managers' state is told also without a leader, and tasks go on.

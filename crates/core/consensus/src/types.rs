@@ -453,7 +453,7 @@ pub struct Progress {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Rejected {
     /// Another member leads, or none does.
-    #[error("this manager does not lead the cluster")]
+    #[error("this manager is not the leader")]
     NotLeader {
         /// The leader, when known.
         leader: Option<RaftId>,

@@ -514,6 +514,11 @@ impl<'a> Look<'a> {
                 types::image::PLUGIN_KIND => {
                     "access to pushed images, which needs swarmd 0.3.0 with Docker".to_owned()
                 }
+                types::seed::PLUGIN_KIND if p.name == types::seed::PLUGIN_NAME => {
+                    "support for volumes with initial content, which needs swarmd 0.3.0 and a \
+                     local Docker Engine that is not rootless"
+                        .to_owned()
+                }
                 kind => format!("{} plugin {}", kind.to_lowercase(), p.name),
             })
             .collect();
