@@ -35,6 +35,9 @@ const AWAKE: u64 = 60 * SEC;
 /// How long an update waits for room, and its rollback after it, with time for slots in between.
 const GIVES_UP: u64 = 1_900 * SEC;
 
+/// How long an update waits for a task that has a node, such as a pinned one whose node is lost.
+const GIVES_UP_ON_PLACED: u64 = 3_600 * SEC;
+
 /// How often tables are compared before a difference counts: what levels itself may be at it.
 const LOOKS_MAX: usize = 6;
 
@@ -132,6 +135,9 @@ impl World {
         if is_updating(self.oracle.state()) {
             // It waits for room, until it gives up or for ever, as its failure action says.
             self.run_until(self.now + GIVES_UP)?;
+            if keeps_unstarted_task(self.oracle.state()) {
+                self.run_until(self.now + GIVES_UP_ON_PLACED)?;
+            }
             updates_gave_up(self.oracle.state())?;
         }
         self.rests()?;
@@ -365,4 +371,13 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// Whether a task that has not run yet is kept on a lost node.
+fn keeps_unstarted_task(state: &store::State) -> bool {
+    state.tasks().iter().any(|task| {
+        (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
+            && task.is_runnable()
+            && task.node_id.is_some_and(|node| state.is_node_lost(node))
+    })
 }
