@@ -38,6 +38,7 @@ mod plugin;
 mod probe;
 mod resolver;
 mod script;
+mod search;
 mod segment;
 mod trouble;
 mod wireguard;

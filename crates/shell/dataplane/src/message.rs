@@ -1,11 +1,14 @@
 //! From a question about a name to the answer, as bytes. Asks nobody and sends nothing.
 
 use std::net::Ipv4Addr;
+use std::time::Instant;
 
 use overlay::{Attached, Next};
 use simple_dns::rdata::{A, OPT, PTR, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use types::NetworkId;
+
+use crate::search::EmptyAnswers;
 
 /// How long an answer may be remembered. Tasks come and go.
 const LIFE_SECS: u32 = 5;
@@ -40,6 +43,29 @@ pub(crate) fn verdict(
         // The engine asks the next server when this one fails, if the task has one.
         (None, Next::Own | Next::Nobody) => Verdict::Reply(unanswered(question)),
     }
+}
+
+/// The reply to a query that only appends a search domain to the name of a service without tasks.
+/// `empty` learns of such names from the queries themselves.
+pub(crate) fn end_of_search(
+    question: &[u8],
+    attached: &Attached,
+    (network, asker): (NetworkId, Ipv4Addr),
+    empty: &mut EmptyAnswers,
+    now: Instant,
+    resolv_conf: impl Fn() -> String,
+) -> Option<Vec<u8>> {
+    let packet = Packet::parse(question).ok()?;
+    let name = packet.questions.first()?.qname.to_string();
+    let lower = name.to_lowercase();
+    match attached.resolve(network, asker, &lower) {
+        Some(addresses) if addresses.is_empty() => empty.add(asker, &lower, now),
+        None if empty.is_continued_by(asker, &lower, now, resolv_conf) => {
+            return reply(packet, &name, Vec::new(), DATAGRAM_BYTES);
+        }
+        Some(_) | None => {}
+    }
+    None
 }
 
 /// `None` for what the cluster knows nothing of.
@@ -246,6 +272,28 @@ mod tests {
         assert_eq!((is_cut, addresses.len()), (true, 30));
         let (_, addresses, is_cut) = got(100, &question, false);
         assert!(!is_cut && addresses.len() == 100);
+    }
+
+    #[test]
+    fn a_search_domain_does_not_stand_in_for_a_service_without_healthy_tasks() {
+        let mut attached = attached(1);
+        let mut web = Entry::clone(&attached.networks[&network()].entries()[&ip(2)]);
+        web.serves = false;
+        attached.learn(News::Changed {
+            network: network(),
+            entries: [(ip(2), web)].into_iter().collect(),
+            gone: Vec::new(),
+        });
+        let (mut empty, now) = (EmptyAnswers::default(), Instant::now());
+        let mut is_ended = |name| {
+            let (question, asker) = (ask(0, name, TYPE::A), (network(), ip(200)));
+            let conf = || "search example.com".to_owned();
+            end_of_search(&question, &attached, asker, &mut empty, now, conf).is_some()
+        };
+        assert!(!is_ended("web.example.com"), "asked for in its own right");
+        assert!(!is_ended("own") && !is_ended("own.example.com"));
+        assert!(!is_ended("Web") && is_ended("web.example.com"));
+        assert!(!is_ended("web.1"), "a name of the cluster");
     }
 
     #[test]

@@ -3,8 +3,8 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use overlay::Attached;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::NetworkId;
 
-use crate::message::{Verdict, unanswered, verdict};
+use crate::message::{Verdict, end_of_search, unanswered, verdict};
+use crate::search::EmptyAnswers;
 use crate::segment::{NameSockets, name_sockets};
 
 /// Where this node's own name servers are written.
@@ -40,6 +41,7 @@ struct Resolver {
     network: NetworkId,
     told: watch::Receiver<Option<Attached>>,
     places: Semaphore,
+    empty: Mutex<EmptyAnswers>,
 }
 
 /// Answers for names on the networks that another process made, as they were at one moment, until
@@ -75,6 +77,7 @@ pub(crate) async fn serve(
         network,
         told,
         places: Semaphore::new(PASSED_ON_MAX),
+        empty: Mutex::default(),
     });
     let served = async {
         let datagrams = Arc::new(UdpSocket::from_std(sockets.datagrams)?);
@@ -154,9 +157,15 @@ impl Resolver {
             IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
         };
         let told = self.told.borrow();
-        match told.as_ref() {
-            Some(attached) => verdict(question, attached, (self.network, asker), is_datagram),
-            None => Verdict::PassOn,
+        let Some(attached) = told.as_ref() else {
+            return Verdict::PassOn;
+        };
+        let asker = (self.network, asker);
+        let mut empty = self.empty.lock().unwrap_or_else(PoisonError::into_inner);
+        let conf = || std::fs::read_to_string(SERVERS_FILE).unwrap_or_default();
+        match end_of_search(question, attached, asker, &mut empty, Instant::now(), conf) {
+            Some(reply) => Verdict::Reply(reply),
+            None => verdict(question, attached, asker, is_datagram),
         }
     }
 }

@@ -1,0 +1,87 @@
+//! Keeps the name of a service without tasks from resolving through a search domain.
+//!
+//! A resolver that gets no address for `db` goes on to ask for `db.example.com`. If that domain has
+//! a wildcard record, the client would connect to a machine outside the cluster.
+
+use std::collections::VecDeque;
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+/// How long after an empty answer a longer name counts as part of the same lookup. It is short,
+/// because an application may also use `db.example.com` in its own right.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Empty answers that are remembered for one network.
+const REMEMBERED_MAX: usize = 256;
+
+/// The recent answers without an address, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct EmptyAnswers(VecDeque<(Instant, Ipv4Addr, String)>);
+
+impl EmptyAnswers {
+    /// Remembers that a client got no address for a name in lower case.
+    pub(crate) fn add(&mut self, client: Ipv4Addr, name: &str, now: Instant) {
+        let prefix = format!("{name}.");
+        self.0.retain(|(_, c, p)| (*c, p) != (client, &prefix));
+        if self.0.len() == REMEMBERED_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((now, client, prefix));
+    }
+
+    /// Whether a name in lower case is one of those with a search domain appended. `resolv_conf`
+    /// is read only if the name begins with one of them.
+    pub(crate) fn is_continued_by(
+        &self,
+        client: Ipv4Addr,
+        name: &str,
+        now: Instant,
+        resolv_conf: impl Fn() -> String,
+    ) -> bool {
+        let is_recent = |at: Instant| now.duration_since(at) < LOOKUP_TIME_MAX;
+        let recent = self.0.iter().rev().take_while(|(at, ..)| is_recent(*at));
+        let own = recent.filter(|(_, c, _)| *c == client);
+        own.filter_map(|(.., prefix)| name.strip_prefix(prefix.as_str()))
+            .any(|domain| is_search_domain(&resolv_conf(), domain))
+    }
+}
+
+fn is_search_domain(resolv_conf: &str, domain: &str) -> bool {
+    resolv_conf.lines().any(|line| {
+        let mut words = line.split_whitespace();
+        matches!(words.next(), Some("search" | "domain"))
+            && words.any(|word| word.trim_end_matches('.').eq_ignore_ascii_case(domain))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
+
+    fn conf() -> String {
+        "# search other.com\nsearch corp.example Example.com.\nnameserver 192.0.2.1\n".to_owned()
+    }
+
+    #[test]
+    fn only_the_same_lookup_of_the_same_client_is_stopped() {
+        let (mut empty, now) = (EmptyAnswers::default(), Instant::now());
+        empty.add(CLIENT, "db", now);
+        assert!(empty.is_continued_by(CLIENT, "db.example.com", now, conf));
+        assert!(!empty.is_continued_by(CLIENT, "dba.example.com", now, conf));
+        assert!(!empty.is_continued_by(CLIENT, "db.other.com", now, conf));
+        assert!(!empty.is_continued_by(Ipv4Addr::LOCALHOST, "db.example.com", now, conf));
+        assert!(!empty.is_continued_by(CLIENT, "db.example.com", now + LOOKUP_TIME_MAX, conf));
+    }
+
+    #[test]
+    fn a_client_that_polls_does_not_displace_others() {
+        let (mut empty, now) = (EmptyAnswers::default(), Instant::now());
+        empty.add(CLIENT, "db", now);
+        for _ in 0..2 * REMEMBERED_MAX {
+            empty.add(Ipv4Addr::LOCALHOST, "cache", now);
+        }
+        assert!(empty.is_continued_by(CLIENT, "db.example.com", now, conf));
+    }
+}
