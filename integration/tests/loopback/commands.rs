@@ -141,6 +141,24 @@ fn following_ends_with_the_job() -> Result<()> {
 }
 
 #[test]
+fn following_logs_ends_when_the_service_is_removed() -> Result<()> {
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    let create = ["service", "create", "-d", "--name=web", "a", "sh", "-c"];
+    cluster.ctl_ok(0, &[&create[..], &["echo up; exec sleep 900"]].concat())?;
+    let output = cluster.dir().join("followed");
+    let mut follow = cluster.ctl_command(0, &["logs", "-f", "--raw", "web"]);
+    let mut follower = follow.stdout(std::fs::File::create(&output)?).spawn()?;
+    integration::wait_for("the first line", SOON, || {
+        Ok((std::fs::read_to_string(&output)? == "up\n").then_some(()))
+    })?;
+    ctl(&cluster, "service rm web")?.ok()?;
+    let status = integration::wait_for("the end of the logs", SOON, || Ok(follower.try_wait()?))?;
+    assert!(status.success(), "{status}");
+    Ok(())
+}
+
+#[test]
 fn a_manager_is_reached_through_ssh_and_tells_names() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;

@@ -58,6 +58,11 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
             "'{{if 1}}', template_driver: golang",
             "template in config site",
         ),
+        (
+            "welcome",
+            r#"'{{secret "absent"}}', template_driver: golang"#,
+            r#"reads a secret with the target "absent" that the service lacks"#,
+        ),
     ] {
         for flags in ["shop", "--dry-run shop"] {
             has(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use store::State;
 use template::spec::{Lookup, TemplateContext, TemplateError, expand_payload, expand_text};
+use types::container::ConfigTarget;
 use types::{ContainerSpec, Driver, ServiceSpec};
 
 use crate::container::PATH;
@@ -82,6 +83,80 @@ pub(crate) fn check_supported(
             );
         }
     });
+    check_references(check, view, stored, spec);
+}
+
+/// Refuses a template that reads a secret or config that the service does not have. What the
+/// `stored` spec lacks already stands in the way of no other change.
+fn check_references(
+    check: &mut Check,
+    view: &State,
+    stored: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) {
+    let known = stored.map(|stored| missing_references(view, stored));
+    for (kind, why) in missing_references(view, spec).difference(&known.unwrap_or_default()) {
+        check.fail(format_args!("{PATH}.{kind}s"), format_args!("{why}"));
+    }
+}
+
+/// For each template that is certain to ask for a file that the service lacks: its kind, and why.
+fn missing_references(view: &State, spec: &ServiceSpec) -> BTreeSet<(String, String)> {
+    let mut missing = BTreeSet::new();
+    let Some(container) = spec.task.container() else {
+        return missing;
+    };
+    let facts = facts(spec);
+    each_file(view, container, |(kind, file), text| {
+        // Conditions and computed names may depend on what only a node knows.
+        if !has_block(text)
+            && let Err(TemplateError::Missing { kind: of, name }) =
+                expand_payload(text, &facts, &Granted(container))
+            && matches!(of, "secret" | "config")
+            && text.contains(&format!("\"{name}\""))
+        {
+            // The name is part of the template, which may be a secret.
+            let wanted = match kind {
+                "secret" => format!("a {of}"),
+                _ => format!("a {of} with the target {name:?}"),
+            };
+            let why =
+                format!("the template in {kind} {file} reads {wanted} that the service lacks");
+            missing.insert((kind.to_owned(), why));
+        }
+    });
+    missing
+}
+
+/// Whether a template has an `if`, `with` or `range`, each of which ends with `{{end}}`.
+fn has_block(text: &str) -> bool {
+    let mut actions = text.split("{{").skip(1);
+    actions.any(|action| {
+        action
+            .trim_start_matches('-')
+            .trim_start()
+            .starts_with("end")
+    })
+}
+
+/// Has the secrets and configs of a container, by their targets, and every variable.
+struct Granted<'a>(&'a ContainerSpec);
+
+impl Lookup for Granted<'_> {
+    fn lookup(&self, function: &str, name: &str) -> Result<String, TemplateError> {
+        let mut secrets = self.0.secrets.iter().filter_map(|s| s.file.as_ref());
+        let mut configs = self.0.configs.iter().filter_map(|c| match &c.target {
+            ConfigTarget::File(file) => Some(file),
+            ConfigTarget::Runtime => None,
+        });
+        let kind = match function {
+            "secret" if !secrets.any(|file| file.name == name) => "secret",
+            "config" if !configs.any(|file| file.name == name) => "config",
+            _ => return Ok(SOME_TEXT.to_owned()),
+        };
+        let name = name.to_owned();
+        Err(TemplateError::Missing { kind, name })
+    }
 }
 
 /// The facts of a first task.

@@ -148,10 +148,14 @@ fn grace(inspect: &ContainerInspectResponse) -> Duration {
     secs.map_or(defaults::STOP_GRACE_PERIOD, Duration::from_secs)
 }
 
+/// The exit code of a process that SIGKILL has ended.
+const KILLED: i32 = 137;
+
 fn exit(state: &ContainerState, health: Option<Health>, container: ContainerStatus) -> Exit {
     let code = int32(state.exit_code);
-    // The kernel may have killed a child of the main process, which went on and ended well.
-    let cause = if state.oom_killed == Some(true) && code != 0 {
+    // The kernel may have killed a child of the main process, which went on and ended by itself.
+    let was_short_of_memory = state.oom_killed == Some(true) && code != 0;
+    let cause = if was_short_of_memory && code == KILLED {
         ExitCause::OutOfMemory
     } else if health == Some(Health::UNHEALTHY) {
         ExitCause::Unhealthy
@@ -163,6 +167,9 @@ fn exit(state: &ContainerState, health: Option<Health>, container: ContainerStat
         cause,
         detail: match cause {
             ExitCause::Unhealthy => failed_check(state).unwrap_or_default(),
+            ExitCause::Ended if was_short_of_memory => {
+                "one of its processes was killed earlier for exceeding the memory limit".to_owned()
+            }
             _ => state.error.clone().unwrap_or_default(),
         },
         at: time::parse(state.finished_at.as_deref().unwrap_or_default()),
@@ -294,7 +301,13 @@ mod tests {
         );
         let mut oom = ended(None);
         oom.state.as_mut().unwrap().oom_killed = Some(true);
-        assert_eq!(cause(&oom), (7, ExitCause::OutOfMemory));
+        assert_eq!(cause(&oom), (7, ExitCause::Ended));
+        let Phase::Ended { exit, .. } = Phase::of(&oom) else {
+            panic!("it has ended");
+        };
+        assert!(exit.to_string().contains("killed earlier"), "{exit}");
+        oom.state.as_mut().unwrap().exit_code = Some(137);
+        assert_eq!(cause(&oom), (137, ExitCause::OutOfMemory));
     }
 
     /// As the engine leaves it when it no longer checks a container that was healthy.

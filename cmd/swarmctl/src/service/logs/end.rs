@@ -8,8 +8,8 @@ use wire::swarm::v1::service_progress::Phase;
 use crate::client::{Client, call};
 use crate::spec::options;
 
-/// Whether the task has ended, or all tasks of the service have and none will follow. What cannot
-/// be found out now has not ended.
+/// Whether the task has ended, or all tasks of the service have and none will follow, or the service
+/// was removed. What cannot be found out now has not ended.
 pub(super) async fn is_reached(client: &Client, selector: &LogSelector) -> bool {
     if let [task] = &selector.task_ids[..] {
         return of_task(client, task).await.unwrap_or(false);
@@ -38,11 +38,10 @@ async fn of_service(client: &Client, id: &str) -> Option<bool> {
         service_id: id.to_owned(),
         insert_defaults: false,
     };
-    let spec = call(ATTEMPT, client.control().get_service(request))
-        .await
-        .ok()?
-        .service?
-        .spec?;
+    let spec = match call(ATTEMPT, client.control().get_service(request)).await {
+        Ok(answer) => answer.service?.spec?,
+        Err(error) => return Some(error.is_not_found()),
+    };
     let gives_up =
         |p: api::RestartPolicy| p.condition() != RestartCondition::Any || p.max_attempts > 0;
     let may_end = spec.task.as_ref()?.restart.is_some_and(gives_up)
