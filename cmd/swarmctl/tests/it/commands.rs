@@ -25,7 +25,7 @@ const STATUS: &str = "/swarm.v1.Cluster/Status";
 const TASKS: &str = "/swarm.v1.Cluster/StreamTasks";
 pub(crate) const NODES: &str = "/docker.swarmkit.v1.Control/ListNodes";
 const REMOVE: &str = "/docker.swarmkit.v1.Control/RemoveService";
-const RESOLVE: &str = "/swarm.v1.Images/Resolve";
+pub(crate) const RESOLVE: &str = "/swarm.v1.Images/Resolve";
 pub(crate) const LOGS: &str = "/docker.swarmkit.v1.Logs/SubscribeLogs";
 const ID: &str = "0123456789abcdefghijklmno";
 

@@ -1,8 +1,12 @@
 //! Stacks are checked also where no manager does it.
 
-use wire::api::*;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::commands::{LIST, NODES};
+use wire::api::*;
+use wire::swarm::v1::{ResolveImageRequest, ResolveImageResponse};
+
+use crate::commands::{LIST, NODES, RESOLVE};
 use crate::fake::{Script, run, run_at};
 
 const FILE: &str = "
@@ -28,10 +32,9 @@ async fn a_dry_run_without_a_cluster_checks_the_files() {
     }
 }
 
-#[tokio::test]
-async fn managers_that_cannot_check_are_sent_nothing_of_a_bad_stack() {
+fn empty_cluster() -> Script {
     const NETWORKS: &str = "/docker.swarmkit.v1.Control/ListNetworks";
-    let script = Script::default()
+    Script::default()
         .unary(LIST, |_: ListServicesRequest| {
             Ok(ListServicesResponse::default())
         })
@@ -41,7 +44,27 @@ async fn managers_that_cannot_check_are_sent_nothing_of_a_bad_stack() {
         )
         .unary(NETWORKS, |_: ListNetworksRequest| {
             Ok(ListNetworksResponse::default())
-        });
+        })
+}
+
+#[tokio::test]
+async fn services_that_share_an_image_cost_one_lookup() {
+    let lookups = Arc::new(AtomicUsize::new(0));
+    let counted = lookups.clone();
+    let script = empty_cluster().unary(RESOLVE, move |_: ResolveImageRequest| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        Ok(ResolveImageResponse::default())
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("{FILE}  c: {{image: c}}")).unwrap();
+    let line = ["stack", "deploy", "-c", file.path().to_str().unwrap(), "s"];
+    let outcome = run(script, &line).await;
+    assert_eq!(lookups.load(Ordering::Relaxed), 2, "{outcome:?}");
+}
+
+#[tokio::test]
+async fn managers_that_cannot_check_are_sent_nothing_of_a_bad_stack() {
+    let script = empty_cluster();
     let file = tempfile::NamedTempFile::new().unwrap();
     for (port, said) in [
         ("80", "nothing was changed: service s_b"),

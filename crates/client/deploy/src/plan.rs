@@ -6,6 +6,7 @@ use compose::{Dialect, Pull, Stack};
 use docker_cli::spec::args::SpecArgs;
 use docker_cli::spec::build::container_mut;
 use docker_cli::spec::{mode, options};
+use futures_util::{StreamExt, TryStreamExt};
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::payload::Kind;
@@ -42,6 +43,9 @@ pub struct Options {
     /// Whether tasks are replaced even if nothing has changed.
     pub force: bool,
 }
+
+/// Images that are looked up at the same time.
+const LOOKUPS_MAX: usize = 4;
 
 /// What a deploy does with a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -201,20 +205,37 @@ impl Plan {
 
     async fn check(&mut self, client: &Client) -> Result<()> {
         conflicts::check(self)?;
-        for (at, service) in self.stack.services.iter().enumerate() {
-            let before = self
-                .services
-                .get(&service.name)
-                .and_then(|s| s.spec.as_ref());
+        self.images = self.pin_images(client).await?;
+        check::with_cluster(client, self).await
+    }
+
+    /// The image of each service. Each is looked up once, so that services which share a tag get
+    /// the same digest, and several at a time, so that a silent registry costs one timeout.
+    async fn pin_images(&self, client: &Client) -> Result<Vec<Pinned>> {
+        let services = self.stack.services.iter();
+        let wanted: Vec<_> = services.map(|service| self.lookup_of(service)).collect();
+        let distinct: BTreeSet<_> = wanted.iter().copied().collect();
+        let lookups = distinct.into_iter().map(|lookup| async move {
+            let (image, before, resolves) = lookup;
             let args = SpecArgs {
-                no_resolve_image: !self.resolves(service, before),
+                no_resolve_image: !resolves,
                 with_registry_auth: self.options.with_registry_auth,
                 ..SpecArgs::default()
             };
-            let image = before.and_then(container).map_or("", |c| &c.image);
-            self.images[at] = pin::image(client, &service.image, image, &args).await?;
-        }
-        check::with_cluster(client, self).await
+            let pinned = pin::image(client, image, before, &args).await;
+            pinned.map(|pinned| (lookup, pinned))
+        });
+        let lookups = futures_util::stream::iter(lookups).buffered(LOOKUPS_MAX);
+        let found: BTreeMap<_, _> = lookups.try_collect().await?;
+        Ok(wanted.iter().map(|lookup| found[lookup].clone()).collect())
+    }
+
+    /// The image that a service names, the one that it has, and whether the registry is asked.
+    fn lookup_of<'a>(&'a self, service: &'a compose::Service) -> (&'a str, &'a str, bool) {
+        let before = self.services.get(&service.name);
+        let before = before.and_then(|service| service.spec.as_ref());
+        let image = before.and_then(container).map_or("", |c| &c.image);
+        (&service.image, image, self.resolves(service, before))
     }
 
     /// Whether the registry is asked what the tag of a service means now.

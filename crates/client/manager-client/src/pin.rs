@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::{out, registry, unknown_tag};
 
 /// An image as a spec is to name it.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Pinned {
     image: String,
     /// What it was built for; `None` leaves what the spec says.

@@ -436,6 +436,26 @@ mod tests {
     }
 
     #[test]
+    fn scaling_with_a_new_label_does_not_make_the_bad_version_the_one_to_go_back_to() {
+        let (mut state, mut entropy) = (State::default(), SeededEntropy::new(1));
+        let mut spec = web(Vec::new());
+        let made = edited(&mut state, |d| create(d, spec.clone(), NOW, &mut entropy)).unwrap();
+        let mut send = |spec: &ServiceSpec| {
+            let update = Update::to(state.services().get(made.id).unwrap(), spec.clone());
+            edited(&mut state, |d| super::update(d, update, NOW)).unwrap();
+            state.services().get(made.id).unwrap().clone()
+        };
+        spec.task.force_update = 1;
+        send(&spec);
+        spec.mode = ServiceMode::Replicated { replicas: 5 };
+        spec.annotations.labels.insert("team".into(), "a".into());
+        let previous = send(&spec).previous_spec.clone().unwrap();
+        assert_eq!(previous.task.force_update, 0);
+        assert_eq!(previous.mode, spec.mode);
+        assert_eq!(previous.annotations, spec.annotations);
+    }
+
+    #[test]
     fn a_service_does_not_go_back_to_a_spec_whose_config_is_gone() {
         let (mut state, mut entropy) = (State::default(), SeededEntropy::new(1));
         let site = ConfigSpec {

@@ -33,6 +33,17 @@ impl Course {
             };
             old.mode != spec.mode && scaled == *spec
         };
+        // A deploy that scales may also change a label of the service.
+        let is_scaled_and_labelled = || {
+            let scaled = ServiceSpec {
+                mode: spec.mode,
+                annotations: spec.annotations.clone(),
+                ..ServiceSpec::clone(old)
+            };
+            old.mode != spec.mode
+                && scaled == *spec
+                && Difference::between(old, spec) == Difference::NONE
+        };
         let was_updated = || {
             let previous = service.previous_spec.as_ref();
             previous.is_some_and(|previous| Difference::between(previous, old) != Difference::NONE)
@@ -41,7 +52,7 @@ impl Course {
             Some(UpdateState::Updating | UpdateState::RollbackStarted) => false,
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => true,
             None | Some(UpdateState::Completed)
-                if !spec.mode.is_job() && is_scaled() && was_updated() =>
+                if !spec.mode.is_job() && is_scaled_and_labelled() && was_updated() =>
             {
                 return Self::Scaled;
             }
