@@ -13,6 +13,7 @@ mod etcd;
 mod failover;
 mod figures;
 mod fleet;
+mod moves;
 mod restore;
 mod scale;
 mod scheduler;
@@ -70,6 +71,8 @@ enum Benchmark {
     Backup(backup::Args),
     /// Restores a large cluster, in turns with a start of the manager that gave the backup.
     Restore(restore::Args),
+    /// Moves a volume between hosts with their own engines, beside plain rsync. Needs root.
+    Move(moves::Args),
     /// Replaces the managers of the last release one at a time: how long writes pause.
     Upgrade(upgrade::Args),
     /// Asks Docker's Engine API of a large cluster, as many docker commands do.
@@ -87,6 +90,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Scheduler(args) => scheduler::run(&args, cli.format),
         Benchmark::Orchestrator(args) => stages::orchestrator(&args, cli.format),
         Benchmark::LeaderStart(args) => stages::leader_start(&args, cli.format),
+        Benchmark::Move(args) => moves::run(&args, cli.format),
         Benchmark::Sealing(args) => sealing::run(&args, cli.format),
         Benchmark::Writes(args) => runtime.block_on(Box::pin(writes::run(&args, cli.format))),
         Benchmark::Converge(args) => runtime.block_on(Box::pin(converge::run(&args, cli.format))),

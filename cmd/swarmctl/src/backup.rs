@@ -32,9 +32,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// List the backups and restores that are running or have ended lately
+    /// List the backups, restores and moves that are running or have ended lately
     Ps(ListArgs),
-    /// Cancel a backup or a restore
+    /// Cancel a backup, a restore or a move
     Cancel {
         /// ID of the operation, or a prefix of it
         #[arg(value_name = "ID")]

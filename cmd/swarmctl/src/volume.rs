@@ -1,5 +1,6 @@
 //! `volume …`: named volumes and the nodes that hold their data.
 
+pub(crate) mod relocate;
 pub(crate) mod rm;
 mod show;
 pub(crate) mod warn;
@@ -33,6 +34,9 @@ pub(crate) enum Command {
     },
     /// Pin a volume to a node and move its tasks there; no data is copied
     Pin(PinArgs),
+    /// Copy a volume to another node while its tasks run, then restart them there
+    #[command(alias = "mv")]
+    Move(relocate::MoveArgs),
     /// Back up a volume to a backup target, and print the ID of the snapshot
     Backup(operation::BackupArgs),
     /// Replace the data of a volume with a backup, on any node, and restart its tasks there
@@ -74,6 +78,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             inspect::print(found, &args)
         }
         Command::Pin(args) => pin(client, args).await,
+        Command::Move(args) => Box::pin(relocate::run(client, args)).await,
         Command::Backup(args) => Box::pin(operation::backup(client, args)).await,
         Command::Restore(args) => Box::pin(operation::restore(client, args)).await,
         Command::Rm(args) => rm::run(client, &args).await,

@@ -9,7 +9,7 @@ use integration::{Cluster, Output, S3Server, program_or_skip};
 
 use crate::support::{IMAGE, cluster, prepared};
 
-const SLOW: Duration = Duration::from_secs(180);
+pub(crate) const SLOW: Duration = Duration::from_secs(180);
 
 const DATABASE: &str = r#"
 services:
@@ -46,7 +46,7 @@ volumes:
   dumped: {x-backup: {to: disk, command: "cat '/dumped/a b'"}}
 "#;
 
-fn ctl(cluster: &Cluster, via: usize, line: &str) -> Result<Output> {
+pub(crate) fn ctl(cluster: &Cluster, via: usize, line: &str) -> Result<Output> {
     let words: Vec<_> = line.split(' ').collect();
     let done = cluster.ctl_command(via, &words).output()?;
     let output = Output {
@@ -59,12 +59,12 @@ fn ctl(cluster: &Cluster, via: usize, line: &str) -> Result<Output> {
 }
 
 #[track_caller]
-fn has(said: impl AsRef<str>, part: &str) {
+pub(crate) fn has(said: impl AsRef<str>, part: &str) {
     let said = said.as_ref();
     assert!(said.contains(part), "no {part:?} in: {said}");
 }
 
-fn file(cluster: &Cluster, name: &str, content: &str) -> Result<String> {
+pub(crate) fn file(cluster: &Cluster, name: &str, content: &str) -> Result<String> {
     let path = cluster.dir().join(name);
     std::fs::write(&path, content)?;
     Ok(path.display().to_string())
@@ -81,7 +81,12 @@ fn deploy_on_worker(cluster: &Cluster, compose: &str) -> Result<()> {
 }
 
 /// Runs a command in the container of a service on a host, until it succeeds.
-fn exec(cluster: &Cluster, host: usize, service: &str, words: &[&str]) -> Result<String> {
+pub(crate) fn exec(
+    cluster: &Cluster,
+    host: usize,
+    service: &str,
+    words: &[&str],
+) -> Result<String> {
     cluster.wait(&format!("{words:?} on host {host}"), SLOW, |cluster| {
         let rig = cluster.rig()?;
         let container = rig.containers(host, service)?.pop();
@@ -91,19 +96,19 @@ fn exec(cluster: &Cluster, host: usize, service: &str, words: &[&str]) -> Result
     })
 }
 
-fn transactions(cluster: &Cluster, host: usize) -> Result<u64> {
+pub(crate) fn transactions(cluster: &Cluster, host: usize) -> Result<u64> {
     let counted = exec(cluster, host, "shop_db", &["psql", "-Atc", AUDIT])?;
     counted.parse().context("the balances do not agree")
 }
 
-fn wait_listed(cluster: &Cluster, via: usize, line: &str, part: &str) -> Result<()> {
+pub(crate) fn wait_listed(cluster: &Cluster, via: usize, line: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{line} to say {part}"), SLOW, |cluster| {
         let said = cluster.ctl_ok(via, &line.split(' ').collect::<Vec<_>>())?;
         Ok(said.contains(part).then_some(()))
     })
 }
 
-fn import_postgres(cluster: &Cluster, hosts: usize) -> Result<()> {
+pub(crate) fn import_postgres(cluster: &Cluster, hosts: usize) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rig/postgres-image.sh");
     let image = cluster.dir().join("postgres.tar").display().to_string();
     ensure!(Command::new(script).arg(&image).status()?.success());

@@ -132,16 +132,16 @@ pub(crate) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
 }
 
 /// Starts an operation, and waits until it has succeeded.
-pub(super) async fn perform(
+pub(crate) async fn perform(
     client: &Client,
     attempt: &str,
     request: StartOperationRequest,
 ) -> Result<OperationStatus> {
     let mut status = call(attempt, client.backups().start(request)).await?;
-    let (mut told, mut heard) = (None, Instant::now());
+    let (mut told, mut heard) = (None::<String>, Instant::now());
     loop {
-        if told.replace(status.phase()) != Some(status.phase()) {
-            step(&status).as_deref().into_iter().for_each(out::note);
+        if let Some(line) = step(&status).filter(|line| told.as_ref() != Some(line)) {
+            out::note(told.insert(line));
         }
         match status.phase() {
             OperationPhase::Done => return Ok(status),
@@ -169,6 +169,14 @@ fn step(status: &OperationStatus) -> Option<String> {
         ("backup" | "restore", OperationPhase::Assigned) => {
             Some(format!("{kind} {id:.12} started on node {node}"))
         }
+        ("move", OperationPhase::Assigned) => Some(format!(
+            "move {id:.12} started: {} from node {} to node {node}",
+            status.moved_volumes.join(", "),
+            status.source_hostname
+        )),
+        ("move", OperationPhase::Running) => show::progress(status),
+        ("move", OperationPhase::Stopping) => Some("copied; stopping the tasks".to_owned()),
+        ("move", OperationPhase::Swapping) => Some("copying the last changes".to_owned()),
         (_, OperationPhase::Stopping) => Some("downloaded; stopping the volume's tasks".to_owned()),
         _ => None,
     }

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use tonic::{Response, Status, Streaming};
 use types::Timestamp;
 use wire::swarm::v1::{
-    BackupHealth, BackupSnapshot, ListBackupHealthRequest, ListOperationsRequest, OperationStatus,
+    BackupHealth, BackupSnapshot, ListBackupHealthRequest, ListOperationsRequest, OperationPhase,
+    OperationStatus,
 };
 
 use crate::client::{Client, call};
@@ -106,14 +107,26 @@ pub(super) async fn list_operations(client: &Client, id: &str) -> Result<Vec<Ope
     call("list operations", collect(opened)).await
 }
 
+/// How far a move is while its tasks run.
+pub(super) fn progress(operation: &OperationStatus) -> Option<String> {
+    let outcome = operation.outcome.as_ref()?;
+    let [copied, total] = [outcome.copied_bytes, outcome.total_bytes].map(human::bytes);
+    let is_copying = operation.phase() == OperationPhase::Running && outcome.total_bytes > 0;
+    is_copying.then(|| match outcome.copied_bytes < outcome.total_bytes {
+        true => format!("copied {copied} of {total}"),
+        false => format!("copied {total}; catching up with changes"),
+    })
+}
+
 pub(super) async fn operations(client: &Client, args: &ListArgs) -> Result<()> {
     let mut all = list_operations(client, "").await?;
     all.sort_by_key(|operation| std::cmp::Reverse(operation.created_at_ns));
     let row = |operation: OperationStatus| {
         let phase = operation.phase().as_str_name();
+        let progress = progress(&operation);
         let outcome = operation.outcome.unwrap_or_default();
         let message = match outcome.previous_volume.as_str() {
-            "" => outcome.message.replace('\n', "; "),
+            "" => progress.unwrap_or_else(|| outcome.message.replace('\n', "; ")),
             kept => format!("previous data in {kept}"),
         };
         json!({

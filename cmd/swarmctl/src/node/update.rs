@@ -68,6 +68,9 @@ pub(crate) struct UpdateArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "`swarmctl node update --availability active NODE` ends the drain.")]
 pub(crate) struct DrainArgs {
+    /// First move the pinned volumes to other nodes, with their data and their tasks
+    #[arg(long)]
+    move_volumes: bool,
     #[command(flatten)]
     wait: WaitArgs,
     /// Host names or IDs
@@ -254,6 +257,10 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
     // A name that is mistyped drains none.
     for name in &args.nodes {
         ids.push(resolve::node(client, name).await?.id);
+    }
+    // Before the drain, so that a task whose move fails can start again where it was.
+    if args.move_volumes {
+        Box::pin(crate::volume::relocate::evacuate(client, &ids)).await?;
     }
     crate::volume::warn::of_drain(client, &ids).await;
     for name in &args.nodes {

@@ -13,10 +13,11 @@ const FREE_BYTES_MIN: u64 = 512 << 20;
 const CLOCK_SKEW_MAX: u64 = 60;
 
 /// Commands that a node needs, with their packages in Debian and Ubuntu.
-const PACKAGES: [(&str, &str); 5] = [
+const PACKAGES: [(&str, &str); 6] = [
     ("dockerd", "docker.io"),
     ("ip", "iproute2"),
     ("nft", "nftables"),
+    ("rsync", "rsync"),
     ("wg", "wireguard-tools"),
     // Machines whose kernel has WireGuard report this one too.
     ("wireguard-go", "wireguard-go"),
@@ -152,8 +153,9 @@ fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), Refusal> {
 
 fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, Refusal> {
     let exists = |command| facts.has(command) || (command == "dockerd" && facts.docker_responds);
-    // Only encryption needs WireGuard, and the daemon says so where it is missing.
-    let is_needed = |package: &str| facts.has("apt-get") || !package.starts_with("wireguard");
+    // Only encryption needs WireGuard, and only moves rsync. The daemon says where one is missing.
+    let is_optional = |package: &str| package == "rsync" || package.starts_with("wireguard");
+    let is_needed = |package: &str| facts.has("apt-get") || !is_optional(package);
     let missing = PACKAGES
         .iter()
         .filter(|(command, package)| !exists(*command) && is_needed(package));

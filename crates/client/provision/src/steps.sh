@@ -108,7 +108,7 @@ step_facts() {
     say architecture "$(uname -m)"
     [ "${SUDO_UID:-0}" = 0 ] || say sudo
     ! has_systemd || say systemd
-    for name in apt-get dockerd firewall-cmd ip nft ufw wg; do ! has $name || say command $name; done
+    for name in apt-get dockerd firewall-cmd ip nft rsync ufw wg; do ! has $name || say command $name; done
     if has wireguard-go || [ -d /sys/module/wireguard ] || modprobe -nq wireguard 2>/dev/null; then
         say command wireguard-go
     fi

@@ -5,13 +5,13 @@ mod target;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backups::{Refusal, Request, RestoreRequest, Settings, Wanted};
+use backups::{MoveRequest, Refusal, Request, RestoreRequest, Settings, Wanted};
 use store::{Draft, Kind, State, Step};
 use types::backup::{Method, PAUSE_MAX, SNAPSHOTS_MAX};
 use types::claim::{PIN_LABEL, is_volume_name};
 use types::level::BACKUPS;
 use types::operation::{Outcome, Work};
-use types::{Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
+use types::{ContainerSpec, Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::start_operation_request::Kind as Asked;
 
@@ -73,6 +73,9 @@ pub fn start(
     request: &pb::StartOperationRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::OperationStatus> {
+    if request.kind() == Asked::Move {
+        return start_move(draft, request, OperationId::random(entropy));
+    }
     let state = draft.state();
     crud::require_level(state, BACKUPS, "a backup")?;
     let request = Request {
@@ -84,6 +87,25 @@ pub fn start(
     let id = OperationId::random(entropy);
     let actions = backups::start(state, id, request).map_err(refused)?;
     draft.add(Step::together(actions))?;
+    status_of(draft.state(), id)
+}
+
+fn start_move(
+    draft: &mut Draft,
+    request: &pb::StartOperationRequest,
+    id: OperationId,
+) -> Result<pb::OperationStatus> {
+    crud::require_level(draft.state(), BACKUPS, "moving a volume")?;
+    let node = |id: &String| crud::parse_id::<types::Node>(id);
+    let to = Some(&request.node_id).filter(|id| !id.is_empty());
+    let request = MoveRequest {
+        volume: volume_name(&request.volume)?.unwrap_or_default(),
+        slot: Some(request.slot).filter(|slot| *slot > 0),
+        to: to.map(node).transpose()?,
+        avoided: (request.avoided_node_ids.iter().map(node)).collect::<Result<_>>()?,
+    };
+    let create = backups::start_move(draft.state(), id, &request).map_err(refused)?;
+    crud::run(draft, create)?;
     status_of(draft.state(), id)
 }
 
@@ -144,14 +166,27 @@ pub fn report(
     entropy: &mut dyn Entropy,
 ) -> Result<()> {
     let operation = crud::find(draft.state().operations(), &request.id)?;
-    if operation.node != node {
+    if !operation.involves(node) {
         let text = "the operation belongs to another node";
         return Err(ControlError::Forbidden(text.to_owned()));
     }
     let phase = request.phase().into();
     let outcome = bounded(request.outcome.unwrap_or_default().into());
-    let actions = backups::report(draft.state(), operation, (phase, outcome), entropy);
+    let actions = backups::report(draft.state(), (operation, node), (phase, outcome), entropy);
     actions.into_iter().try_for_each(|a| crud::run(draft, a))
+}
+
+/// The active move of this ID, and whether the node is its source.
+pub fn party(state: &State, id: &str, node: NodeId) -> Result<(OperationId, bool)> {
+    let operation = crud::find(state.operations(), id)?;
+    match operation.as_move() {
+        Some(moved) if operation.is_active() && operation.involves(node) => {
+            Ok((operation.id, moved.from == node))
+        }
+        _ => Err(ControlError::Forbidden(
+            "the operation is not an active move of this node".to_owned(),
+        )),
+    }
 }
 
 fn bounded(mut outcome: Outcome) -> Outcome {
@@ -174,7 +209,11 @@ fn status_of(state: &State, id: OperationId) -> Result<pb::OperationStatus> {
 }
 
 fn status(state: &State, operation: &Operation) -> pb::OperationStatus {
+    let moved = operation.as_move();
+    let volumes = moved.into_iter().flat_map(|moved| moved.volumes());
     pb::OperationStatus {
+        source_hostname: moved.map(|m| state.node_name(m.from)).unwrap_or_default(),
+        moved_volumes: volumes.map(str::to_owned).collect(),
         id: operation.id.to_string(),
         kind: operation.work.name().to_owned(),
         volume: operation.volume.clone(),
@@ -217,14 +256,52 @@ pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
 
 /// The active operations of a node, each with the keys for its one repository.
 pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
-    let is_own = |operation: &&Arc<Operation>| operation.node == node && operation.is_active();
+    let is_own = |operation: &&Arc<Operation>| operation.involves(node) && operation.is_active();
     let own = state.operations().iter().filter(is_own);
     pb::OperationOrders {
-        orders: own.filter_map(|one| order(state, one)).collect(),
+        orders: own.filter_map(|one| order(state, one, node)).collect(),
     }
 }
 
-fn order(state: &State, operation: &Operation) -> Option<pb::OperationOrder> {
+/// The containers that a node will run once the active moves to it are done.
+pub fn arriving(state: &State, node: NodeId) -> Vec<&ContainerSpec> {
+    let all = state.operations().iter();
+    let incoming = all.filter(|one| one.is_active() && one.node == node);
+    incoming.flat_map(|one| containers(state, one)).collect()
+}
+
+/// The containers of the tasks that a move takes along.
+fn containers<'a>(state: &'a State, operation: &Operation) -> Vec<&'a ContainerSpec> {
+    let source = operation.as_move().map(|moved| moved.from);
+    let there = source.into_iter().flat_map(|n| state.tasks().on_node(n));
+    let moves = |task: &&Arc<types::Task>| {
+        let mut all = volumes::uses(state, task).into_iter();
+        task.is_runnable() && all.any(|one| operation.concerns(&one.volume))
+    };
+    let tasks = there.filter(moves);
+    tasks.filter_map(|task| task.spec().container()).collect()
+}
+
+fn move_order(state: &State, operation: &Operation, node: NodeId) -> pb::OperationOrder {
+    let is_source = node != operation.node;
+    let image = |spec: &ContainerSpec| pb::OperationImage {
+        name: spec.image.clone(),
+        registry_auth: spec.pull_options.clone().unwrap_or_default().registry_auth,
+    };
+    let needed = containers(state, operation).into_iter();
+    pb::OperationOrder {
+        operation: Some(operation.into()),
+        hostname: state.node_name(node),
+        is_source,
+        images: needed.filter(|_| !is_source).map(image).collect(),
+        ..<_>::default()
+    }
+}
+
+fn order(state: &State, operation: &Operation, node: NodeId) -> Option<pb::OperationOrder> {
+    if operation.as_move().is_some() {
+        return Some(move_order(state, operation, node));
+    }
     let target = state.target(&operation.target)?;
     let (volume, slot) = match &operation.work {
         Work::Restore(restore) => (&restore.source, restore.source_slot),
@@ -241,5 +318,6 @@ fn order(state: &State, operation: &Operation) -> Option<pb::OperationOrder> {
         repository: Some(target::repository_of(target, volume, slot)),
         hostname: state.node_name(operation.node),
         origin,
+        ..<_>::default()
     })
 }

@@ -267,10 +267,11 @@ pub fn blobs(state: &State) -> BTreeSet<Blob> {
     images.flat_map(|image| image.manifest.blobs()).collect()
 }
 
-/// The images that a node may fetch: those of its tasks.
+/// The images that a node may fetch: those of its tasks, and of tasks that are moving to it.
 pub fn of_node(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<StoredImage>> {
     let tasks = state.tasks().on_node(node);
     let containers = tasks.filter_map(|task| task.spec().container());
+    let containers = containers.chain(crate::backup::arriving(state, node));
     let named: BTreeSet<_> = containers.map(|c| c.image.as_str()).collect();
     let images = state.stored_images().iter();
     images.filter(move |image| named.contains(image.reference().as_str()))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use types::backup::{Method, Retention, Snapshot};
-use types::operation::{Outcome, Phase, Restore, Work};
+use types::operation::{Move, Outcome, Phase, Restore, Work};
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
 use crate::claim::{meta, read_meta};
@@ -144,6 +144,14 @@ fn work(work: &Work) -> Kind {
             snapshot: restore.snapshot.clone(),
             abandoned_node_id: optional_id_bytes(restore.abandoned.map(NodeId::to_bytes)),
         }),
+        Work::Move(moved) => {
+            let claims = moved.claims.iter().cloned();
+            let claims = claims.map(|(volume, slot)| v1::MovedClaim { volume, slot });
+            Kind::Relocate(v1::MoveWork {
+                source_node_id: id_bytes(moved.from.to_bytes()),
+                claims: claims.collect(),
+            })
+        }
     }
 }
 
@@ -174,6 +182,10 @@ fn read_work(kind: Kind) -> Result<Work> {
                 snapshot: restore.snapshot,
             })
         }
+        Kind::Relocate(moved) => Work::Move(Move {
+            from: id("source_node_id", &moved.source_node_id, NodeId::from_bytes)?,
+            claims: (moved.claims.into_iter().map(|c| (c.volume, c.slot))).collect(),
+        }),
     })
 }
 
@@ -218,6 +230,8 @@ impl From<&Outcome> for v1::OperationOutcome {
             snapshots: outcome.snapshots.iter().map(snapshot).collect(),
             previous_volume: outcome.previous.clone(),
             paused_ms: outcome.paused_millis,
+            copied_bytes: outcome.copied_bytes,
+            total_bytes: outcome.total_bytes,
         }
     }
 }
@@ -237,6 +251,8 @@ impl From<v1::OperationOutcome> for Outcome {
             snapshots: outcome.snapshots.into_iter().map(snapshot).collect(),
             previous: outcome.previous_volume,
             paused_millis: outcome.paused_ms,
+            copied_bytes: outcome.copied_bytes,
+            total_bytes: outcome.total_bytes,
         }
     }
 }

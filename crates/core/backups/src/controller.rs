@@ -59,6 +59,7 @@ impl BackupController {
         self.is_stale |= match change {
             Change::Target(_) | Change::Operation(_) | Change::Claim(_) => true,
             Change::Inventory(_) => true,
+            Change::Service(_) if self.is_busy => true,
             Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
             Change::Node(_) => self.is_busy,
             Change::Task(diff) => self.awaits_tasks && volumes::needs_review(diff.latest()),
@@ -130,16 +131,23 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
     let Some(node) = view.nodes().get(op.node) else {
         return Some(format!("node {name} was removed"));
     };
-    // Only the node knows whether it has exchanged the data, so the volume stays held.
-    if op.phase == Phase::Swapping {
+    let moved = op.as_move();
+    // Only the node knows whether a restore has exchanged the data, so the volume stays held.
+    if op.phase == Phase::Swapping && moved.is_none() {
         return None;
     }
-    let absence = match op.phase {
-        Phase::Running => node.meta.updated_at.plus(ABSENCE_MAX),
-        _ => Timestamp::ZERO,
-    };
-    if view.is_node_lost(op.node) && has_come(absence, now, plan) {
-        return Some(format!("node {name} is down"));
+    if let Some(why) = moved.and_then(|moved| crate::moves::obstacle(view, op, moved)) {
+        return Some(why);
+    }
+    let source = moved.and_then(|moved| view.nodes().get(moved.from));
+    for node in source.into_iter().chain([node]) {
+        let absence = match op.phase {
+            Phase::Running => node.meta.updated_at.plus(ABSENCE_MAX),
+            _ => Timestamp::ZERO,
+        };
+        if view.is_node_lost(node.id) && has_come(absence, now, plan) {
+            return Some(format!("node {} is down", view.node_name(node.id)));
+        }
     }
     let reads_volume = matches!(op.work, Work::Backup { .. }) && !op.volume.is_empty();
     if reads_volume && view.claim(&op.volume, op.slot).map(|c| c.node) != Some(op.node) {
@@ -157,7 +165,10 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
 
 /// The tasks that use the copy which is replaced, or the one which the claim leaves. A task on any
 /// other node, such as one that was abandoned earlier, has a copy that no longer counts.
-fn users<'a>(view: &'a State, operation: &'a Operation) -> impl Iterator<Item = &'a Task> {
+pub(crate) fn users<'a>(
+    view: &'a State,
+    operation: &'a Operation,
+) -> impl Iterator<Item = &'a Task> {
     let claimed = view.claim(&operation.volume, operation.slot);
     let left = claimed.map(|c| c.node).filter(|n| *n != operation.node);
     let nodes = left.into_iter().chain([operation.node]);
@@ -165,7 +176,8 @@ fn users<'a>(view: &'a State, operation: &'a Operation) -> impl Iterator<Item = 
     tasks.map(|task| &**task).filter(move |task| {
         let is_there = task.node_id == Some(operation.node);
         let is_it = |one: &volumes::Use<'_>| {
-            one.volume == operation.volume && (is_there || one.slot == Some(operation.slot))
+            let is_any_slot = is_there || operation.as_move().is_some();
+            operation.concerns(&one.volume) && (is_any_slot || one.slot == Some(operation.slot))
         };
         task.is_active() && volumes::uses(view, task).iter().any(is_it)
     })
@@ -188,14 +200,18 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
         return plan.push(Step::unguarded(fail(operation, why)));
     }
     let running: Vec<_> = users.iter().filter(|task| task.is_runnable()).collect();
+    // With an update of the operation, so that no task is stopped for one that has just failed.
+    let mut step = Step::unguarded(Action::Update(operation.clone().into()));
     for task in &running {
         // An eviction does not count against the restart policy.
         let (id, cause, state) = (task.id, Eviction::NodeUnfit, TaskState::Shutdown);
-        let mut step = Step::guarded(Guard::task(task), Action::Evict { task: id, cause });
+        step.guards.push(Guard::task(task));
+        step.actions.push(Action::Evict { task: id, cause });
         step.actions.push(Action::Desire { task: id, state });
-        plan.push(step);
     }
-    if running.is_empty() && nodes().all(is_written_off) {
+    if !running.is_empty() {
+        plan.push(step);
+    } else if nodes().all(is_written_off) {
         let next = Operation {
             phase: Phase::Swapping,
             ..operation.clone()

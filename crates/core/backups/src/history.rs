@@ -35,6 +35,10 @@ impl<'a> History<'a> {
             let subject = (operation.volume.clone(), operation.slot);
             match operation.work {
                 Work::Check | Work::List => {}
+                Work::Move(ref moved) if operation.is_active() => {
+                    let all = moved.claims.iter().cloned();
+                    history.active.extend(all.map(|claim| (claim, operation)));
+                }
                 _ if operation.is_active() => _ = history.active.insert(subject, operation),
                 Work::Backup { .. } if is_current(view, operation) => {
                     let key = (subject, operation.target.clone());
@@ -44,7 +48,7 @@ impl<'a> History<'a> {
                         latest.success = Some(operation);
                     }
                 }
-                Work::Backup { .. } | Work::Restore(_) => {}
+                Work::Backup { .. } | Work::Restore(_) | Work::Move(_) => {}
             }
         }
         history

@@ -102,7 +102,7 @@ pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<Settings, Strin
 }
 
 /// A task for each slot. A service that is scaled to 0 keeps the backups of its first.
-fn tasks_of(service: &Service) -> impl Iterator<Item = Task> {
+pub(crate) fn tasks_of(service: &Service) -> impl Iterator<Item = Task> {
     let slots = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas.clamp(1, SLOTS_MAX),
         _ => 1,

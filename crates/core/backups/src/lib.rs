@@ -1,10 +1,11 @@
 //! Decides when volumes are backed up, and the phases of backups and restores.
 //!
-//! An [`Operation`](types::Operation) is work that one node does with restic. This crate holds the
+//! An [`Operation`](types::Operation) is work that one node does with restic, or two with rsync.
+//! This crate holds the
 //! rules about operations, as pure functions of the cluster state:
 //!
 //! - [`Settings`]: what the labels of a mount ask for.
-//! - [`start`] and [`cancel`]: what an operator may ask for.
+//! - [`start`], [`start_move`] and [`cancel`]: what an operator may ask for.
 //! - [`report`]: what follows from a node's report, including the commit of a restore.
 //! - [`BackupController`]: the pipeline stage that starts scheduled backups, stops the tasks of a
 //!   volume that is restored, fails what cannot finish, and deletes old records.
@@ -14,6 +15,7 @@ mod controller;
 mod health;
 mod history;
 mod jobs;
+mod moves;
 mod progress;
 mod request;
 mod settings;
@@ -23,6 +25,7 @@ mod tests;
 pub use controller::BackupController;
 pub use health::{Health, Problem, health, is_backed_up};
 pub use jobs::{calendar, users_of};
+pub use moves::{MoveRequest, start_move};
 pub use progress::{cancel, report};
 pub use request::{Refusal, Request, RestoreRequest, Wanted, start};
 pub use settings::Settings;

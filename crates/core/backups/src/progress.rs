@@ -2,7 +2,7 @@
 
 use store::{Action, State};
 use types::operation::{Outcome, Phase};
-use types::{Claim, ClaimId, Entropy, Operation};
+use types::{Claim, ClaimId, Entropy, NodeId, Operation};
 
 use crate::request::Refusal;
 
@@ -13,14 +13,17 @@ pub(crate) fn fail(operation: &Operation, message: String) -> Action {
     Action::Update(next.into())
 }
 
-/// The actions that follow when the node of an operation wants it to enter a phase. A report that
+/// The actions that follow when a node of an operation wants it to enter a phase. A report that
 /// is repeated or out of turn changes nothing: only the controller lets a node swap.
 pub fn report(
     view: &State,
-    operation: &Operation,
+    (operation, node): (&Operation, NodeId),
     (phase, outcome): (Phase, Outcome),
     entropy: &mut dyn Entropy,
 ) -> Vec<Action> {
+    if let Some(moved) = operation.as_move() {
+        return crate::moves::report(view, (operation, moved), node, (phase, outcome));
+    }
     let replaces = operation.work.replaces_data();
     let is_in_turn = match (operation.phase, phase) {
         (Phase::Assigned, Phase::Running) => true,
@@ -76,10 +79,13 @@ pub fn cancel(view: &State, operation: &Operation) -> Result<Action, Refusal> {
             "the operation has already ended",
             "there is nothing to cancel",
         )),
-        Phase::Swapping if !view.is_node_lost(operation.node) => Err(Refusal::new(
-            "the restore is already replacing the data",
-            "wait for it to end; it keeps the previous data",
-        )),
+        // The source of a move keeps its data, so a move can fail until its commit.
+        Phase::Swapping if operation.as_move().is_none() && !view.is_node_lost(operation.node) => {
+            Err(Refusal::new(
+                "the restore is already replacing the data",
+                "wait for it to end; it keeps the previous data",
+            ))
+        }
         _ => Ok(fail(operation, "it was canceled".to_owned())),
     }
 }

@@ -31,7 +31,7 @@ impl Refusal {
     }
 }
 
-type Result<T> = std::result::Result<T, Refusal>;
+pub(crate) type Result<T> = std::result::Result<T, Refusal>;
 
 /// An operation that an operator asks for.
 #[derive(Debug, Clone)]
@@ -77,11 +77,9 @@ pub struct RestoreRequest {
 /// # Errors
 /// If it cannot be done, or would put data at risk.
 pub fn start(view: &State, id: OperationId, request: Request) -> Result<Vec<Action>> {
-    if view.operations().iter().filter(|o| o.is_active()).count() >= ACTIVE_MAX {
-        let cause = format!("{ACTIVE_MAX} operations are already active");
-        return Err(Refusal::new(cause, "wait for them, or cancel some"));
-    }
-    let source = (request.volume.clone(), slot_of(view, &request)?);
+    check_capacity(view)?;
+    let slot = slot_of(view, &request.volume, request.slot)?;
+    let source = (request.volume.clone(), slot);
     let settings = declared(view).remove(&source).and_then(|read| read.ok());
     let history = History::of(view);
     let target = target_of(view, &request, settings.as_ref(), (&history, &source))?;
@@ -116,25 +114,44 @@ pub fn start(view: &State, id: OperationId, request: Request) -> Result<Vec<Acti
     Ok(superseded.into_iter().chain([create]).collect())
 }
 
-/// Work on a lost node does not stand in the way of recovery.
-fn supersede(view: &State, other: &Operation) -> Result<Action> {
-    if view.is_node_lost(other.node) {
-        let node = view.node_name(other.node);
-        return Ok(fail(other, format!("node {node} is down")));
+pub(crate) fn check_capacity(view: &State) -> Result<()> {
+    if view.operations().iter().filter(|o| o.is_active()).count() >= ACTIVE_MAX {
+        let cause = format!("{ACTIVE_MAX} operations are already active");
+        return Err(Refusal::new(cause, "wait for them, or cancel some"));
     }
-    Err(Refusal::new(
-        format!("a {} of it is already active", other.work.name()),
-        format!("wait for it, or run `swarmctl backup cancel {}`", other.id),
-    ))
+    Ok(())
 }
 
-fn slot_of(view: &State, request: &Request) -> Result<u64> {
-    let mut slots = view.claims_of(&request.volume).map(|claim| claim.slot);
-    match (request.slot, slots.next(), slots.next()) {
+/// Work on a lost node does not stand in the way of recovery.
+fn supersede(view: &State, other: &Operation) -> Result<Action> {
+    let mut nodes = other
+        .as_move()
+        .map(|m| m.from)
+        .into_iter()
+        .chain([other.node]);
+    match nodes.find(|node| view.is_node_lost(*node)) {
+        Some(node) => Ok(fail(
+            other,
+            format!("node {} is down", view.node_name(node)),
+        )),
+        None => Err(busy(other)),
+    }
+}
+
+pub(crate) fn busy(other: &Operation) -> Refusal {
+    Refusal::new(
+        format!("a {} of it is already active", other.work.name()),
+        format!("wait for it, or run `swarmctl backup cancel {}`", other.id),
+    )
+}
+
+pub(crate) fn slot_of(view: &State, volume: &str, slot: Option<u64>) -> Result<u64> {
+    let mut slots = view.claims_of(volume).map(|claim| claim.slot);
+    match (slot, slots.next(), slots.next()) {
         (Some(slot), ..) => Ok(slot),
         (None, only, None) => Ok(only.unwrap_or(1)),
         (None, ..) => Err(Refusal::new(
-            format!("volume {:?} has a copy for each replica", request.volume),
+            format!("volume {volume:?} has a copy for each replica"),
             "select the replica with --slot",
         )),
     }
@@ -196,7 +213,7 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
 }
 
 /// A node that is up, and whose agent can work on volumes.
-fn capable(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
+pub(crate) fn capable(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
     let name = view.node_name(node);
     if view.is_node_lost(node) {
         return Err(Refusal::new(format!("node {name} is unavailable"), hint));
@@ -204,7 +221,7 @@ fn capable(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
     if !view.inventories().contains(node) {
         return Err(Refusal::new(
             format!("node {name} does not report its volumes"),
-            "backups need swarmd 0.3.0 or later with a Docker Engine on the node",
+            "backups and moves need swarmd 0.3.0 or later with a Docker Engine on the node",
         ));
     }
     Ok(node)
@@ -239,6 +256,9 @@ fn restore(
         let (name, slot) = (view.node_name(node), other.slot);
         let cause = format!("node {name} holds the copy of replica {slot}");
         return Err(Refusal::new(cause, elsewhere));
+    }
+    if moves {
+        crate::moves::check_constraints(view, &[subject.clone()].into(), node)?;
     }
     let work = Work::Restore(Restore {
         source: source.0,

@@ -16,6 +16,8 @@ use types::{
 
 use crate::*;
 
+mod moves;
+
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -169,7 +171,12 @@ impl World {
     fn reports(&mut self, id: OperationId, phases: &[Phase]) {
         for phase in phases {
             let (operation, news) = (self.get(id).clone(), (*phase, Outcome::default()));
-            let actions = report(&self.state, &operation, news, &mut self.entropy);
+            let actions = report(
+                &self.state,
+                (&operation, operation.node),
+                news,
+                &mut self.entropy,
+            );
             self.write(actions);
         }
     }

@@ -194,6 +194,8 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Leader: GetRepository;
         // A node sees and advances only its own operations, with the keys for those alone.
         MEMBERS Leader: Watch Report;
+        // The service itself admits only the two nodes of an active move.
+        MEMBERS Leader: Transfer;
     }
     "swarm.v1.Doctor" {
         // It makes this machine connect to the addresses that the caller names.

@@ -33,7 +33,12 @@ impl Anchors {
         match change {
             _ if self.reviews.is_empty() => {}
             Change::Claim(diff) => _ = self.stale_volumes.insert(diff.latest().volume.clone()),
-            Change::Operation(diff) => _ = self.stale_volumes.insert(diff.latest().volume.clone()),
+            Change::Operation(diff) => {
+                let operation = diff.latest();
+                let moved = operation.as_move().into_iter().flat_map(|m| m.volumes());
+                let all = moved.chain([operation.volume.as_str()]);
+                self.stale_volumes.extend(all.map(str::to_owned));
+            }
             Change::Cluster(_) | Change::Inventory(_) => self.is_all_stale = true,
             Change::Node(diff) => self.is_all_stale |= diff.old.is_none(),
             Change::Service(diff) => {

@@ -189,6 +189,14 @@ pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
     Some(look.finish())
 }
 
+/// Why a node could not run a task even if it had the task's volumes.
+pub fn misfit(view: &State, task: &Task, node: &Node) -> Option<String> {
+    let mut look = Look::new(view, task, Timestamp::ZERO);
+    look.binding = Ok(volumes::Binding::default());
+    look.at(node);
+    look.nearest.map(|(_, nearest)| nearest.example.detail)
+}
+
 /// The look at one task in progress.
 struct Look<'a> {
     view: &'a State,

@@ -23,9 +23,9 @@ impl State {
         &self.operations
     }
 
-    /// Whether an operation keeps tasks away from a volume.
-    pub fn is_volume_held(&self, volume: &str) -> bool {
+    /// The operation that keeps tasks away from a volume, if one does.
+    pub fn hold_on(&self, volume: &str) -> Option<&Arc<Operation>> {
         let mut all = self.operations.iter();
-        all.any(|operation| operation.holds_volume() && operation.volume == volume)
+        all.find(|operation| operation.holds_volume() && operation.concerns(volume))
     }
 }

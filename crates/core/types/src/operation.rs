@@ -1,5 +1,7 @@
 //! Operations: work on the data of a volume that the leader assigns to one node.
 
+use std::collections::BTreeSet;
+
 use crate::backup::{Method, Retention, Snapshot};
 use crate::id::{NodeId, OperationId};
 use crate::meta::Meta;
@@ -15,9 +17,9 @@ pub struct Operation {
     pub volume: String,
     /// Slot of the volume's claim.
     pub slot: u64,
-    /// The node that does the work.
+    /// The node that does the work. For a move, the destination.
     pub node: NodeId,
-    /// Name of the backup target.
+    /// Name of the backup target; empty for a move.
     pub target: String,
     /// What is to be done.
     pub work: Work,
@@ -43,6 +45,25 @@ pub enum Work {
     },
     /// Replaces the data of the volume with a snapshot, and binds the volume to the node.
     Restore(Restore),
+    /// Copies volumes from another node, and binds them to the node.
+    Move(Move),
+}
+
+/// What is moved.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Move {
+    /// The node that the volumes leave.
+    pub from: NodeId,
+    /// Volume name and slot of each claim that moves, including the operation's own. Volumes that
+    /// share a task move together.
+    pub claims: BTreeSet<(String, u64)>,
+}
+
+impl Move {
+    /// The names of the volumes.
+    pub fn volumes(&self) -> BTreeSet<&str> {
+        self.claims.iter().map(|(name, _)| name.as_str()).collect()
+    }
 }
 
 /// What is restored.
@@ -87,6 +108,10 @@ pub struct Outcome {
     pub previous: String,
     /// How long containers were paused.
     pub paused_millis: u64,
+    /// How much a move has sent.
+    pub copied_bytes: u64,
+    /// The size of the files that a move copies.
+    pub total_bytes: u64,
 }
 
 impl Operation {
@@ -99,6 +124,25 @@ impl Operation {
     pub fn holds_volume(&self) -> bool {
         matches!(self.phase, Phase::Stopping | Phase::Swapping)
     }
+
+    /// What it moves, if it is a move.
+    pub fn as_move(&self) -> Option<&Move> {
+        match &self.work {
+            Work::Move(moved) => Some(moved),
+            _ => None,
+        }
+    }
+
+    /// Whether it works on a volume of this name.
+    pub fn concerns(&self, volume: &str) -> bool {
+        let mut moved = self.as_move().into_iter().flat_map(|moved| &moved.claims);
+        self.volume == volume || moved.any(|(name, _)| name == volume)
+    }
+
+    /// Whether a node takes part in it.
+    pub fn involves(&self, node: NodeId) -> bool {
+        self.node == node || self.as_move().is_some_and(|moved| moved.from == node)
+    }
 }
 
 impl Work {
@@ -109,11 +153,12 @@ impl Work {
             Self::List => "list",
             Self::Backup { .. } => "backup",
             Self::Restore(_) => "restore",
+            Self::Move(_) => "move",
         }
     }
 
     /// Whether it gives the volume other data, for which its tasks must stop.
     pub fn replaces_data(&self) -> bool {
-        matches!(self, Self::Restore(_))
+        matches!(self, Self::Restore(_) | Self::Move(_))
     }
 }

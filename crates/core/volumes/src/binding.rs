@@ -53,7 +53,10 @@ impl Conflict {
             Self::Split(a, b) => format!("{}, but {}", a.describe(view), b.describe(view)),
             Self::Ambiguous(copies) => format!("{}, and none is pinned", copies.describe(view)),
             Self::NotFound(volume) => format!("external volume {volume:?} is not on any node"),
-            Self::Held(volume) => format!("volume {volume:?} is being restored"),
+            Self::Held(volume) => match view.hold_on(volume).and_then(|hold| hold.as_move()) {
+                Some(_) => format!("volume {volume:?} is being moved"),
+                None => format!("volume {volume:?} is being restored"),
+            },
         }
     }
 }
@@ -95,7 +98,7 @@ pub fn binding(
     let mut binding = Binding::default();
     let mut undecided = None;
     let mut all = uses(view, task);
-    if let Some(held) = all.iter().find(|one| view.is_volume_held(&one.volume)) {
+    if let Some(held) = all.iter().find(|one| view.hold_on(&one.volume).is_some()) {
         return Err(Conflict::Held(held.volume.clone()));
     }
     // The copies that a task depends on come before those that it only prefers.

@@ -50,8 +50,13 @@ impl Container {
 
     /// Whether it can change the volume now.
     pub(crate) fn writes(&self, volume: &str) -> bool {
+        self.state == "running" && self.may_write(volume)
+    }
+
+    /// Whether it can change the volume unless it is paused.
+    pub(crate) fn may_write(&self, volume: &str) -> bool {
         let mut mounts = self.mounts.iter().flatten();
-        self.state == "running" && mounts.any(|mount| mount.name == volume && mount.is_writable)
+        mounts.any(|mount| mount.name == volume && mount.is_writable)
     }
 }
 

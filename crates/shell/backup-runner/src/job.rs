@@ -17,7 +17,7 @@ use crate::error::{CANCELED, Result};
 use crate::journal::Journal;
 use crate::restic::Restic;
 use crate::runner::{Node, RETRY_PAUSE};
-use crate::{backup, restore};
+use crate::{backup, moves, restore};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,7 +39,7 @@ impl Job {
     pub(crate) async fn run(self) {
         let (id, kind) = (self.operation.id, self.operation.work.name());
         let volume = self.operation.volume.as_str();
-        if self.operation.phase == Phase::Assigned {
+        if self.operation.phase == Phase::Assigned && !self.order.is_source {
             self.report(Phase::Running, &Outcome::default()).await;
         }
         let result = self.work_in_journal().await;
@@ -85,6 +85,12 @@ impl Job {
                 outcome = Box::pin(backup::run(self, journal, method, *retention)).await?;
             }
             Work::Restore(restore) => outcome = Box::pin(self.restore(journal, restore)).await?,
+            Work::Move(moved) if self.order.is_source => {
+                match Box::pin(moves::send::run(self, journal, moved)).await? {}
+            }
+            Work::Move(moved) => {
+                outcome = Box::pin(moves::receive::run(self, journal, moved)).await?;
+            }
         }
         Ok(outcome)
     }
@@ -141,7 +147,7 @@ impl Job {
     }
 
     /// Repeats a report until a leader has stored it, or the job is canceled.
-    async fn report(&self, phase: Phase, outcome: &Outcome) {
+    pub(crate) async fn report(&self, phase: Phase, outcome: &Outcome) {
         let request = ReportOperationRequest {
             id: self.operation.id.to_string(),
             phase: OperationPhase::from(phase).into(),

@@ -31,6 +31,43 @@ pub(crate) struct Notes {
     pub(crate) destination: Option<PathBuf>,
     /// The destination's volume, if the restore has created it.
     pub(crate) created: Option<String>,
+    /// The volumes that a move brings to this node.
+    pub(crate) incoming: Vec<Incoming>,
+}
+
+/// One volume of a move, on the destination.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Incoming {
+    pub(crate) volume: String,
+    /// Whether the node had no volume of that name.
+    pub(crate) is_new: bool,
+    /// The volume that is filled. After the exchange it holds what the node had before.
+    pub(crate) spare: String,
+    /// The inode of the directory that is filled.
+    pub(crate) inode: Option<u64>,
+}
+
+impl Incoming {
+    /// Whether a directory is the one that rsync writes to.
+    pub(crate) fn is_received(&self, dir: &Path) -> bool {
+        self.inode.is_some() && disk::inode(dir) == self.inode
+    }
+
+    /// Removes a partial copy. One that was exchanged stays: the move may have been committed.
+    async fn tidy(&self, engine: &Engine) -> Result<()> {
+        let Some(spare) = engine.volume(&self.spare).await? else {
+            return Ok(());
+        };
+        let is_partial = self.is_received(&spare);
+        let created = engine.volume(&self.volume).await.ok().flatten();
+        if is_partial && self.is_new && created.is_some_and(|dir| disk::is_empty(&dir)) {
+            let _unless_it_is_in_use = engine.remove_volume(&self.volume).await;
+        }
+        if is_partial || disk::is_empty(&spare) {
+            engine.remove_volume(&self.spare).await?;
+        }
+        Ok(())
+    }
 }
 
 /// The notes of one operation.
@@ -125,6 +162,9 @@ impl Journal {
         self.resume(engine).await?;
         if let Some(staging) = &self.notes.staging {
             disk::remove(staging).await?;
+        }
+        for incoming in &self.notes.incoming {
+            incoming.tidy(engine).await?;
         }
         let created = self.notes.created.iter().filter(|_| !self.is_swapped());
         for name in created.chain(&self.notes.spare) {

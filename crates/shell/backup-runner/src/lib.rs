@@ -1,4 +1,4 @@
-//! Backs up and restores the volumes of a node with restic.
+//! Backs up and restores the volumes of a node with restic, and moves them with rsync.
 //!
 //! [`run`] follows the operations that the leader assigns to this node, and reports each phase that
 //! one reaches. It decides nothing: the rules are in the `backups` crate.
@@ -13,8 +13,9 @@ mod engine;
 mod error;
 mod job;
 mod journal;
+mod moves;
 mod restic;
 mod restore;
 mod runner;
 
-pub use runner::{Config, run};
+pub use runner::{Config, Dial, run};

@@ -4,7 +4,7 @@
 //! restored data, and the spare volume has the other.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{CWD, RenameFlags};
@@ -108,15 +108,22 @@ async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
     let destination = engine.create_volume(volume).await?;
     let noted = journal.note(|notes| notes.destination = Some(destination.clone()));
     noted.await?;
-    let exchanged =
-        rustix::fs::renameat_with(CWD, &restored, CWD, &destination, RenameFlags::EXCHANGE);
-    exchanged.cannot_at("replace", &destination)?;
-    let sync = |dir: &Path| File::open(dir.parent().unwrap_or(dir))?.sync_all();
-    let synced = tokio::task::spawn_blocking(move || sync(&destination).and(sync(&restored)));
-    if let Ok(Err(error)) = synced.await {
+    exchange_directories(&restored, &destination)?;
+    if let Err(error) = sync_parents(restored, destination).await {
         tracing::warn!(%error, volume, "cannot sync a restored volume");
     }
     Ok(())
+}
+
+pub(crate) fn exchange_directories(new: &Path, destination: &Path) -> Result<()> {
+    let exchanged = rustix::fs::renameat_with(CWD, new, CWD, destination, RenameFlags::EXCHANGE);
+    exchanged.cannot_at("replace", destination)
+}
+
+/// Makes an exchange durable.
+pub(crate) async fn sync_parents(one: PathBuf, other: PathBuf) -> std::io::Result<()> {
+    let sync = |dir: &Path| File::open(dir.parent().unwrap_or(dir))?.sync_all();
+    tokio::task::spawn_blocking(move || sync(&other).and(sync(&one))).await?
 }
 
 /// A container that is no task, or a task of a global service, would keep the previous directory.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use executor::Executor;
+use executor::{BoxFuture, Executor};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -33,6 +33,15 @@ const TIDY_RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// How long a stopping daemon waits for jobs to resume containers and to end restic.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Opens a new connection to the manager of the session, if there is one.
+pub struct Dial(pub Box<dyn Fn() -> BoxFuture<'static, Option<Channel>> + Send + Sync>);
+
+impl std::fmt::Debug for Dial {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("dial")
+    }
+}
+
 /// What the runner is made from.
 #[derive(Debug)]
 pub struct Config {
@@ -42,6 +51,8 @@ pub struct Config {
     pub dir: PathBuf,
     /// The connection of the agent's session, while it has one.
     pub session: watch::Receiver<Option<Channel>>,
+    /// For the data of moves.
+    pub dial: Dial,
 }
 
 /// What the jobs of a node share.
@@ -50,6 +61,7 @@ pub(crate) struct Node {
     pub(crate) dir: PathBuf,
     /// Held for the duration of a backup.
     pub(crate) backups: Mutex<()>,
+    pub(crate) dial: Dial,
     session: watch::Receiver<Option<Channel>>,
 }
 
@@ -90,6 +102,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
             engine: Engine(config.executor),
             dir: config.dir,
             backups: Mutex::new(()),
+            dial: config.dial,
             session: config.session,
         }),
         jobs: BTreeMap::new(),

@@ -308,6 +308,19 @@ impl Executor for DockerExecutor {
         self.lifecycle.images.loader.set_source(managers);
     }
 
+    fn fetch_image<'a>(
+        &'a self,
+        spec: &'a types::ContainerSpec,
+    ) -> BoxFuture<'a, Result<(), ExecError>> {
+        let images = &self.lifecycle.images;
+        Box::pin(async {
+            images
+                .fetch_or_copy(&self.engine, spec, None)
+                .await
+                .map(drop)
+        })
+    }
+
     fn export_image<'a>(
         &'a self,
         spec: &'a types::ContainerSpec,

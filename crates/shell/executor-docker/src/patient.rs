@@ -193,6 +193,13 @@ impl Executor for PatientDocker {
         self.loader.set_source(managers);
     }
 
+    fn fetch_image<'a>(
+        &'a self,
+        spec: &'a types::ContainerSpec,
+    ) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async { self.get().await?.fetch_image(spec).await })
+    }
+
     fn export_image<'a>(
         &'a self,
         spec: &'a types::ContainerSpec,

@@ -249,6 +249,15 @@ pub trait Executor: Send + Sync + 'static {
     /// Tells where to fetch the images that the managers store.
     fn fetch_images_from(&self, managers: Arc<dyn ImageSource>);
 
+    /// Pulls the image of a spec if necessary, for a task that this node is about to get.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::prepare`].
+    fn fetch_image<'a>(&'a self, _spec: &'a ContainerSpec) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Pulls the image of a spec if necessary, and sends it as `docker save` writes it.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use store::{Change, State};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::BoxStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 use transport::Caller;
 use types::NodeId;
 use wire::swarm::v1 as pb;
@@ -18,6 +18,7 @@ use crate::control_api::status::OrRefuse;
 use crate::entropy::SystemEntropy;
 use crate::ledger::{Cursor, Ledger};
 use crate::load::aside;
+use crate::transfers::{Frames, Transfers};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -26,6 +27,7 @@ type Reply<T> = Result<Response<T>, Status>;
 pub(crate) struct BackupsApi {
     pub(crate) control: ControlApi,
     pub(crate) ledger: Arc<Ledger>,
+    pub(crate) transfers: Transfers,
 }
 
 fn stream<T: Send + 'static>(all: Vec<T>) -> Response<BoxStream<T>> {
@@ -39,7 +41,7 @@ async fn tell(
     out: mpsc::Sender<Result<pb::OperationOrders, Status>>,
 ) {
     let is_its =
-        |change: &Change| matches!(change, Change::Operation(d) if d.latest().node == node);
+        |change: &Change| matches!(change, Change::Operation(d) if d.latest().involves(node));
     loop {
         let orders = backup::orders(&state, node);
         // Old tables must not be kept alive.
@@ -61,6 +63,7 @@ impl pb::backups_server::Backups for BackupsApi {
     type ListOperationsStream = BoxStream<pb::OperationStatus>;
     type ListHealthStream = BoxStream<pb::BackupHealth>;
     type WatchStream = ReceiverStream<Result<pb::OperationOrders, Status>>;
+    type TransferStream = Frames;
 
     async fn add_target(
         &self,
@@ -150,6 +153,14 @@ impl pb::backups_server::Backups for BackupsApi {
         let (out, stream) = mpsc::channel(1);
         tokio::spawn(tell(node, self.ledger.subscribe(), out));
         Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn transfer(&self, request: Request<Streaming<pb::TransferFrame>>) -> Reply<Frames> {
+        let node = Caller::of(&request)?.node_id()?;
+        let mut frames = request.into_inner();
+        let id = frames.message().await?.unwrap_or_default().operation_id;
+        let party = backup::party(&self.ledger.state(), &id, node).or_refuse()?;
+        Ok(Response::new(self.transfers.join(party, frames)))
     }
 
     async fn report(

@@ -47,6 +47,7 @@ mod rotation;
 pub mod seed;
 mod settings;
 pub mod survey;
+mod transfers;
 pub mod usage;
 pub mod view;
 mod volumes;

@@ -502,7 +502,11 @@ impl Manager {
         use pb::volumes_server as volumes;
         let volumes_api = crate::volumes::VolumesApi(s.control.clone());
         let (control, ledger) = (s.control.clone(), self.ledger.clone());
-        let backups = crate::backups::BackupsApi { control, ledger };
+        let backups = crate::backups::BackupsApi {
+            control,
+            ledger,
+            transfers: <_>::default(),
+        };
         let ingress = crate::ingress::IngressApi::new(&s.control, &self.ledger);
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);

@@ -1,8 +1,10 @@
 //! Runs the node's backups and restores beside its agent.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use agent::Agent;
+use agent::{Agent, AgentState, Connect, Peer};
+use backup_runner::Dial;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -19,13 +21,14 @@ impl Backups {
     pub(crate) fn start(
         config: &NodeConfig,
         worker_dir: &Path,
-        agent: &Agent,
+        (agent, connect): (&Agent, Arc<dyn Connect>),
         stop: &CancellationToken,
     ) -> Self {
         let config = backup_runner::Config {
             executor: config.executor.clone(),
             dir: worker_dir.join("operations"),
             session: agent.channel(),
+            dial: dial(agent, connect),
         };
         let stop = stop.child_token();
         Self {
@@ -41,4 +44,20 @@ impl Backups {
         let _its_journals_remain = self.task.await;
         ended
     }
+}
+
+fn dial(agent: &Agent, connect: Arc<dyn Connect>) -> Dial {
+    let state = agent.state();
+    Dial(Box::new(move || {
+        let (state, connect) = (state.borrow().clone(), connect.clone());
+        Box::pin(async move {
+            match state {
+                AgentState::Connected { manager: None } => connect.local(),
+                AgentState::Connected {
+                    manager: Some(addr),
+                } => connect.connect(&Peer { node: None, addr }).await.ok(),
+                _ => None,
+            }
+        })
+    }))
 }

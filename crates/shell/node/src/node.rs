@@ -411,14 +411,14 @@ impl Node {
         };
         let agent = start_agent(agent, &routed, &mut supervisor).await?;
         let (cluster, node) = (identity.cluster_id, identity.node_id);
-        let images = crate::image_source::Managers::new(node, connect, agent.facts());
+        let images = crate::image_source::Managers::new(node, connect.clone(), agent.facts());
         config.executor.fetch_images_from(images);
         let subject = metrics::Subject { cluster, node };
         let metrics = metrics::serve(metrics, subject, supervisor.tables(), supervisor.bearing());
         let (stop, departure) = (CancellationToken::new(), agent.departure());
         let (state, bearing) = (agent.state(), supervisor.bearing());
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
-        let backups = Backups::start(&config, &worker, &agent, &stop);
+        let backups = Backups::start(&config, &worker, (&agent, connect), &stop);
         let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
         let usage = crate::usage::run(config.executor.clone(), processes.clone(), agent.channel());
         let report = data_path::report(config.executor.clone(), data_path, agent.channel());

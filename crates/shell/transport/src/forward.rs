@@ -48,7 +48,8 @@ const SILENCE_MS: u64 = 2_000;
 /// What the caller of a change is told that was sent and not answered.
 const DOUBT: &str = "what it changes may or may not have been done: look, and try again";
 /// Calls that carry what tasks print, much of it and for readers of any speed; and uploads.
-const LOGS: [&str; 5] = [
+const LOGS: [&str; 6] = [
+    "/swarm.v1.Backups/Transfer",
     "/docker.swarmkit.v1.LogBroker/PublishLogs",
     "/docker.swarmkit.v1.Logs/SubscribeLogs",
     "/swarm.v1.Exec/Run",

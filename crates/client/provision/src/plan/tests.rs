@@ -83,7 +83,7 @@ fn described(facts: &Facts, source: &Source, goal: Goal<'_>) -> Vec<String> {
 #[test]
 fn a_bare_machine_gets_everything_before_it_joins() {
     let expected = [
-        "install docker.io, nftables, wireguard-tools, wireguard-go",
+        "install docker.io, nftables, rsync, wireguard-tools, wireguard-go",
         "start Docker Engine",
         "copy the programs to /usr/bin",
         "install /usr/lib/systemd/system/swarmd-driver.socket",

@@ -82,6 +82,10 @@ fn on_required(state: &State, Required { volume, nodes }: &Required) -> String {
         );
     };
     let host = host(state, node.id);
+    let elsewhere = match state.inventories().contains(node.id) {
+        true => format!("move the data with swarmctl volume move {volume} NODE"),
+        false => elsewhere,
+    };
     match node.spec.availability {
         Availability::Active => format!("make node {host} fit the task, or {elsewhere}"),
         _ => format!("{}; or {elsewhere}", activate(&host)),
@@ -94,7 +98,7 @@ pub(super) fn on_conflict(conflict: &Conflict) -> String {
     match conflict {
         Conflict::Split(..) => format!("copy the data of both volumes to one node and run {pin}"),
         Conflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
-        Conflict::Held(_) => "wait for the restore to end".to_owned(),
+        Conflict::Held(_) => "wait for the restore or the move to end".to_owned(),
         Conflict::NotFound(_) => format!(
             "create the volume on a node; if that node is a stock Docker Engine, also run {pin}"
         ),

@@ -432,14 +432,14 @@ pub struct TargetCredential {
     #[prost(bytes = "bytes", tag = "2")]
     pub value: ::prost::bytes::Bytes,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationWork {
-    #[prost(oneof = "operation_work::Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "operation_work::Kind", tags = "1, 2, 3, 4, 100")]
     pub kind: ::core::option::Option<operation_work::Kind>,
 }
 /// Nested message and enum types in `OperationWork`.
 pub mod operation_work {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         #[prost(bool, tag = "1")]
         Check(bool),
@@ -449,6 +449,8 @@ pub mod operation_work {
         Backup(super::BackupWork),
         #[prost(message, tag = "4")]
         Restore(super::RestoreWork),
+        #[prost(message, tag = "100")]
+        Relocate(super::MoveWork),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -487,6 +489,22 @@ pub struct RestoreWork {
     pub abandoned_node_id: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MoveWork {
+    /// The node that the volumes leave.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub source_node_id: ::prost::bytes::Bytes,
+    /// All claims that move, including the operation's own.
+    #[prost(message, repeated, tag = "2")]
+    pub claims: ::prost::alloc::vec::Vec<MovedClaim>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MovedClaim {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationOutcome {
     /// The cause of a failure, or a warning after a success.
     #[prost(string, tag = "1")]
@@ -499,6 +517,11 @@ pub struct OperationOutcome {
     pub previous_volume: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
     pub paused_ms: u64,
+    /// The progress of a move.
+    #[prost(uint64, tag = "100")]
+    pub copied_bytes: u64,
+    #[prost(uint64, tag = "101")]
+    pub total_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSnapshot {
@@ -1333,12 +1356,15 @@ pub struct StartOperationRequest {
     /// Of a restore: the name of a new volume to restore into.
     #[prost(string, tag = "8")]
     pub new_name: ::prost::alloc::string::String,
-    /// Of a restore: empty for the node of the volume.
+    /// Of a restore: empty for the node of the volume. Of a move: empty for any node that fits.
     #[prost(string, tag = "9")]
     pub node_id: ::prost::alloc::string::String,
     /// Of a restore: the unreachable node of the volume, which the caller knows to be off.
     #[prost(string, tag = "10")]
     pub abandoned_node_id: ::prost::alloc::string::String,
+    /// Of a move without a node: nodes that must not be chosen.
+    #[prost(string, repeated, tag = "100")]
+    pub avoided_node_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `StartOperationRequest`.
 pub mod start_operation_request {
@@ -1360,6 +1386,7 @@ pub mod start_operation_request {
         List = 2,
         Backup = 3,
         Restore = 4,
+        Move = 5,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1373,6 +1400,7 @@ pub mod start_operation_request {
                 Self::List => "LIST",
                 Self::Backup => "BACKUP",
                 Self::Restore => "RESTORE",
+                Self::Move => "MOVE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1383,6 +1411,7 @@ pub mod start_operation_request {
                 "LIST" => Some(Self::List),
                 "BACKUP" => Some(Self::Backup),
                 "RESTORE" => Some(Self::Restore),
+                "MOVE" => Some(Self::Move),
                 _ => None,
             }
         }
@@ -1404,7 +1433,7 @@ pub struct ListOperationsRequest {
 pub struct OperationStatus {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// check, list, backup or restore.
+    /// check, list, backup, restore or move.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -1421,6 +1450,11 @@ pub struct OperationStatus {
     pub outcome: ::core::option::Option<OperationOutcome>,
     #[prost(fixed64, tag = "9")]
     pub created_at_ns: u64,
+    /// Of a move: the node that the volumes leave, and their names.
+    #[prost(string, tag = "100")]
+    pub source_hostname: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "101")]
+    pub moved_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBackupHealthRequest {}
@@ -1469,6 +1503,84 @@ pub struct OperationOrder {
     /// ID of the volume's claim, or of the cluster. Retention leaves snapshots of other origins alone.
     #[prost(string, tag = "6")]
     pub origin: ::prost::alloc::string::String,
+    /// Of a move: whether this node sends the data.
+    #[prost(bool, tag = "100")]
+    pub is_source: bool,
+    /// Of a move: what the destination pulls before the tasks are stopped.
+    #[prost(message, repeated, tag = "101")]
+    pub images: ::prost::alloc::vec::Vec<OperationImage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OperationImage {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub registry_auth: ::prost::alloc::string::String,
+}
+/// The source asks for one step in each pair of streams. The destination accepts it with an empty
+/// frame.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransferFrame {
+    /// In the first frame, which the manager does not forward.
+    #[prost(string, tag = "1")]
+    pub operation_id: ::prost::alloc::string::String,
+    #[prost(enumeration = "transfer_frame::Step", tag = "2")]
+    pub step: i32,
+    /// Of a copy: the volume, and the disk space that it takes on the source.
+    #[prost(string, tag = "3")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub size_bytes: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub data: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `TransferFrame`.
+pub mod transfer_frame {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Step {
+        Unspecified = 0,
+        /// The frames that follow carry one run of rsync.
+        Copy = 1,
+        /// Make the data durable, and confirm that with another empty frame.
+        Flush = 2,
+        /// The copy is complete and final.
+        Commit = 3,
+    }
+    impl Step {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STEP_UNSPECIFIED",
+                Self::Copy => "COPY",
+                Self::Flush => "FLUSH",
+                Self::Commit => "COMMIT",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STEP_UNSPECIFIED" => Some(Self::Unspecified),
+                "COPY" => Some(Self::Copy),
+                "FLUSH" => Some(Self::Flush),
+                "COMMIT" => Some(Self::Commit),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportOperationRequest {
@@ -1820,6 +1932,30 @@ pub mod backups_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Backups", "Report"));
             self.inner.unary(req, path, codec).await
         }
+        /// Joins the streams of the two nodes of a move. Each begins with the ID of the operation.
+        pub async fn transfer(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::TransferFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::TransferFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Backups/Transfer",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Backups", "Transfer"));
+            self.inner.streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1913,6 +2049,17 @@ pub mod backups_server {
             tonic::Response<super::ReportOperationResponse>,
             tonic::Status,
         >;
+        /// Server streaming response type for the Transfer method.
+        type TransferStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::TransferFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Joins the streams of the two nodes of a move. Each begins with the ID of the operation.
+        async fn transfer(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::TransferFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::TransferStream>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct BackupsServer<T> {
@@ -2484,6 +2631,54 @@ pub mod backups_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Backups/Transfer" => {
+                    #[allow(non_camel_case_types)]
+                    struct TransferSvc<T: Backups>(pub Arc<T>);
+                    impl<
+                        T: Backups,
+                    > tonic::server::StreamingService<super::TransferFrame>
+                    for TransferSvc<T> {
+                        type Response = super::TransferFrame;
+                        type ResponseStream = T::TransferStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::TransferFrame>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backups>::transfer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TransferSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

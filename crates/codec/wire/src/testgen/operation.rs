@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use types::backup::{Method, Retention, Snapshot};
-use types::operation::{Outcome, Phase, Restore, Work};
+use types::operation::{Move, Outcome, Phase, Restore, Work};
 use types::{Annotations, NodeId, Operation, OperationId, Target, TargetId};
 
 use super::Gen;
@@ -53,6 +53,8 @@ impl Gen {
                 snapshots: self.list(snapshot),
                 previous: self.text(),
                 paused_millis: self.number(),
+                copied_bytes: self.number(),
+                total_bytes: self.number(),
             },
         }
     }
@@ -75,6 +77,11 @@ impl Gen {
             snapshot: self.text(),
             abandoned: self.maybe(|g| NodeId::random(g.entropy())),
         });
-        self.pick(&[Work::Check, Work::List, backup, restore])
+        let claims = self.list(|g| (g.text(), g.number()));
+        let moved = Work::Move(Move {
+            from: NodeId::random(self.entropy()),
+            claims: claims.into_iter().collect(),
+        });
+        self.pick(&[Work::Check, Work::List, backup, restore, moved])
     }
 }

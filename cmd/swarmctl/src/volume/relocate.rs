@@ -1,0 +1,90 @@
+//! `volume move`, and the moves of `node drain --move-volumes`.
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use wire::swarm::v1::start_operation_request::Kind;
+use wire::swarm::v1::volume_location::Status;
+use wire::swarm::v1::{ListLocalVolumesRequest, StartOperationRequest};
+
+use crate::backup::operation::perform;
+use crate::client::{Client, call};
+use crate::error::Result;
+use crate::{out, resolve};
+
+/// Flags of `volume move`.
+#[derive(Debug, Args)]
+pub(crate) struct MoveArgs {
+    /// Slot of the replica whose copy to move, if each replica has one
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    slot: Option<u64>,
+    /// Print the ID of the operation instead of waiting for it
+    #[arg(short, long)]
+    detach: bool,
+    /// Volume name
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+    volume: String,
+    /// Hostname or ID of the destination (default: a node that can run the volume's tasks)
+    #[arg(value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+    node: Option<String>,
+}
+
+fn request(volume: &str, slot: u64) -> StartOperationRequest {
+    StartOperationRequest {
+        kind: Kind::Move.into(),
+        volume: volume.to_owned(),
+        slot,
+        ..<_>::default()
+    }
+}
+
+/// Moves a volume, and prints its name.
+pub(super) async fn run(client: &Client, args: MoveArgs) -> Result<()> {
+    let mut request = request(&args.volume, args.slot.unwrap_or_default());
+    if let Some(node) = &args.node {
+        request.node_id = resolve::node(client, node).await?.id;
+    }
+    if args.detach {
+        let attempt = format!("move volume {}", args.volume);
+        return out::print(&call(&attempt, client.backups().start(request)).await?.id);
+    }
+    relocate(client, request).await?;
+    out::print(&args.volume)
+}
+
+async fn relocate(client: &Client, request: StartOperationRequest) -> Result<()> {
+    let attempt = format!("move volume {}", request.volume);
+    let done = perform(client, &attempt, request).await?;
+    let (from, to) = (&done.source_hostname, &done.hostname);
+    let volumes = done.moved_volumes.join(", ");
+    out::note(&format!(
+        "moved {volumes} to node {to}; the old copy stays on node {from}"
+    ));
+    let kept = done.outcome.unwrap_or_default().previous_volume;
+    if !kept.is_empty() {
+        out::note(&format!("what node {to} had before is kept in {kept}"));
+    }
+    Ok(())
+}
+
+/// Moves the pinned volumes of some nodes to other nodes, one after another.
+///
+/// # Errors
+/// At the first volume that cannot be moved.
+pub(crate) async fn evacuate(client: &Client, node_ids: &[String]) -> Result<()> {
+    // A move takes other volumes along, so the list is read again after each.
+    loop {
+        let all = super::list(client, ListLocalVolumesRequest::default()).await?;
+        let next = all.iter().find_map(|volume| {
+            let mut there = volume.locations.iter().filter(|at| {
+                let is_pinned = matches!(at.status(), Status::Pinned | Status::Unprotected);
+                is_pinned && node_ids.contains(&at.node_id)
+            });
+            there.find_map(|at| Some(request(&volume.name, *at.slots.first()?)))
+        });
+        let Some(mut request) = next else {
+            return Ok(());
+        };
+        request.avoided_node_ids = node_ids.to_vec();
+        relocate(client, request).await?;
+    }
+}

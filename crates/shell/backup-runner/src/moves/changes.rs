@@ -1,0 +1,175 @@
+//! Finds the files that rsync must copy again although their size and modification time are the
+//! same. Tasks control both, but not the change time and the inode.
+
+use std::collections::HashSet;
+use std::fs::{self, File, Metadata};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rustix::fs::{Mode, OFlags};
+
+/// The clock of files is coarse, and a write sets the change time before it changes the data.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// Each level of directories takes two descriptors and a frame of the stack.
+const DEPTH_MAX: usize = 256;
+
+/// What a volume looked like before a pass.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// In seconds. Files that changed from then on may have been copied in an earlier state.
+    since: i64,
+    /// When it was taken, in seconds.
+    taken: u64,
+    /// Hashes of path and inode. Renaming a directory does not touch the files in it.
+    directories: HashSet<u64>,
+    /// Changes whenever any entry does.
+    pub(super) fingerprint: u64,
+    pub(super) file_bytes: u64,
+    pub(super) disk_bytes: u64,
+    /// The number of names in the list.
+    pub(super) listed: u64,
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Surveys a volume, and writes the files that changed since an earlier survey to `list`.
+pub(super) fn survey(root: &Path, earlier: Option<&Survey>, list: &Path) -> io::Result<Survey> {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    let since = i64::try_from(now.saturating_sub(SETTLE_TIME).as_secs()).unwrap_or(0);
+    let mut walk = Walk {
+        earlier,
+        found: Survey {
+            since,
+            taken: now.as_secs(),
+            ..Survey::default()
+        },
+        list: BufWriter::new(File::create(list)?),
+    };
+    // After the clock was set back, change times say nothing.
+    let is_suspect = earlier.is_some_and(|earlier| earlier.taken > now.as_secs());
+    walk.directory(root, Path::new(""), is_suspect, 0)?;
+    walk.list.flush()?;
+    Ok(walk.found)
+}
+
+struct Walk<'a> {
+    earlier: Option<&'a Survey>,
+    found: Survey,
+    list: BufWriter<File>,
+}
+
+impl Walk<'_> {
+    fn directory(
+        &mut self,
+        path: &Path,
+        name: &Path,
+        is_new: bool,
+        depth: usize,
+    ) -> io::Result<()> {
+        if depth > DEPTH_MAX {
+            let text = format!("directories are nested more than {DEPTH_MAX} levels deep");
+            return Err(io::Error::other(text));
+        }
+        // Through a descriptor, so that a link in the place of a directory is never followed.
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let dir = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+        let meta = dir.metadata()?;
+        let identity = hash((name, meta.ino()));
+        let is_new = is_new || (self.earlier).is_some_and(|e| !e.directories.contains(&identity));
+        self.found.directories.insert(identity);
+        self.count(name, &meta);
+        for child in fs::read_dir(format!("/proc/self/fd/{}", dir.as_raw_fd()))? {
+            let child = child?;
+            let name = name.join(child.file_name());
+            let seen = child.metadata().and_then(|meta| match meta.is_dir() {
+                true => self.directory(&child.path(), &name, is_new, depth + 1),
+                false => self.file(&name, &meta, is_new),
+            });
+            match seen {
+                Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    fn file(&mut self, name: &Path, meta: &Metadata, is_new: bool) -> io::Result<()> {
+        self.count(name, meta);
+        let has_changed = self.earlier.is_some_and(|e| meta.ctime() >= e.since);
+        if !meta.is_file() || !(is_new || has_changed) {
+            return Ok(());
+        }
+        self.found.listed += 1;
+        // rsync skips a name that begins like a comment.
+        self.list.write_all(b"./")?;
+        self.list.write_all(name.as_os_str().as_bytes())?;
+        self.list.write_all(b"\0")
+    }
+
+    fn count(&mut self, name: &Path, meta: &Metadata) {
+        let entry = hash((
+            name,
+            meta.ino(),
+            meta.len(),
+            meta.ctime(),
+            meta.ctime_nsec(),
+        ));
+        let found = &mut self.found;
+        found.fingerprint = found.fingerprint.wrapping_add(entry);
+        found.disk_bytes += meta.blocks() * 512
+            / if meta.is_file() {
+                meta.nlink().max(1)
+            } else {
+                1
+            };
+        found.file_bytes += if meta.is_file() { meta.len() } else { 0 };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_changed_or_whose_directory_was_exchanged_are_listed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, list) = (dir.path().join("volume"), dir.path().join("list"));
+        for name in ["a", "b", "c"] {
+            fs::create_dir_all(root.join(name)).unwrap();
+            fs::write(root.join(name).join("f"), name).unwrap();
+        }
+        let listed = |earlier: &Survey| {
+            let found = survey(&root, Some(earlier), &list).unwrap();
+            let names = fs::read_to_string(&list).unwrap();
+            let mut names: Vec<_> = names.split_terminator('\0').map(str::to_owned).collect();
+            names.sort();
+            (names, found.fingerprint == earlier.fingerprint)
+        };
+        let mut first = survey(&root, None, &list).unwrap();
+        first.since = root.join("a/f").metadata().unwrap().ctime() - 5;
+        assert_eq!(listed(&first).0, ["./a/f", "./b/f", "./c/f"]);
+        // As if they had changed long before, but not so that the clock seems to have gone back.
+        let first = Survey {
+            since: i64::MAX,
+            taken: 0,
+            ..survey(&root, None, &list).unwrap()
+        };
+        assert_eq!(listed(&first), (vec![], true));
+        for (from, to) in [("a", "t"), ("b", "a"), ("t", "b")] {
+            fs::rename(root.join(from), root.join(to)).unwrap();
+        }
+        assert_eq!(listed(&first).0, ["./a/f", "./b/f"]);
+    }
+}

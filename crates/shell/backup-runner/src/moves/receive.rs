@@ -1,0 +1,172 @@
+//! The destination of a move: fills spare volumes, and exchanges their directories.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use types::ContainerSpec;
+use types::container::PullOptions;
+use types::operation::{Move, Outcome, Phase};
+use wire::swarm::v1::transfer_frame::Step;
+
+use super::link::{Link, Links};
+use super::rsync;
+use crate::error::{CANCELED, Context, Result};
+use crate::job::Job;
+use crate::journal::{Incoming, Journal};
+use crate::{disk, restore};
+
+/// Time between two looks at the free disk space.
+const ROOM_PERIOD: Duration = Duration::from_millis(100);
+
+/// How long rsync may take to end once its socket is closed.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Receives the volumes, and returns once they are durable under their own names.
+pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Result<Outcome> {
+    // After a power cut, files may be damaged that the source takes for copied.
+    if job.operation.phase != Phase::Assigned {
+        return Err("swarmd was restarted during the move".to_owned());
+    }
+    rsync::check().await?;
+    job.unless_canceled(Box::pin(pull_images(job))).await??;
+    let work = job.node.dir.join(job.operation.id.to_string());
+    let work = journal.stage(work).await?;
+    let mut spares = BTreeMap::new();
+    for volume in moved.volumes() {
+        spares.insert(volume, prepare(job, journal, volume).await?);
+    }
+    let served = Box::pin(serve(job, &work, &spares));
+    job.unless_canceled(served).await??;
+    let mut previous = Vec::new();
+    for index in 0..spares.len() {
+        previous.extend(exchange(job, journal, index).await?);
+    }
+    Ok(Outcome {
+        previous: previous.join(", "),
+        ..Outcome::default()
+    })
+}
+
+async fn pull_images(job: &Job) -> Result<()> {
+    for image in &job.order.images {
+        let login = Some(image.registry_auth.clone()).filter(|auth| !auth.is_empty());
+        let spec = ContainerSpec {
+            image: image.name.clone(),
+            pull_options: login.map(|registry_auth| PullOptions { registry_auth }),
+            ..ContainerSpec::default()
+        };
+        let fetched = job.node.engine.0.fetch_image(&spec).await;
+        fetched.cannot("get the image of a task")?;
+    }
+    Ok(())
+}
+
+/// Creates the spare volume, and returns its directory.
+async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathBuf> {
+    let (engine, index) = (&job.node.engine, journal.notes.incoming.len());
+    let spare = format!("{volume:.200}.before-{:.8}", job.operation.id);
+    if journal.notes.incoming.iter().any(|one| one.spare == spare) {
+        return Err("two volume names begin with the same 200 characters".to_owned());
+    }
+    let incoming = Incoming {
+        is_new: engine.volume(volume).await?.is_none(),
+        volume: volume.to_owned(),
+        spare: spare.clone(),
+        inode: None,
+    };
+    check_unused(job, volume).await?;
+    journal.note(|notes| notes.incoming.push(incoming)).await?;
+    let dir = engine.create_volume(&spare).await?;
+    let noted = journal.note(|notes| notes.incoming[index].inode = disk::inode(&dir));
+    noted.await.map(|()| dir)
+}
+
+async fn check_unused(job: &Job, volume: &str) -> Result<()> {
+    match job.node.engine.users(volume).await?.pop() {
+        Some(user) => Err(format!(
+            "container {:.12} uses this node's own volume {volume:?}\nhint: stop it first",
+            user.id
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Does what the source asks for, until it says that the copy is final.
+async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
+    let (mut links, mut begun) = (Links::new(job), BTreeSet::new());
+    loop {
+        let Some((mut link, request)) = links.meet(None).await else {
+            continue;
+        };
+        link.confirm().await;
+        match request.step() {
+            Step::Copy => {
+                let dir = spares.get(request.volume.as_str());
+                let dir = dir.ok_or("the source sent a volume that is not being moved")?;
+                if begun.insert(dir) {
+                    disk::ensure_room(dir, request.size_bytes).cannot("receive the volume")?;
+                }
+                Box::pin(copy(link, work, dir)).await?;
+            }
+            Step::Flush => {
+                sync(spares).await?;
+                link.confirm().await;
+                link.next().await;
+            }
+            Step::Commit => break,
+            Step::Unspecified => return Err("the source asked for an unknown step".to_owned()),
+        }
+    }
+    let mut phase = job.phase.clone();
+    if phase.wait_for(|now| *now == Phase::Swapping).await.is_err() {
+        return Err(CANCELED.to_owned());
+    }
+    sync(spares).await
+}
+
+async fn sync(spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
+    for dir in spares.values() {
+        disk::sync(dir).await?;
+    }
+    Ok(())
+}
+
+/// One run of rsync. The source learns whether it has succeeded.
+async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
+    let ((mut child, socket), sent) = (rsync::receiver(work, dir)?, AtomicU64::new(0));
+    let is_full = async {
+        loop {
+            sleep(ROOM_PERIOD).await;
+            disk::ensure_room(dir, 0).cannot("receive the volume")?;
+        }
+    };
+    let result = tokio::select! {
+        () = link.carry(socket, &sent) => Ok(()),
+        full = is_full => full,
+    };
+    let ended = timeout(EXIT_TIMEOUT, child.wait()).await;
+    result.and(ended.map(drop).cannot("wait for rsync"))
+}
+
+/// Gives a volume the received data. Returns the spare volume if it now holds an earlier copy.
+async fn exchange(job: &Job, journal: &Journal, index: usize) -> Result<Option<String>> {
+    let (engine, incoming) = (&job.node.engine, &journal.notes.incoming[index]);
+    let (volume, spare) = (&incoming.volume, &incoming.spare);
+    // A volume that was pruned and created again would pass for complete.
+    let received = engine.volume(spare).await?;
+    let received = received.filter(|dir| incoming.is_received(dir));
+    let lost = || format!("the received data is no longer in volume {spare:?}");
+    let received = received.ok_or_else(lost)?;
+    check_unused(job, volume).await?;
+    let destination = engine.create_volume(volume).await?;
+    if job.cancel.is_cancelled() {
+        return Err(CANCELED.to_owned());
+    }
+    restore::exchange_directories(&received, &destination)?;
+    let synced = restore::sync_parents(received.clone(), destination).await;
+    synced.cannot("sync the volume")?;
+    Ok((!disk::is_empty(&received)).then(|| spare.clone()))
+}

@@ -1,0 +1,253 @@
+//! The source of a move. It only reads, so the job may be dropped at any point.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use executor::LABEL_TASK_ID;
+use tokio::time::{Instant, sleep};
+use types::operation::{Move, Outcome, Phase};
+use wire::swarm::v1::TransferFrame;
+use wire::swarm::v1::transfer_frame::Step;
+
+use super::changes::{self, Survey};
+use super::link::{Link, Links};
+use super::rsync::{self, Scope};
+use crate::disk;
+use crate::error::{CANCELED, Context, Result};
+use crate::job::Job;
+use crate::journal::Journal;
+use crate::runner::RETRY_PAUSE;
+
+/// Passes while tasks run. They end early with one that is this short, as the last will be too.
+const PASSES_MAX: usize = 3;
+const SHORT_PASS: Duration = Duration::from_secs(2);
+
+/// How often rsync may fail in one pass. A leader change makes it fail once.
+const ATTEMPTS_MAX: usize = 5;
+
+/// How long stopped tasks wait for a connection to the destination.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
+
+struct Volume {
+    name: String,
+    dir: PathBuf,
+    /// From before the last pass that succeeded.
+    copied: Option<Arc<Survey>>,
+}
+
+#[derive(Default)]
+struct Progress {
+    sent: AtomicU64,
+    total: AtomicU64,
+}
+
+struct Sender<'a> {
+    job: &'a Job,
+    links: Links<'a>,
+    work: PathBuf,
+    progress: &'a Progress,
+    /// Whether the tasks have stopped.
+    is_final: bool,
+}
+
+/// Sends the volumes. It returns only with a failure: the destination reports the success.
+pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Result<Infallible> {
+    if job.operation.phase > Phase::Running {
+        return Err("swarmd was restarted during the move".to_owned());
+    }
+    rsync::check().await?;
+    let work = job.node.dir.join(job.operation.id.to_string());
+    let progress = Progress::default();
+    let mut sender = Sender {
+        job,
+        links: Links::new(job),
+        work: journal.stage(work).await?,
+        progress: &progress,
+        is_final: false,
+    };
+    job.unless_canceled(Box::pin(sender.run(moved))).await?
+}
+
+impl Progress {
+    fn outcome(&self) -> Outcome {
+        Outcome {
+            copied_bytes: self.sent.load(Ordering::Relaxed),
+            total_bytes: self.total.load(Ordering::Relaxed),
+            ..Outcome::default()
+        }
+    }
+
+    async fn report(&self, job: &Job) -> Infallible {
+        loop {
+            sleep(PROGRESS_PERIOD).await;
+            job.report(Phase::Running, &self.outcome()).await;
+        }
+    }
+}
+
+fn step(step: Step) -> TransferFrame {
+    TransferFrame {
+        step: step.into(),
+        ..<_>::default()
+    }
+}
+
+impl Sender<'_> {
+    async fn run(&mut self, moved: &Move) -> Result<Infallible> {
+        let (job, progress, mut volumes) = (self.job, self.progress, Vec::new());
+        for name in moved.volumes() {
+            let (name, dir, copied) = (name.to_owned(), self.check(name).await?, None);
+            volumes.push(Volume { name, dir, copied });
+        }
+        self.reach(Phase::Running).await?;
+        tokio::select! {
+            copied = Box::pin(self.copy_live(&mut volumes)) => copied?,
+            never = Box::pin(progress.report(job)) => match never {},
+        }
+        job.report(Phase::Stopping, &progress.outcome()).await;
+        self.reach(Phase::Swapping).await?;
+        self.is_final = true;
+        for volume in &mut volumes {
+            self.check(&volume.name).await?;
+            self.pass(volume).await?;
+        }
+        for volume in &volumes {
+            self.check_unchanged(volume).await?;
+        }
+        loop {
+            // The operation ends, and this job with it, once the destination has reported.
+            self.ask(step(Step::Commit)).await?.next().await;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn reach(&self, wanted: Phase) -> Result<()> {
+        let mut phase = self.job.phase.clone();
+        let is_reached = phase.wait_for(|now| *now >= wanted).await.is_ok();
+        is_reached.then_some(()).ok_or_else(|| CANCELED.to_owned())
+    }
+
+    /// The directory of a volume that nothing writes to but tasks which will be stopped.
+    async fn check(&self, name: &str) -> Result<PathBuf> {
+        let engine = &self.job.node.engine;
+        let users = engine.users(name).await?;
+        let mut writers = users.iter().filter(|user| user.may_write(name));
+        if let Some(user) = writers.find(|c| self.is_final || c.label(LABEL_TASK_ID).is_none()) {
+            return Err(format!(
+                "container {:.12} writes to volume {name:?}\nhint: stop it, and move again",
+                user.id
+            ));
+        }
+        let missing = || format!("volume {name:?} does not exist\nhint: restore it");
+        engine.volume(name).await?.ok_or_else(missing)
+    }
+
+    /// The last pass counts only if it has read one state. A volume may be pruned meanwhile.
+    async fn check_unchanged(&self, volume: &Volume) -> Result<()> {
+        let now = self.survey(&volume.dir, None).await?;
+        self.check(&volume.name).await?;
+        match volume.copied.as_ref().map(|then| then.fingerprint) == Some(now.fingerprint) {
+            true => Ok(()),
+            false => Err(format!(
+                "volume {:?} changed after its tasks had stopped",
+                volume.name
+            )),
+        }
+    }
+
+    async fn copy_live(&mut self, volumes: &mut [Volume]) -> Result<()> {
+        for _ in 0..PASSES_MAX {
+            let began = Instant::now();
+            for volume in &mut *volumes {
+                self.pass(volume).await?;
+            }
+            while self.ask(step(Step::Flush)).await?.next().await.is_none() {}
+            if began.elapsed() < SHORT_PASS {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn survey(&self, dir: &Path, earlier: Option<Arc<Survey>>) -> Result<Survey> {
+        let (dir, list) = (dir.to_owned(), self.work.join("list"));
+        let walk = move || changes::survey(&dir, earlier.as_deref(), &list);
+        let walked = tokio::task::spawn_blocking(walk).await;
+        walked.cannot("read the volume")?.cannot("read the volume")
+    }
+
+    /// Makes the destination's copy equal to the volume, except for what changes from now on.
+    async fn pass(&mut self, volume: &mut Volume) -> Result<()> {
+        let mut failure = String::new();
+        for _ in 0..ATTEMPTS_MAX {
+            let survey = self.survey(&volume.dir, volume.copied.clone()).await?;
+            if !self.is_final {
+                // A write through a memory mapping sets the change time only if its page was clean.
+                disk::sync(&volume.dir).await?;
+            }
+            if volume.copied.is_none() && failure.is_empty() {
+                let total = &self.progress.total;
+                total.fetch_add(survey.file_bytes, Ordering::Relaxed);
+            }
+            match self.copy(volume, &survey).await? {
+                Some(why) => failure = why,
+                None => {
+                    volume.copied = Some(Arc::new(survey));
+                    return Ok(());
+                }
+            }
+            tracing::warn!(
+                volume = volume.name,
+                error = failure,
+                "cannot copy a volume"
+            );
+            sleep(RETRY_PAUSE).await;
+        }
+        Err(format!("cannot copy volume {:?}: {failure}", volume.name))
+    }
+
+    /// Runs rsync. Returns why it has failed, if it has.
+    async fn copy(&mut self, volume: &Volume, survey: &Survey) -> Result<Option<String>> {
+        let scopes: &[Scope] = match (&volume.copied, survey.listed) {
+            (None, _) => &[Scope::All],
+            (Some(_), 0) => &[Scope::Different],
+            (Some(_), _) => &[Scope::Listed, Scope::Different],
+        };
+        for scope in scopes {
+            let request = TransferFrame {
+                volume: volume.name.clone(),
+                size_bytes: survey.disk_bytes,
+                ..step(Step::Copy)
+            };
+            let (link, list) = (self.ask(request).await?, self.work.join("list"));
+            let (child, socket) = rsync::sender((&self.work, &list), &volume.dir, *scope)?;
+            let carried = link.carry(socket, &self.progress.sent);
+            let (ended, ()) = tokio::join!(child.wait_with_output(), Box::pin(carried));
+            let ended = ended.cannot("wait for rsync")?;
+            let has_vanished = ended.status.code() == Some(rsync::VANISHED);
+            if !ended.status.success() && (self.is_final || !has_vanished) {
+                return Ok(Some(rsync::failure(&ended)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits until the destination accepts a step. While tasks run there is no deadline: it may be
+    /// pulling an image, and the leader fails the move if it is down.
+    async fn ask(&mut self, request: TransferFrame) -> Result<Link> {
+        let began = Instant::now();
+        loop {
+            if let Some((link, _)) = self.links.meet(Some(request.clone())).await {
+                return Ok(link);
+            }
+            if self.is_final && began.elapsed() > OUTAGE_MAX {
+                return Err("cannot reach the destination through the leader".to_owned());
+            }
+        }
+    }
+}

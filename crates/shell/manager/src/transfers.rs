@@ -1,0 +1,67 @@
+//! Joins the streams of the two nodes of a move, so that workers need no port of their own.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+use types::OperationId;
+use wire::swarm::v1::TransferFrame;
+
+/// Frames on their way in each direction.
+const QUEUE: usize = 4;
+
+pub(crate) type Frames = ReceiverStream<Result<TransferFrame, Status>>;
+
+struct End {
+    is_source: bool,
+    incoming: Streaming<TransferFrame>,
+    outgoing: mpsc::Sender<Result<TransferFrame, Status>>,
+}
+
+/// The node of each move that waits for the other one.
+#[derive(Clone, Default)]
+pub(crate) struct Transfers(Arc<Mutex<BTreeMap<OperationId, End>>>);
+
+impl Transfers {
+    /// Returns what the other node sends. A newer stream of a node replaces one that still waits.
+    pub(crate) fn join(
+        &self,
+        (id, is_source): (OperationId, bool),
+        incoming: Streaming<TransferFrame>,
+    ) -> Frames {
+        let (outgoing, frames) = mpsc::channel(QUEUE);
+        let new = End {
+            is_source,
+            incoming,
+            outgoing,
+        };
+        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.retain(|_, end| !end.outgoing.is_closed());
+        match waiting.remove(&id).filter(|end| end.is_source != is_source) {
+            Some(other) => drop(tokio::spawn(Box::pin(relay(new, other)))),
+            None => drop(waiting.insert(id, new)),
+        }
+        ReceiverStream::new(frames)
+    }
+}
+
+/// Ends both streams when one of them ends.
+async fn relay(a: End, b: End) {
+    tokio::select! {
+        () = forward(a.incoming, b.outgoing) => {}
+        () = forward(b.incoming, a.outgoing) => {}
+    }
+}
+
+async fn forward(
+    mut from: Streaming<TransferFrame>,
+    to: mpsc::Sender<Result<TransferFrame, Status>>,
+) {
+    while let Ok(Some(frame)) = from.message().await {
+        if to.send(Ok(frame)).await.is_err() {
+            return;
+        }
+    }
+}
