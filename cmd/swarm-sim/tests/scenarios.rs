@@ -4,7 +4,10 @@
 use sim::{Marks, Options, Scenario, run_scenario};
 
 /// Scenarios in which an operator asks for what cannot be.
-const REFUSED: &[&str] = &["a_port_goes_from_one_service_to_another"];
+const REFUSED: &[&str] = &[
+    "a_port_goes_from_one_service_to_another",
+    "volumes_are_moved_and_restored_under_faults",
+];
 
 fn run(name: &str, text: &str) -> Marks {
     let scenario: Scenario = text.parse().unwrap_or_else(|why| panic!("{name}: {why}"));
@@ -43,6 +46,15 @@ fn tasks_are_placed_once_whatever_happens_to_their_leaders() {
     ];
     for (text, tasks) in placed {
         assert_eq!(run(text, text).get("task assigned"), Some(&tasks));
+    }
+}
+
+#[test]
+fn volumes_arrive_or_stay_whatever_happens_in_each_phase() {
+    let text = scenario!(volumes_are_moved_and_restored_under_faults);
+    let marks = run(text, text);
+    for reached in ["volume moved", "volume restored", "volume backed up"] {
+        assert!(marks.contains_key(reached), "{reached}: {marks:?}");
     }
 }
 
@@ -212,4 +224,5 @@ scenarios! {
     the_root_is_replaced_while_machines_are_away,
     the_unlock_key_changes_while_a_manager_is_off,
     two_of_three_managers_are_away,
+    volumes_are_moved_and_restored_under_faults,
 }

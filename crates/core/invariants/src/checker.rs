@@ -85,7 +85,7 @@ impl Checker {
                         self.birth(after, task, now)?;
                     }
                 }
-                Change::Claim(diff) => volumes::check_claim(before, diff)?,
+                Change::Claim(diff) => volumes::check_claim(around, diff)?,
                 Change::Node(diff) => access::role_follows(diff)?,
                 _ => {}
             }

@@ -28,7 +28,11 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
         service.is_none_or(|s| service_lets_go(state, s, task)) || node_lets_go(state, task)
     };
     must!(
-        makes_room(before, task) || reason(before) || reason(after) || has_successor(after, task),
+        crate::volumes::is_held(before, task)
+            || makes_room(before, task)
+            || reason(before)
+            || reason(after)
+            || has_successor(after, task),
         "O12",
         "task {} of service {:?} runs as it should and is told to stop",
         task.id,

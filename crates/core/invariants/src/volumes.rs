@@ -5,6 +5,7 @@
 use store::{Diff, State};
 use types::container::MountKind;
 use types::level::VOLUME_CLAIMS;
+use types::operation::Phase;
 use types::{Claim, Node, NodeId, ServiceMode, Task, TaskState};
 
 use crate::desired::constraints;
@@ -54,13 +55,30 @@ fn is_pinned_to_its_node(state: &State, task: &Task) -> bool {
     task.node_id.is_some() && all.any(|one| one.is_pinned && claimed(state, &one) == task.node_id)
 }
 
+/// Whether a move or a restore keeps a task from one of its volumes.
+pub(crate) fn is_held(state: &State, task: &Task) -> bool {
+    let mut all = needed(state, task).into_iter();
+    all.any(|one| state.hold_on(&one.volume).is_some())
+}
+
+/// Whether a commit ends the last phase of an operation that has brought the data to this node.
+fn has_arrived((before, after): (&State, &State), claim: &Claim) -> bool {
+    before.operations().iter().any(|one| {
+        let next = after.operations().get(one.id).map(|next| next.phase);
+        (one.phase, next) == (Phase::Swapping, Some(Phase::Done))
+            && one.node == claim.node
+            && one.concerns(&claim.volume)
+    })
+}
+
 /// Whether the volumes of a task surely allow a node.
 pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
     let mut pinned = needed(state, task).into_iter().filter(|one| one.is_pinned);
-    pinned.all(|one| match claimed(state, &one) {
-        Some(home) => home == node.id,
-        None => state.claims_of(&one.volume).all(|c| c.node == node.id),
-    })
+    !is_held(state, task)
+        && pinned.all(|one| match claimed(state, &one) {
+            Some(home) => home == node.id,
+            None => state.claims_of(&one.volume).all(|c| c.node == node.id),
+        })
 }
 
 /// Whether a task may stay wanted on a node that is down: nothing could replace it.
@@ -72,13 +90,16 @@ pub(crate) fn may_be_kept(state: &State, task: &Task) -> bool {
         || !open.any(|node| scheduler::constraint::check_all(&asked, node))
 }
 
-/// V1: while pinning is on, only an operator moves or ends a claim whose volume has data.
-pub(crate) fn check_claim(before: &State, diff: &Diff<Claim>) -> Verdict {
+/// V1: while pinning is on, a claim whose volume has data moves only with that data.
+pub(crate) fn check_claim(around: (&State, &State), diff: &Diff<Claim>) -> Verdict {
+    let before = around.0;
     let protected = diff.old.as_ref().filter(|old| old.pinned && old.created);
     let Some(old) = protected.filter(|_| before.pins_volumes()) else {
         return Ok(());
     };
-    let stays = |new: &Claim| new.node == old.node && new.pinned && new.created;
+    let stays = |new: &Claim| {
+        (new.node == old.node || has_arrived(around, new)) && new.pinned && new.created
+    };
     must!(
         diff.new.as_deref().is_some_and(stays),
         "V1",

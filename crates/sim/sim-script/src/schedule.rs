@@ -179,6 +179,12 @@ acts! {
     /// The machines of all managers are lost, and after `ms` the newest backup is restored. Nothing
     /// happens without one whose root the nodes can follow.
     Restore = "restore",
+    /// Some volume is moved to another node.
+    MoveVolume = "move-volume",
+    /// Some volume is backed up.
+    BackUpVolume = "back-up-volume",
+    /// Some volume is restored on some node. Its own node is abandoned if it is down.
+    RestoreVolume = "restore-volume",
 }
 
 /// Something that is done at a moment.

@@ -5,6 +5,8 @@
 use std::time::Duration;
 
 use store::{Draft, State};
+use types::claim::VolumePolicy;
+use types::container::{Mount, MountKind};
 use types::service::{
     EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig, UpdateOrder,
 };
@@ -46,6 +48,11 @@ pub fn edit(
                 continue;
             }
         });
+    }
+    if text.contains(" volume=")
+        && let Err(refusal) = control::volume::set_policy(draft, VolumePolicy::Pin)
+    {
+        return Ok(Err(refusal));
     }
     Ok(match known {
         Some(service) => change(draft, &service, spec, now),
@@ -101,7 +108,9 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
                 ports: vec![port],
             });
         }
-        "image" | "env" | "grace" | "secret" | "config" => container(spec, key, value, head)?,
+        "image" | "env" | "grace" | "secret" | "config" | "volume" => {
+            container(spec, key, value, head)?
+        }
         "restart" | "attempts" | "restart-delay" => restart(spec, key, value)?,
         _ => update(spec, key, value)?,
     }
@@ -114,6 +123,12 @@ fn container(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Re
         "image" => container.image = value.into(),
         "env" => container.env = vec![format!("N={value}")],
         "grace" => container.stop_grace_period = Some(Duration::from_secs(number(key, value)?)),
+        "volume" => container.mounts.push(Mount {
+            kind: MountKind::Volume,
+            source: value.to_owned(),
+            target: format!("/data{}", container.mounts.len()),
+            ..Mount::default()
+        }),
         "config" => {
             let newest = head.configs().iter().max_by_key(|c| c.meta.version);
             container.configs = newest.iter().map(|c| config_reference(c)).collect();

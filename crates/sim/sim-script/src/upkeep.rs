@@ -41,6 +41,15 @@ const BACKUP: &[Part] = &[
     (Act::JoinTwo, 4_000, 60_000, 0),
 ];
 
+/// The simulator adds faults in each phase of these.
+const VOLUMES: &[Part] = &[
+    (Act::MoveVolume, 9_000, 0, 0),
+    (Act::Update, 3_000, 4_000, 0),
+    (Act::BackUpVolume, 5_000, 5_000, 0),
+    (Act::RestoreVolume, 6_000, 10_000, 0),
+    (Act::MoveVolume, 9_000, 10_000, 0),
+];
+
 /// Seeds, of ten thousand, that have episodes of one kind.
 const SHARE: u64 = 3_000;
 
@@ -52,7 +61,7 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     let mut steps = Vec::new();
     // A manager that is no agent reports nothing, and so holds a rotation back for ever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
-    for parts in [rotation, LOCK, BACKUP] {
+    for parts in [rotation, LOCK, BACKUP, VOLUMES] {
         let (is_played, mut at) = (rng.chance(SHARE), 0);
         while is_played && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

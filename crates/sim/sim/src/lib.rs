@@ -24,6 +24,7 @@ mod look;
 mod marks;
 mod members;
 mod node;
+mod operations;
 mod operator;
 mod queue;
 mod restores;

@@ -158,6 +158,7 @@ impl World {
             let text = "nodes that a backup did not know are left out, or lost ones left in";
             return Err(Violation::new("B3", text));
         }
+        self.operations_ended()?;
         if !self.operator.is_done() {
             let text = "an operator has not taken back yet what he did for a while";
             return Err(Violation::new("L1", text));

@@ -53,6 +53,7 @@ impl World {
                 );
                 self.mark_if(old.role != new.role, "role of a node changes");
             }
+            Change::Operation(diff) => self.operation_changed(diff),
             _ => {}
         }
     }

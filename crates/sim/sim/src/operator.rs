@@ -112,6 +112,9 @@ impl World {
             Act::SetAvailability => self.set_availability(at, &mut rng),
             Act::Relabel => self.relabel(at, &mut rng),
             Act::Rebalance => self.rebalance(at),
+            Act::MoveVolume | Act::BackUpVolume | Act::RestoreVolume => {
+                self.start_operation(at, step)
+            }
             Act::Rotate => self.rotate_tokens(at, &mut rng),
             Act::RotateAll => self.rotate_everything(at, &mut rng),
             Act::RotateRoot | Act::AbortRotation => {

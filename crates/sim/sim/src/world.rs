@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::host::{Host, ProposalOutcome, Waiter};
 use crate::leader::Planned;
 use crate::link::Packet;
+use crate::operations::Operations;
 use crate::operator::Operator;
 use crate::queue::Queue;
 use crate::restores::Recovery;
@@ -59,6 +60,8 @@ pub(crate) enum Event {
     Exit(usize, types::TaskId, u64, i32),
     /// Something is done from outside.
     Act(Box<Step>),
+    /// A node's report of an operation arrives at a manager.
+    OperationReport(usize, NodeId, types::OperationId, types::operation::Phase),
     /// A client reads.
     Read,
     /// A client that watches looks for what is new.
@@ -134,6 +137,7 @@ pub(crate) struct World {
     pub(crate) agents: Vec<Agent>,
     pub(crate) oracle: Oracle,
     pub(crate) operator: Operator,
+    pub(crate) operations: Operations,
     pub(crate) clients: Clients,
     pub(crate) identities: Identities,
     pub(crate) recovery: Recovery,
@@ -177,6 +181,7 @@ impl World {
             agents: Vec::new(),
             oracle: Oracle::default(),
             operator: Operator::default(),
+            operations: Operations::default(),
             clients: Clients::default(),
             identities: Identities::new(ClusterId::MAX, None),
             recovery: Recovery::default(),
@@ -373,6 +378,7 @@ impl World {
             Event::BootAgent(at) => self.boot_agent(at),
             Event::Exit(at, task, run, code) => self.exit(at, task, run, code),
             Event::Act(step) => self.act(&step),
+            Event::OperationReport(at, node, id, to) => self.operation_report(at, node, (id, to)),
             Event::Read => self.client_reads(),
             Event::Watch(at) => self.watch(at),
             Event::Look => {
@@ -380,6 +386,7 @@ impl World {
                 self.look_after_managers();
                 self.look_after_roots();
                 self.tidy_up_after_restore();
+                self.work_on_operations();
                 self.check_files();
                 self.check_copies();
                 self.check_pipeline();
