@@ -80,6 +80,23 @@ fn leader_changes_repeat_no_slot_of_a_job_and_none_of_an_update() {
     assert_eq!(times, (Some(&12), Some(&2)));
 }
 
+/// Two tasks, a canary, four more of the old version, and five after the promotion.
+#[test]
+fn the_autoscaler_adds_no_canary_and_does_not_flap_whoever_leads() {
+    let text = scenario!(an_autoscaled_canary_outlasts_its_leaders);
+    let marks = run(text, text);
+    let counts = [
+        "task assigned",
+        "autoscaler removes replicas",
+        "operator refused",
+    ];
+    assert_eq!(
+        counts.map(|mark| marks.get(mark)),
+        [Some(&12), Some(&1), None],
+        "{marks:?}"
+    );
+}
+
 /// Six tasks before the backup and four after it; only the three on lost managers are placed again.
 #[test]
 fn workers_keep_the_tasks_that_a_restored_backup_knows() {

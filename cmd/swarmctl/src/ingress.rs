@@ -71,6 +71,12 @@ pub(crate) struct EnableArgs {
     /// Address or CIDR network of a load balancer whose X-Forwarded headers are kept ("" for none)
     #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
     trusted_proxy: Option<Vec<String>>,
+    /// Require a PROXY protocol header from the trusted proxies
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    proxy_protocol: Option<bool>,
+    /// Write a line for each request to a file on its entry node
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    access_log: Option<bool>,
     /// Port for HTTP (default 80)
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     http_port: Option<u16>,
@@ -106,6 +112,8 @@ impl EnableArgs {
             https_port: self.https_port.map_or(old.https_port, u32::from),
             constraints: self.constraint.map_or(old.constraints, list),
             trusted_proxies: self.trusted_proxy.map_or(old.trusted_proxies, list),
+            proxy_protocol: self.proxy_protocol.unwrap_or(old.proxy_protocol),
+            access_log: self.access_log.unwrap_or(old.access_log),
             acme_directory,
             acme_email: self.acme_email.unwrap_or(old.acme_email).trim().to_owned(),
             acme_roots: acme_roots.trim_start_matches('\u{feff}').to_owned(),
@@ -221,11 +229,14 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
         out::note("the ingress is disabled");
         return Ok(());
     }
+    let switch = |is_on| if is_on { "on" } else { "" }.to_owned();
     for (name, value) in [
         ("ACME directory", settings.acme_directory),
         ("ACME email", settings.acme_email),
         ("Constraints", settings.constraints.join(", ")),
         ("Trusted proxies", settings.trusted_proxies.join(", ")),
+        ("PROXY protocol", switch(settings.proxy_protocol)),
+        ("Access log", switch(settings.access_log)),
     ] {
         if !value.is_empty() {
             out::note(&format!("{name}: {value}"));
@@ -245,10 +256,13 @@ pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteComm
             true => (route.target.clone(), route.ready_tasks.to_string()),
             false => (format!("redirect to {}", route.target), String::new()),
         };
+        let weight = route.weight.map(|weight| format!(", weight {weight}"));
         json!({
             "ID": route.route,
             "Service": route.service,
-            "Target": target,
+            "Target": target + &weight.unwrap_or_default(),
+            "Requests": route.responses.to_string(),
+            "Errors": route.errors.to_string(),
             "Tasks": tasks,
             "Certificate": match route.issuer.as_str() {
                 "" => "none".to_owned(),
@@ -262,6 +276,8 @@ pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteComm
         ("Service", "SERVICE"),
         ("Target", "TARGET"),
         ("Tasks", "TASKS"),
+        ("Requests", "REQUESTS/MIN"),
+        ("Errors", "ERRORS/MIN"),
         ("Certificate", "CERTIFICATE"),
         ("Problem", "PROBLEM"),
     ];

@@ -7,6 +7,7 @@
 mod backups;
 mod ingress;
 mod nodes;
+mod scaling;
 mod services;
 mod sources;
 mod volumes;

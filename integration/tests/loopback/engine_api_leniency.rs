@@ -69,3 +69,25 @@ fn a_spec_is_shown_so_that_every_client_can_send_it_back() -> Result<()> {
     assert!(update(&api, &shown)?["TaskTemplate"]["Networks"].is_null());
     Ok(())
 }
+
+#[test]
+fn a_spec_that_is_sent_again_keeps_the_order_of_its_routes_and_its_autoscaled_replicas()
+-> Result<()> {
+    let (_cluster, api) = formed()?;
+    let labels = json!({
+        "swarm.route.web": "a.test:80",
+        "swarm.strategy.autoscale": "min=1,max=5,requests=9",
+    });
+    let task = json!({"ContainerSpec": {"Image": "nginx"}});
+    let mode = json!({"Replicated": {"Replicas": 9}});
+    let mut spec = json!({"Name": "web", "Labels": labels, "TaskTemplate": task, "Mode": mode});
+    post(&api, "/services/create", &spec)?;
+    spec["Mode"]["Replicated"] = json!({});
+    let shown = update(&api, &spec)?;
+    assert_eq!(shown["Mode"]["Replicated"]["Replicas"], 5);
+    assert_eq!(shown["UpdateConfig"]["Order"], "start-first");
+    assert_eq!(shown["UpdateConfig"]["Parallelism"], 1);
+    spec["UpdateConfig"] = json!({"Order": "stop-first"});
+    assert_eq!(update(&api, &spec)?["UpdateConfig"]["Order"], "stop-first");
+    Ok(())
+}

@@ -1,5 +1,7 @@
 //! The ingress on real hosts: no request fails, and certificates come from a real ACME server.
 
+mod scaling;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -76,7 +78,8 @@ fn copy_of_programs(cluster: &Cluster) -> Result<Binaries> {
     Binaries::in_dir(dir)
 }
 
-fn disturb(cluster: &mut Cluster) -> Result<()> {
+/// A proxy that was replaced stays for as long as it has a WebSocket.
+fn disturb(cluster: &mut Cluster, has_websockets: bool) -> Result<()> {
     ctl(cluster, 0, "service update --quiet --force shop_web")?;
     let before = [proxies(cluster, 1)?, proxies(cluster, 2)?];
     ensure!(
@@ -105,7 +108,7 @@ fn disturb(cluster: &mut Cluster) -> Result<()> {
     for host in [1, 2] {
         cluster.wait("the old proxy to end", SLOW, |cluster| {
             let now = proxies(cluster, host)?;
-            Ok((now.len() == 1 && now != before[host - 1]).then_some(()))
+            Ok(((has_websockets || now.len() == 1) && now != before[host - 1]).then_some(()))
         })?;
     }
     ctl(cluster, 0, "node update --availability drain n2")?;
@@ -138,7 +141,7 @@ fn no_request_fails_through_updates_restarts_upgrades_and_a_drain() -> Result<()
     let (script, one, other) = (script.display(), rig.address(1), rig.address(2));
     let load = format!("{script} shop.internal {ca} {dir}/stop {one} {other} >{dir}/load 2>&1 &");
     rig.client(&["sh", "-c", &load])?;
-    let disturbed = disturb(&mut cluster);
+    let disturbed = disturb(&mut cluster, false);
     file(&cluster, "stop", "")?;
     let outcomes: BTreeMap<String, u64> = cluster.wait("the load to end", SLOW, |_| {
         Ok(Some(serde_json::from_slice(&std::fs::read(format!(

@@ -163,6 +163,7 @@ pub(crate) async fn scale(client: &Client, args: &ScaleArgs) -> Result<()> {
 async fn scale_one(client: &Client, name: &str, replicas: u64) -> Result<Target> {
     let service = service(client, name).await?;
     let mut spec = service.spec.clone().unwrap_or_default();
+    super::scaling::check_manual(name, &spec)?;
     let scaled = spec.mode.as_mut().map(|mode| mode::scale(mode, replicas));
     scaled.unwrap_or(Ok(())).map_err(|_| {
         let mode = mode::name(spec.mode.as_ref());

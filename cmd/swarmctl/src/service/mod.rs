@@ -7,6 +7,7 @@ pub(crate) mod ls;
 mod plan;
 pub(crate) mod ps;
 pub(crate) mod rm;
+mod scaling;
 pub(crate) mod update;
 
 use clap::Subcommand;
@@ -33,6 +34,10 @@ pub(crate) enum Command {
     Scale(change::ScaleArgs),
     /// Roll back to the previous spec; a second rollback undoes the first
     Rollback(change::RollbackArgs),
+    /// Let a canary update replace the remaining tasks
+    Promote(scaling::PromoteArgs),
+    /// Show the autoscaled services, or why one of them was scaled
+    Autoscale(scaling::AutoscaleArgs),
     /// List services
     #[command(alias = "list")]
     Ls(ls::LsArgs),
@@ -79,6 +84,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Plan(args) => update::run(client, &args.rehearsed()).await,
         Command::Scale(args) => change::scale(client, &args).await,
         Command::Rollback(args) => change::rollback(client, &args).await,
+        Command::Promote(args) => scaling::promote(client, &args).await,
+        Command::Autoscale(args) => scaling::show(client, &args).await,
         Command::Ls(args) => ls::run(client, &args).await,
         Command::Ps(args) => ps::run(client, &args).await,
         Command::Rm(args) => rm::run(client, &args).await,

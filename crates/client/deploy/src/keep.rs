@@ -21,6 +21,7 @@ pub(crate) struct Kept {
 /// Takes over what a file does not say, or says in another order.
 pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> Result<()> {
     let keeps_image = kept.image && names_same_image(before, spec);
+    keep_replicas(before, spec);
     if let (Some(old), Some(new)) = (&before.endpoint, &mut spec.endpoint) {
         keep_order(&old.ports, &mut new.ports, Clone::clone);
     }
@@ -61,6 +62,14 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
         container_mut(spec.task.get_or_insert_default())?.mounts = declared;
     }
     Ok(())
+}
+
+/// The autoscaler decides how many replicas there are.
+fn keep_replicas(before: &ServiceSpec, spec: &mut ServiceSpec) {
+    if let Some(mut new) = meaning(spec).filter(|new| new.options.autoscale.is_some()) {
+        control::scaling::keep_replicas(meaning(before).as_ref(), &mut new);
+        spec.mode = Some(new.mode.into());
+    }
 }
 
 fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {

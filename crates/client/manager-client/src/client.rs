@@ -25,6 +25,7 @@ use wire::swarm::v1::ingress_client::IngressClient;
 use wire::swarm::v1::lock_client::LockClient;
 use wire::swarm::v1::networks_client::NetworksClient;
 use wire::swarm::v1::overview_client::OverviewClient;
+use wire::swarm::v1::scaling_client::ScalingClient;
 use wire::swarm::v1::usage_client::UsageClient;
 use wire::swarm::v1::volumes_client::VolumesClient;
 
@@ -145,6 +146,11 @@ impl Client {
     /// The HTTP ingress and its routes.
     pub fn ingress(&self) -> IngressClient<Channel> {
         IngressClient::new(self.channel.clone())
+    }
+
+    /// Canary updates and autoscaling.
+    pub fn scaling(&self) -> ScalingClient<Channel> {
+        ScalingClient::new(self.channel.clone())
     }
 
     /// Backup targets, and operations on volumes.

@@ -115,6 +115,9 @@ fn check_settings(state: &State, settings: &Settings) -> Result<()> {
             "trusted proxy {text:?} is not an address or a CIDR network"
         ));
     }
+    if settings.has_proxy_protocol && settings.trusted_proxies.is_empty() {
+        return invalid("the PROXY protocol needs a trusted proxy to accept it from".to_owned());
+    }
     let is_word = |text: &str| text.len() <= 1_024 && text.bytes().all(|b| b.is_ascii_graphic());
     let (url, email) = (&settings.acme_directory, &settings.acme_email);
     let is_url = is_word(url) && url.starts_with("https://");
@@ -254,9 +257,14 @@ pub(crate) fn check(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) ->
         }
         let others = all_routes(state).filter(|(service, _)| Some(service.id) != id);
         let mut same_host = others.filter(|(_, other)| other.host == route.host);
-        if let Some((service, _)) = same_host.find(|(_, other)| other.path == route.path) {
+        let is_shared = |other: &Route| route.weight.is_some() && other.weight.is_some();
+        let is_taken = |other: &Route| other.path == route.path && !is_shared(other);
+        if let Some((service, _)) = same_host.find(|(_, other)| is_taken(other)) {
             let owner = &service.spec.annotations.name;
-            let text = format!("route {address} belongs to service {owner:?}");
+            let text = format!(
+                "route {address} belongs to service {owner:?}\nhint: to share it, give both \
+                 routes a weight"
+            );
             return Err(ControlError::Precondition(text));
         }
         check_certificate(state, id, spec, route)

@@ -9,6 +9,7 @@
 //! - [`image`]: the names and the use of stored images.
 //! - [`backup`]: backup targets, and the operations that back up and restore.
 //! - [`ingress`]: routes, the tables of proxies, and certificates.
+//! - [`scaling`]: canary updates and autoscaling.
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
@@ -44,6 +45,7 @@ pub mod rebalance;
 pub mod recovery;
 pub mod removal;
 pub mod rotation;
+pub mod scaling;
 pub mod service;
 pub mod standalone;
 pub mod task;

@@ -155,6 +155,7 @@ fn message(rows: &Rows<'_>, rows_max: usize) -> pb::ServiceProgress {
         spec_version: Some(api::Version {
             index: service.spec_version,
         }),
+        canary_held: service.is_canary_held(),
         monitor_ns: monitor(service),
         update_origin: origin.map(wire::reason::origin).unwrap_or_default().into(),
     }

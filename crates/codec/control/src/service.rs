@@ -43,10 +43,11 @@ pub fn shown(service: &Service) -> api::Service {
 /// Creates a service.
 pub fn create(
     draft: &mut Draft,
-    spec: ServiceSpec,
+    mut spec: ServiceSpec,
     now: Timestamp,
     entropy: &mut dyn Entropy,
 ) -> Result<Arc<Service>> {
+    crate::scaling::keep_replicas(None, &mut spec);
     validate::counts(&spec, None)?;
     validate::service(&spec)?;
     check_level(draft.state(), &spec)?;
@@ -55,6 +56,7 @@ pub fn create(
     volume::check(draft.state(), None, &spec)?;
     crate::image::check(draft.state(), &spec)?;
     crate::ingress::check(draft.state(), None, &spec)?;
+    crate::scaling::check(draft.state(), &spec)?;
     warn(draft.state(), None, &spec);
     let job = JobStatus {
         iteration: 0,
@@ -103,7 +105,7 @@ impl Update {
 }
 
 /// Updates a service, or takes it back to its previous spec.
-pub fn update(draft: &mut Draft, update: Update, now: Timestamp) -> Result<Arc<Service>> {
+pub fn update(draft: &mut Draft, mut update: Update, now: Timestamp) -> Result<Arc<Service>> {
     let old = crud::find(draft.state().services(), &update.id)?.clone();
     let mut service = Service::clone(&old);
     service.meta.version = update.version;
@@ -112,6 +114,7 @@ pub fn update(draft: &mut Draft, update: Update, now: Timestamp) -> Result<Arc<S
     if update.rollback {
         take_back(draft.state(), &mut service, moment)?;
     } else {
+        crate::scaling::keep_replicas(Some(&old.spec), &mut update.spec);
         check_update(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
         orchestrator::revise(&mut service, update.spec, moment);
@@ -131,6 +134,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
     volume::check(state, Some(old), spec)?;
     crate::image::check(state, spec)?;
     crate::ingress::check(state, Some(old.id), spec)?;
+    crate::scaling::check(state, spec)?;
     Ok(validate::service_policies(state, Some(old), spec)?)
 }
 
@@ -170,6 +174,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let problems = problems.chain(validate::doubtful(state, id, spec));
     let problems = problems.map(|p| p.to_string());
     let problems = problems.chain(crate::ingress::warning(state, spec));
+    let problems = problems.chain(crate::scaling::warning(spec));
     problems.chain(volume::warnings(state, id, spec)).collect()
 }
 
@@ -207,6 +212,7 @@ fn take_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
         completed_at: Timestamp::ZERO,
         message: "manually requested rollback".into(),
         stated_origin: Some(types::UpdateOrigin::Asked),
+        canary: <_>::default(),
     });
     Ok(())
 }

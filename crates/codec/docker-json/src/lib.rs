@@ -9,6 +9,7 @@ mod container_spec;
 pub mod lines;
 pub mod names;
 pub mod object;
+pub mod order;
 pub mod read;
 pub mod show;
 pub mod time;

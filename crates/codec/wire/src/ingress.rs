@@ -22,6 +22,8 @@ impl From<&Settings> for v1::IngressSettings {
             acme_directory: settings.acme_directory.clone(),
             acme_email: settings.acme_email.clone(),
             acme_roots: settings.acme_roots.clone(),
+            access_log: settings.has_access_log,
+            proxy_protocol: settings.has_proxy_protocol,
         }
     }
 }
@@ -37,6 +39,8 @@ impl From<v1::IngressSettings> for Settings {
             acme_directory: settings.acme_directory,
             acme_email: settings.acme_email,
             acme_roots: settings.acme_roots,
+            has_access_log: settings.access_log,
+            has_proxy_protocol: settings.proxy_protocol,
         }
     }
 }

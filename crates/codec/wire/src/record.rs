@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use store::{Key, Object};
-use types::service::{Endpoint, ServiceSpec};
+use types::service::{CanaryPhase, Endpoint, ServiceSpec};
 use types::task::{Eviction, Task, TaskStatus, message};
 use types::{Annotations, Cluster, Driver, Meta, NodeId, TaskId, TaskState, Timestamp};
 
@@ -121,13 +121,20 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::Target(row) => Record::Target(operation::target(row)),
         Object::Operation(row) => Record::Operation((&**row).into()),
     };
-    let origin = match object {
-        Object::Service(row) => row.update_status.as_ref().and_then(|s| s.stated_origin),
+    let update = match object {
+        Object::Service(row) => row.update_status.as_ref(),
         _ => None,
+    };
+    let origin = update.and_then(|status| status.stated_origin);
+    let canary = match update.map(|status| status.canary).unwrap_or_default() {
+        CanaryPhase::Starting => v1::CanaryPhase::Starting,
+        CanaryPhase::Held => v1::CanaryPhase::Held,
+        CanaryPhase::Promoted => v1::CanaryPhase::Promoted,
     };
     v1::ObjectRecord {
         object: Some(record),
         update_origin: origin.map(reason::origin).unwrap_or_default().into(),
+        canary_phase: canary.into(),
     }
 }
 
@@ -160,8 +167,10 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         record.update_origin,
         reason::origin_of_number,
     )?;
+    let canary = known("canary_phase", record.canary_phase, canary_of_number)?;
     Ok(match record.object.ok_or(RecordError::Unknown("object"))? {
-        Record::Service(row) => read_service(*row, origin)?.into(),
+        Record::Service(row) => read_service(*row, origin, canary)?.into(),
+        _ if canary.is_some() => return Err(RecordError::Unknown("canary_phase")),
         _ if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
         Record::Cluster(row) => read_cluster(*row)?.into(),
         Record::Node(row) => types::Node::try_from(*row)?.into(),
@@ -190,10 +199,25 @@ fn known<T>(field: &'static str, number: i32, read: fn(i32) -> Option<T>) -> Res
     (number != 0).then(value).transpose()
 }
 
-fn read_service(row: api::Service, origin: Option<types::UpdateOrigin>) -> Result<types::Service> {
+fn canary_of_number(number: i32) -> Option<CanaryPhase> {
+    Some(match v1::CanaryPhase::try_from(number).ok()? {
+        v1::CanaryPhase::Starting => CanaryPhase::Starting,
+        v1::CanaryPhase::Held => CanaryPhase::Held,
+        v1::CanaryPhase::Promoted => CanaryPhase::Promoted,
+    })
+}
+
+fn read_service(
+    row: api::Service,
+    origin: Option<types::UpdateOrigin>,
+    canary: Option<CanaryPhase>,
+) -> Result<types::Service> {
     let mut service = types::Service::try_from(row)?;
     match &mut service.update_status {
-        Some(status) => status.stated_origin = origin,
+        Some(status) => {
+            (status.stated_origin, status.canary) = (origin, canary.unwrap_or_default())
+        }
+        None if canary.is_some() => return Err(RecordError::Unknown("canary_phase")),
         None if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
         None => {}
     }

@@ -18,6 +18,7 @@
 //! that is thrown away as a whole (leadership lost) means that the stage is thrown away too.
 
 mod budget;
+mod canary;
 mod deadline;
 mod enforcer;
 mod fit;
@@ -44,6 +45,7 @@ mod update_number;
 mod tests;
 
 pub use budget::{ACTIONS_PER_PLAN_MAX, gather_ids};
+pub use canary::promote;
 pub use deadline::exceeded_deadline;
 pub use enforcer::Enforcer;
 pub use judge::Judge;
@@ -53,5 +55,5 @@ pub use rebalance::{REQUEST_IDLE_MAX, Rebalancer};
 pub use restart::delayed_until;
 pub use schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
 pub use slot::records;
-pub use spec_change::revise;
-pub use update::{PLACED_DEADLINE, UNPLACED_DEADLINE};
+pub use spec_change::{rescale, revise};
+pub use update::{PLACED_DEADLINE, UNPLACED_DEADLINE, abort};

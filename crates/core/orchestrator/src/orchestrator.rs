@@ -461,6 +461,7 @@ impl Work<'_> {
         }
         let displaced = slot.displaced(service_view);
         let version = displaced.and_then(|t| settle::version_after(service_view, t));
+        let version = version.or_else(|| crate::canary::stable_version(service_view));
         let mut step = SlotStep::new(service_view, slot, self.entropy);
         step.create(version.unwrap_or(service_view.service.spec_version));
         self.budget.push(step.finish());

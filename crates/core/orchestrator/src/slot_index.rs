@@ -393,6 +393,11 @@ impl SlotIndex {
         self.held
     }
 
+    /// Slots that are taken, and that no update has to come to.
+    pub(crate) fn up_to_date(&self) -> u64 {
+        self.held - self.outdated.len() as u64 - self.postponed
+    }
+
     /// Whether a slot is taken.
     pub(crate) fn holds(&self, key: SlotKey) -> bool {
         self.slots.get(&key).is_some_and(|f| f.held)

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use types::service::{UpdateState, UpdateStatus};
-use types::{Service, ServiceSpec, Timestamp, UpdateOrigin};
+use types::service::{CanaryPhase, UpdateState, UpdateStatus};
+use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
 use crate::spec_diff::Difference;
 
@@ -20,6 +20,9 @@ enum Course {
     /// It is over, and only the number of replicas changes. In an incident people scale first and
     /// roll back next: the spec to go back to is still the one before the update.
     Scaled,
+    /// Another one begins in place of a canary that was never promoted, and is nothing to go back
+    /// to.
+    Superseded,
 }
 
 impl Course {
@@ -59,7 +62,7 @@ impl Course {
             _ => return Self::New,
         };
         if spec.mode.is_job() || Difference::between(old, spec) != Difference::NONE {
-            Self::New
+            crate::canary::limit(service).map_or(Self::New, |_| Self::Superseded)
         } else if is_paused && !is_scaled() {
             Self::Resumed
         } else {
@@ -78,8 +81,15 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     } else if let Some(previous) = &mut service.previous_spec {
         keep_wishes(Arc::make_mut(previous), &service.spec, &spec);
     }
-    if let Course::New | Course::Scaled = course {
+    if let Course::New | Course::Scaled | Course::Superseded = course {
         service.update_status = None;
+    }
+    if let Some(status) = &mut service.update_status
+        && (status.state, status.canary) == (UpdateState::Updating, CanaryPhase::Held)
+        && spec.options.canary != service.spec.options.canary
+    {
+        status.canary = CanaryPhase::Starting;
+        "update in progress".clone_into(&mut status.message);
     }
     if let Course::Resumed = course {
         service
@@ -89,6 +99,19 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     }
     service.spec = Arc::new(spec);
     service.spec_version = service.meta.version;
+}
+
+/// Sets the number of replicas for the autoscaler. The update and the way back stay as they are.
+pub fn rescale(service: &mut Service, replicas: u64) {
+    Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas };
+    service.spec_version = service.meta.version;
+    // A spec without autoscaling keeps its own number, since nothing would wake it from zero.
+    if let Some(previous) = &mut service.previous_spec
+        && let Some(policy) = previous.options.autoscale
+    {
+        let replicas = policy.bound(replicas);
+        Arc::make_mut(previous).mode = ServiceMode::Replicated { replicas };
+    }
 }
 
 /// What was said meanwhile of anything but the tasks holds after a rollback too.
@@ -104,6 +127,12 @@ fn keep_wishes(previous: &mut ServiceSpec, old: &ServiceSpec, new: &ServiceSpec)
         &new.annotations,
     );
     keep(&mut previous.mode, &old.mode, &new.mode);
+    // The bounds were checked against the volumes and routes of the new spec only.
+    if let (Some(policy), ServiceMode::Replicated { replicas }) =
+        (previous.options.autoscale, &mut previous.mode)
+    {
+        *replicas = policy.bound(*replicas);
+    }
     keep(&mut previous.update, &old.update, &new.update);
     keep(&mut previous.rollback, &old.rollback, &new.rollback);
 }
@@ -120,6 +149,10 @@ fn resume(status: &mut UpdateStatus, now: Timestamp) {
         completed_at: Timestamp::ZERO,
         message: message.into(),
         stated_origin: Some(UpdateOrigin::Resumed),
+        canary: match status.canary {
+            CanaryPhase::Promoted => CanaryPhase::Promoted,
+            CanaryPhase::Starting | CanaryPhase::Held => CanaryPhase::Starting,
+        },
     };
 }
 

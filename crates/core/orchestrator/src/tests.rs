@@ -1,5 +1,6 @@
 //! Tests of the stages as a whole, on a small cluster in memory.
 
+mod canaries;
 mod cluster;
 mod enforcing;
 mod later;

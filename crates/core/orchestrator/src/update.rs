@@ -8,11 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Action, Object, Step};
+use store::{Action, Object, State, Step};
 use types::defaults::UPDATE_MONITOR;
-use types::service::{FailureAction, UpdateConfig, UpdateState, UpdateStatus};
+use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, UpdateStatus};
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 
+use crate::canary;
 use crate::needs;
 use crate::restart::wait_max;
 use crate::schedule::{self, RunState};
@@ -125,6 +126,7 @@ fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> T
         completed_at: Timestamp::ZERO,
         message: message.to_owned(),
         stated_origin: Some(UpdateOrigin::Asked),
+        canary: CanaryPhase::Starting,
     });
     Turn::status(service)
 }
@@ -139,7 +141,8 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     if let Some(reason) = failure(service_view, slot_index, &config) {
         return fail(service_view, config.failure_action, &reason);
     }
-    if !slot_index.is_outdated() && !slot_index.owes() {
+    let limit = canary::limit(service_view.service);
+    if limit.is_none() && !slot_index.is_outdated() && !slot_index.owes() {
         return finish(service_view, slot_index, &config);
     }
     let pause = config.delay.max(monitored(&config));
@@ -151,7 +154,7 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     let next_delay_over = cooling.last().map(|at| at.plus(pause));
     let deadline = slot_index.waiting().map(|(deadline, _)| deadline);
     let wakes = [next_delay_over, deadline].into_iter().flatten();
-    Turn {
+    let turn = Turn {
         wake_at: wakes.filter(|at| *at > service_view.now).min(),
         ..turns(
             slot_index,
@@ -159,6 +162,11 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
             slot_index.waiting_count(),
             cooling.len(),
         )
+    };
+    let is_settled = slot_index.waiting_count() == 0 && cooling.is_empty();
+    match limit {
+        Some(limit) => canary::restrain(service_view, slot_index, (limit, is_settled), turn),
+        None => turn,
     }
 }
 
@@ -267,6 +275,14 @@ fn span(time: Duration) -> String {
         secs @ ..120 => format!("{secs} seconds"),
         secs => format!("{} minutes", secs / 60),
     }
+}
+
+/// The step that rolls back the update under way, or pauses it if there is no way back. `reason`
+/// continues the words "update rolled back".
+pub fn abort(view: &State, service: &Arc<Service>, now: Timestamp, reason: &str) -> Option<Step> {
+    let service_view = ServiceView::new(view, service, now);
+    let is_under_way = service_view.update_state() == UpdateState::Updating;
+    is_under_way.then(|| fail(&service_view, FailureAction::Rollback, reason).status)?
 }
 
 /// Carries out the failure action.

@@ -207,6 +207,12 @@ pub const TABLE: &[Row] = rows! {
         // A node gets its own table, which has private keys only if it is an entry node.
         MEMBERS Leader: Watch Report;
     }
+    "swarm.v1.Scaling" {
+        OPERATORS Read: ListAutoscalers;
+        OPERATORS Leader: Promote;
+        // Only the figures of entry nodes count.
+        MEMBERS Leader: ReportTraffic;
+    }
     "swarm.v1.Images" {
         // It makes the engine of this machine speak to a registry.
         MACHINE Local: Resolve;

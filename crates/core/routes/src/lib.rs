@@ -6,8 +6,9 @@
 pub mod certificate;
 mod matcher;
 pub mod path;
+pub mod proxy_protocol;
 pub mod retry;
 mod table;
 
 pub use matcher::{Matcher, wildcard_of};
-pub use table::{Backend, Entry, KeyedChain, LocalTask, Peer, Route, Table, Target};
+pub use table::{Backend, Entry, KeyedChain, LocalTask, Owner, Peer, Route, Table, Target};

@@ -24,7 +24,7 @@ impl<T> Matcher<T> {
             hosts.entry(entry.0.host.clone()).or_default().push(entry);
         }
         for routes in hosts.values_mut() {
-            routes.sort_by_key(|(route, _)| Reverse(route.path.len()));
+            routes.sort_by_cached_key(|(route, _)| (Reverse(route.path.len()), route.path.clone()));
         }
         Self(hosts)
     }
@@ -36,11 +36,22 @@ impl<T> Matcher<T> {
 
     /// The route for a host in lower case and a path.
     pub fn find(&self, host: &str, path: &str) -> Option<&(Route, T)> {
+        self.find_all(host, path).first()
+    }
+
+    /// The same with all routes that share its host and path.
+    pub fn find_all(&self, host: &str, path: &str) -> &[(Route, T)] {
         let under = |host: &str| {
-            let mut routes = self.0.get(host)?.iter();
-            routes.find(|(route, _)| path::below(&route.path, path).is_some())
+            let mut groups = self.0.get(host)?.chunk_by(|a, b| a.0.path == b.0.path);
+            groups.find(|group| path::below(&group[0].0.path, path).is_some())
         };
-        under(host).or_else(|| under(&wildcard_of(host)?))
+        let found = under(host).or_else(|| under(&wildcard_of(host)?));
+        found.unwrap_or_default()
+    }
+
+    /// All routes.
+    pub fn iter(&self) -> impl Iterator<Item = &(Route, T)> {
+        self.0.values().flatten()
     }
 }
 
@@ -59,6 +70,7 @@ mod tests {
                 path: path.to_owned(),
                 strip: false,
                 target: Target::Redirect(String::new()),
+                owner: <_>::default(),
             };
             (route, at)
         }))
@@ -74,6 +86,13 @@ mod tests {
         for host in ["a.test", ".a.test", "u.v.a.test"] {
             assert_eq!(found(host, "/"), None, "{host}");
         }
+    }
+
+    #[test]
+    fn routes_that_share_a_path_are_found_together() {
+        let routes = matcher([("h", "/a"), ("h", "/b"), ("h", ""), ("h", "/a")]);
+        let found: Vec<_> = routes.find_all("h", "/a/x").iter().map(|r| r.1).collect();
+        assert_eq!(found, [0, 3]);
     }
 
     proptest! {

@@ -58,6 +58,12 @@ pub struct Entry {
     pub routes: Vec<Route>,
     /// Certificates by host.
     pub certificates: BTreeMap<String, KeyedChain>,
+    /// Whether each request gets a line in the access log.
+    #[serde(default)]
+    pub has_access_log: bool,
+    /// Whether the connections of trusted proxies begin with a PROXY protocol header.
+    #[serde(default)]
+    pub has_proxy_protocol: bool,
 }
 
 impl Entry {
@@ -95,6 +101,39 @@ pub struct Route {
     pub strip: bool,
     /// What answers.
     pub target: Target,
+    /// Whose route it is.
+    #[serde(default)]
+    pub owner: Owner,
+}
+
+/// The service of a route, and how it wants its requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Owner {
+    /// The ID of the service.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Its share among the routes with this host and path.
+    pub weight: Option<u16>,
+    /// Whether a cookie keeps a client with one task.
+    pub is_sticky: bool,
+    /// Whether it scales to zero, so that a request may have to wait for its first task.
+    pub may_sleep: bool,
+}
+
+impl Route {
+    /// Host and path.
+    pub fn address(&self) -> String {
+        format!("{}{}", self.host, self.path)
+    }
+
+    /// Whether the service has no task, and a request would wake it.
+    pub fn is_asleep(&self) -> bool {
+        let has_none =
+            matches!(&self.target, Target::Tasks { backends, .. } if backends.is_empty());
+        self.owner.may_sleep && has_none
+    }
 }
 
 /// What answers the requests of a route.

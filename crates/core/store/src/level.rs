@@ -73,6 +73,11 @@ impl State {
             Action::Create(object) | Action::Update(object) if has_data_path(object) => {
                 types::level::DATA_PATHS..=NEWEST
             }
+            Action::Create(Object::Service(service)) | Action::Update(Object::Service(service))
+                if service.spec.options.needs_scaling_level() =>
+            {
+                types::level::SCALING..=NEWEST
+            }
             _ if states_reason(action) => TYPED_REASONS..=NEWEST,
             Action::Create(Object::Node(node)) | Action::Update(Object::Node(node))
                 if !node.certificate.previous_key.is_empty() =>

@@ -60,6 +60,10 @@ pub struct Settings {
     pub acme_email: String,
     /// The roots for the CA's own HTTPS server, in PEM; empty for those of the machine.
     pub acme_roots: String,
+    /// Whether entry nodes write a line for each request.
+    pub has_access_log: bool,
+    /// Whether the connections of trusted proxies begin with a PROXY protocol header.
+    pub has_proxy_protocol: bool,
 }
 
 /// What a node has reported of its proxy.

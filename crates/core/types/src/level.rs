@@ -62,6 +62,9 @@ pub const KEPT_TASKS: u32 = 3;
 /// Services may have routes, and the cluster stores its ingress, proxies and certificates.
 pub const INGRESS: u32 = 3;
 
+/// Services may have canary updates, a rollback by error rate, and autoscaling.
+pub const SCALING: u32 = 3;
+
 /// A task whose volume has initial content is placed only on a node that can seed it.
 pub const SEEDED_VOLUMES: u32 = 3;
 

@@ -5,6 +5,7 @@
 //! reads a clock, draws a random number, does I/O or knows how a value travels on the wire.
 
 pub mod attachment;
+pub mod autoscale;
 pub mod backup;
 pub mod claim;
 pub mod cluster;

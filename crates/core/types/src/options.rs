@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::autoscale::Autoscale;
 use crate::id::ServiceId;
 use crate::meta::Labels;
 use crate::route::{self, Route};
@@ -47,6 +48,13 @@ pub struct ServiceOptions {
     pub job_deadline: Option<Duration>,
     /// Routes, by the names that their labels give them.
     pub routes: BTreeMap<String, Route>,
+    /// Replicas that an update replaces before it waits to be promoted; 0 for no wait.
+    pub canary: u32,
+    /// Percentage points by which the error rate of an update's new tasks may exceed that of the
+    /// old ones before it is rolled back; 0 for no such rollback.
+    pub error_margin: u8,
+    /// How the number of replicas follows the load.
+    pub autoscale: Option<Autoscale>,
 }
 
 /// What a cluster is set to beyond SwarmKit's spec.
@@ -178,6 +186,10 @@ mod key {
     /// Also for jobs without a schedule: released managers refuse unknown keys below this word, and
     /// would store one below a new word as a plain label.
     pub(super) const JOB_DEADLINE: &str = "swarm.schedule.deadline";
+    pub(super) const CANARY: &str = "swarm.update.canary";
+    pub(super) const ERROR_MARGIN: &str = "swarm.update.rollback-on-errors";
+    /// Below a released word for the same reason. Other tools also use `swarm.autoscale`.
+    pub(super) const AUTOSCALE: &str = "swarm.strategy.autoscale";
     pub(super) const PREEMPTION: &str = "swarm.preemption";
     pub(super) const REBALANCING: &str = "swarm.rebalancing";
 }
@@ -209,9 +221,17 @@ impl ServiceOptions {
                 .with(key::JOB_DEADLINE, millis)?
                 .filter(|deadline| !deadline.is_zero()),
             routes: routes(&mut reader)?,
+            canary: reader.with(key::CANARY, count)?.unwrap_or(0),
+            error_margin: reader.with(key::ERROR_MARGIN, percent)?.unwrap_or(0),
+            autoscale: reader.word(key::AUTOSCALE)?,
         };
         reader.nothing_left()?;
         Ok(options)
+    }
+
+    /// Whether any option needs the feature level [`crate::level::SCALING`].
+    pub fn needs_scaling_level(&self) -> bool {
+        self.canary > 0 || self.error_margin > 0 || self.autoscale.is_some()
     }
 
     /// How long a stopping task may finish the requests of its routes; `None` without routes.
@@ -252,6 +272,15 @@ impl ServiceOptions {
         }
         if let Some(deadline) = self.job_deadline {
             put(key::JOB_DEADLINE, format!("{}ms", deadline.as_millis()));
+        }
+        if self.canary > 0 {
+            put(key::CANARY, self.canary.to_string());
+        }
+        if self.error_margin > 0 {
+            put(key::ERROR_MARGIN, format!("{}%", self.error_margin));
+        }
+        if let Some(policy) = self.autoscale {
+            put(key::AUTOSCALE, policy.to_string());
         }
         for (name, route) in &self.routes {
             put(&format!("{}{name}", route::LABEL_PREFIX), route.to_string());
@@ -509,6 +538,16 @@ fn priority(text: &str) -> Result<u8, String> {
     number.ok_or_else(|| format!("{text:?} is not a number from 0 to {PRIORITY_MAX}"))
 }
 
+/// Reads a whole percentage, with or without its sign.
+///
+/// # Errors
+/// If it is not one from 0 to 99.
+pub fn percent(text: &str) -> Result<u8, String> {
+    let number = text.strip_suffix('%').unwrap_or(text).parse::<u8>().ok();
+    let number = number.filter(|n| *n < 100);
+    number.ok_or_else(|| format!("{text:?} is not a whole percentage from 0% to 99%"))
+}
+
 fn count(text: &str) -> Result<u32, String> {
     text.parse()
         .map_err(|_| format!("{text:?} is not a whole number"))
@@ -558,6 +597,9 @@ mod tests {
             rebalance: Rebalance::Auto,
             progress_deadline: Some(Duration::from_secs(90)),
             job_deadline: Some(Duration::from_secs(600)),
+            canary: 2,
+            error_margin: 5,
+            autoscale: Some("min=0,max=8,cpu=0.25".parse().unwrap()),
         };
         let mut carried = labels(&[("tier", "front"), ("swarmed", "yes")]);
         options.put(&mut carried);

@@ -14,6 +14,7 @@ pub const DRAIN_DEFAULT: Duration = Duration::from_secs(30);
 const DRAIN_MAX: Duration = Duration::from_secs(60 * 60);
 const HOST_BYTES_MAX: usize = 253;
 const PATH_BYTES_MAX: usize = 1_024;
+const WEIGHT_MAX: u16 = 1_000;
 
 /// A route, written `HOST[/PATH]:PORT[,KEY=VALUE…]` or with keys only.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,10 +37,14 @@ pub struct Route {
     pub drain: Option<Duration>,
     /// The name of a secret with the certificate chain and its key.
     pub certificate: Option<String>,
+    /// The share of the requests, where several services have this host and path.
+    pub weight: Option<u16>,
+    /// Whether a cookie keeps a client with one task.
+    pub sticky: bool,
 }
 
 impl Route {
-    /// Host and path, which no two routes of a cluster share.
+    /// Host and path, which only routes with weights share.
     pub fn address(&self) -> String {
         format!("{}{}", self.host, self.path)
     }
@@ -62,11 +67,16 @@ impl Route {
             "drain" => self.drain = Some(drain(value)?),
             "certificate" if value.is_empty() => return Err("certificate names no secret".into()),
             "certificate" => self.certificate = Some(value.to_owned()),
-            "weight" | "sticky" => return Err(format!("the key {key:?} is not supported")),
+            "weight" => {
+                let weight = value.parse().ok().filter(|weight| *weight <= WEIGHT_MAX);
+                let invalid = || format!("weight {value:?} is not a number from 0 to {WEIGHT_MAX}");
+                self.weight = Some(weight.ok_or_else(invalid)?);
+            }
+            "sticky" => self.sticky = value.parse().map_err(|_| "sticky must be true or false")?,
             _ => {
                 return Err(format!(
                     "unknown key {key:?}; use host, path, port, protocol, strip, check, drain, \
-                     certificate or redirect"
+                     certificate, redirect, weight or sticky"
                 ));
             }
         }
@@ -92,6 +102,9 @@ impl Route {
             _ if self.host.is_empty() => "a host is required",
             None if self.port == 0 => "a port is required, as in shop.example.com:8000",
             Some(_) if for_tasks => "a redirect has no port, protocol, check or drain",
+            Some(_) if self.weight.is_some() || self.sticky => {
+                "a redirect has no weight and is not sticky"
+            }
             Some(to) if to.starts_with('*') => "a redirect cannot lead to a wildcard",
             Some(to) if *to == self.host && (!self.strip || self.path.is_empty()) => {
                 "a redirect cannot lead to itself"
@@ -132,7 +145,7 @@ fn path(text: &str) -> Result<&str, String> {
 }
 
 /// Reads a duration such as `90s` or `1m30s`.
-fn drain(text: &str) -> Result<Duration, String> {
+pub(crate) fn seconds(text: &str) -> Option<Duration> {
     let seconds = |part: &str| {
         let units = [('s', 1), ('m', 60), ('h', 3_600)];
         let (number, unit) = units
@@ -141,8 +154,11 @@ fn drain(text: &str) -> Result<Duration, String> {
         Some(u64::from(number.parse::<u32>().ok()?) * unit)
     };
     let total: Option<u64> = text.split_inclusive(['s', 'm', 'h']).map(seconds).sum();
-    let total = total.map(Duration::from_secs);
-    let total = total.filter(|total| !text.is_empty() && *total <= DRAIN_MAX);
+    total.filter(|_| !text.is_empty()).map(Duration::from_secs)
+}
+
+fn drain(text: &str) -> Result<Duration, String> {
+    let total = seconds(text).filter(|total| *total <= DRAIN_MAX);
     total.ok_or_else(|| format!("drain {text:?} is not a duration from 0s to 1h in whole seconds"))
 }
 
@@ -155,7 +171,8 @@ impl FromStr for Route {
             match part.split_once('=').filter(|(key, _)| !key.contains('/')) {
                 Some((key, value)) => route.set(key.trim(), value.trim())?,
                 None if at == 0 => route.set_short(part)?,
-                None => route.set(part, if part == "strip" { "true" } else { "" })?,
+                None if ["strip", "sticky"].contains(&part) => route.set(part, "true")?,
+                None => route.set(part, "")?,
             }
         }
         route.checked()
@@ -174,6 +191,8 @@ impl fmt::Display for Route {
             ("check", self.check.clone()),
             ("drain", self.drain.map(|d| format!("{}s", d.as_secs()))),
             ("certificate", self.certificate.clone()),
+            ("weight", self.weight.map(|weight| weight.to_string())),
+            ("sticky", self.sticky.then(|| "true".to_owned())),
         ];
         for (key, value) in fields {
             value.map_or(Ok(()), |value| write!(f, ",{key}={value}"))?;
@@ -208,8 +227,8 @@ mod tests {
             ("bücher.test:80", "Punycode"),
             ("a.test/x/../y:80", "plain URL path"),
             ("a.test/api/*:80", "plain URL path"),
-            ("a.test:80,weight=5", "\"weight\" is not supported"),
-            ("a.test:80,sticky", "\"sticky\" is not supported"),
+            ("a.test:80,weight=1001", "from 0 to 1000"),
+            ("a.test,redirect=b.test,sticky", "is not sticky"),
             ("a.test:80,drain=2h", "0s to 1h"),
             ("a.test,redirect=A.test", "to itself"),
             ("a.test:80,redirect=b.test", "has no port"),
@@ -221,7 +240,8 @@ mod tests {
 
     #[test]
     fn whatever_is_accepted_reads_back_the_same() {
-        let pieces = "a|.|*.|/|:8|=|,|,strip|,check=/|,drain=1m|,redirect=b|,certificate=| |é|-";
+        let pieces = "a|.|*.|/|:8|=|,|,strip|,check=/|,drain=1m|,redirect=b|,certificate=| |é|-|\
+                      ,sticky|,weight=0";
         let pieces: Vec<_> = pieces.split('|').collect();
         let (mut entropy, mut accepted) = (SeededEntropy::new(1), 0);
         for _ in 0..50_000 {

@@ -272,6 +272,12 @@ impl Service {
             job_status: None,
         }
     }
+
+    /// Whether an update has replaced its canaries, and waits to be promoted or rolled back.
+    pub fn is_canary_held(&self) -> bool {
+        let status = self.update_status.as_ref();
+        status.is_some_and(|s| s.state == UpdateState::Updating && s.canary == CanaryPhase::Held)
+    }
 }
 
 /// Progress of an update.
@@ -287,6 +293,20 @@ pub struct UpdateStatus {
     pub message: String,
     /// What began it, from feature level 2 on. [`Self::origin`] knows at any level.
     pub stated_origin: Option<crate::reason::UpdateOrigin>,
+    /// How far its canaries are, if the service asks for any.
+    pub canary: CanaryPhase,
+}
+
+/// How far the canaries of an update are.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum CanaryPhase {
+    /// They are being started, or there are none.
+    #[default]
+    Starting,
+    /// They have run for the monitor period, and the update waits.
+    Held,
+    /// The update may replace all other tasks.
+    Promoted,
 }
 
 /// State of an update.

@@ -21,6 +21,7 @@ use crate::control_api::ControlApi;
 use crate::entropy::SystemEntropy;
 use crate::ledger::{Cursor, Ledger};
 use crate::load::aside;
+use crate::scaling::{Scaling, ScalingApi};
 
 /// Changes that follow one another this closely are sent as one table.
 const COALESCING_PAUSE: Duration = Duration::from_millis(50);
@@ -32,13 +33,29 @@ type Reply<T> = Result<Response<T>, Status>;
 pub(crate) struct IngressApi {
     control: ControlApi,
     ledger: Arc<Ledger>,
+    scaling: Arc<Scaling>,
 }
 
 impl IngressApi {
-    pub(crate) fn new(control: &ControlApi, ledger: &Arc<Ledger>) -> Self {
+    pub(crate) fn new(control: &ControlApi, ledger: &Arc<Ledger>, scaling: &Arc<Scaling>) -> Self {
         Self {
             control: control.clone(),
             ledger: ledger.clone(),
+            scaling: scaling.clone(),
+        }
+    }
+
+    /// The service that takes the figures which this one shows.
+    pub(crate) fn scaling_api(&self) -> ScalingApi {
+        let Self {
+            control,
+            ledger,
+            scaling,
+        } = self.clone();
+        ScalingApi {
+            control,
+            ledger,
+            scaling,
         }
     }
 }
@@ -120,7 +137,10 @@ impl pb::ingress_server::Ingress for IngressApi {
         _: Request<pb::ListRoutesRequest>,
     ) -> Reply<Self::ListRoutesStream> {
         let state = self.control.read().await?;
-        let all = aside(state.tasks().len(), || status::routes(&state, clock::now()));
+        let traffic = |service, route: &str| self.scaling.of_route(service, route);
+        let all = aside(state.tasks().len(), || {
+            status::routes(&state, clock::now(), traffic)
+        });
         Ok(Response::new(Box::pin(tokio_stream::iter(
             all.into_iter().map(Ok),
         ))))

@@ -46,6 +46,10 @@ pub struct Leader {
     pub dispatch: DispatchApi,
     /// The log broker.
     pub logs: LogBroker,
+    /// The autoscaler.
+    pub scaling: Arc<crate::scaling::Scaling>,
+    /// The CPU use of tasks, which it reads.
+    pub usage: crate::usage::UsageTable,
     /// Makes the stages of the pipeline.
     pub stages: Arc<MakeStages>,
     /// Where the threads of the pipeline and the dispatcher come from.
@@ -114,6 +118,7 @@ impl Leader {
         let (proposals, outcomes) = mpsc::channel(OUTCOMES_QUEUE);
         let mut parts = JoinSet::new();
         self.spawn_parts(&mut parts, leadership, proposals);
+        self.spawn_autoscaler(&mut parts, leadership);
         parts.spawn(async move {
             watch_outcomes(outcomes).await;
             "watch over proposals"
@@ -135,6 +140,17 @@ impl Leader {
         self.ledger.follow();
         parts.shutdown().await;
         end
+    }
+
+    fn spawn_autoscaler(&self, parts: &mut JoinSet<&'static str>, leadership: Leadership) {
+        let (scaling, ledger) = (self.scaling.clone(), self.ledger.clone());
+        scaling.begin(ledger.clock(leadership));
+        let usage = self.usage.clone();
+        let cpu = move |task: &types::Task| Some(usage.task(task.node_id?, task.id)?.nano_cpus);
+        parts.spawn(async move {
+            Box::pin(scaling.run(ledger, cpu)).await;
+            "autoscaler"
+        });
     }
 
     fn spawn_parts(

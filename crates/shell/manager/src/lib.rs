@@ -44,6 +44,7 @@ pub mod quorum;
 pub mod raft;
 pub mod roles;
 mod rotation;
+pub mod scaling;
 pub mod seed;
 mod settings;
 pub mod survey;

@@ -195,6 +195,7 @@ struct Services {
     raft: RaftService,
     usage: UsageTable,
     watch: WatchApi,
+    scaling: Arc<crate::scaling::Scaling>,
 }
 
 /// The replica, its members, and where some of them say that they are.
@@ -407,7 +408,6 @@ impl Manager {
         let (own, threads) = (config.node_id, config.environment.threads);
         let (known, registry) = watch::channel(Registry::new(&ledger.state()));
         let forks = force::forks(&config.raft_dir);
-        let raft = raft.with_forks(forks.clone());
         let mut control = ControlApi::new(ledger.clone(), quorum.clone());
         control.credentials = Some(config.credentials.clone());
         let (dir, dialer) = (config.image_dir, Dialer::member(config.credentials.clone()));
@@ -422,13 +422,14 @@ impl Manager {
             cluster: ClusterApi::new(ledger.clone(), quorum.clone(), own),
             dispatch: dispatch_api(&config.origin),
             logs: LogBroker::new(ledger.clone()),
+            raft: raft.with_forks(forks.clone()),
             membership: MembershipApi::new(ledger.clone(), quorum.clone(), forks),
             events: EventsApi::default(),
             exec: ExecBroker::new(ledger.clone()),
             images,
-            raft,
             usage: UsageTable::default(),
             watch: WatchApi::new(ledger.clone()),
+            scaling: Arc::default(),
         };
         let (ready, is_ready) = watch::channel(false);
         let leader = Leader {
@@ -438,6 +439,8 @@ impl Manager {
             membership,
             dispatch: services.dispatch.clone(),
             logs: services.logs.clone(),
+            scaling: services.scaling.clone(),
+            usage: services.usage.clone(),
             stages: Arc::new(leadership::stages::make),
             threads,
             own,
@@ -499,6 +502,7 @@ impl Manager {
         use pb::ingress_server;
         use pb::networks_server as networks;
         use pb::raft_transport_server as raft_transport;
+        use pb::scaling_server;
         use pb::volumes_server as volumes;
         let volumes_api = crate::volumes::VolumesApi(s.control.clone());
         let (control, ledger) = (s.control.clone(), self.ledger.clone());
@@ -507,7 +511,8 @@ impl Manager {
             ledger,
             transfers: <_>::default(),
         };
-        let ingress = crate::ingress::IngressApi::new(&s.control, &self.ledger);
+        let ingress = crate::ingress::IngressApi::new(&s.control, &self.ledger, &s.scaling);
+        let scaling = ingress.scaling_api();
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
         let (small, usual) = (CERTIFICATE_BYTES_MAX, MESSAGE_BYTES_MAX);
@@ -534,6 +539,7 @@ impl Manager {
             .with(server!(volumes::VolumesServer, volumes_api, usual))
             .with(server!(backups_server::BackupsServer, backups, usual))
             .with(server!(ingress_server::IngressServer, ingress, usual))
+            .with(server!(scaling_server::ScalingServer, scaling, usual))
             .with(server!(
                 raft_transport::RaftTransportServer,
                 s.raft,

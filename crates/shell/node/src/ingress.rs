@@ -1,7 +1,9 @@
 //! Runs the node's ingress proxy beside its agent: gets its table, and reports on it.
 
+mod access_log;
 mod readiness;
 mod tasks;
+mod traffic;
 
 use std::convert::Infallible;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -19,6 +21,7 @@ use wire::swarm::v1::ingress_client::IngressClient;
 use wire::swarm::v1::{ProxyReport, WatchProxyTableRequest};
 
 pub(crate) use self::tasks::Tasks;
+pub(crate) use self::traffic::{Total, Traffic};
 
 /// How often the proxy is checked, and a call to the managers is repeated.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -59,8 +62,11 @@ fn addresses(listen: SocketAddr) -> Addresses {
 pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
     let (tell, told) = watch::channel(Told::Nothing);
     let (report, reported) = watch::channel(None);
+    let traffic = &tasks.traffic;
     tokio::select! {
         never = with_each_session(session.clone(), |channel| follow(channel, &tell)) => never,
+        never = with_each_session(session.clone(), |channel| traffic.report(channel)) => never,
+        never = traffic.collect(&tasks.dir, told.clone()) => never,
         never = with_each_session(session, |channel| announce(channel, reported.clone())) => never,
         never = supervise(&tasks, addresses(listen), told, &report) => never,
     }

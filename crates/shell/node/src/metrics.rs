@@ -1,5 +1,7 @@
 //! Metrics for Prometheus, with SwarmKit's names where it has them.
 
+mod routes;
+
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::fmt::Write;
@@ -22,6 +24,7 @@ use types::state::ALL_STATES;
 use types::{ClusterId, NodeId, NodeState};
 
 use crate::error::NodeError;
+use crate::ingress::Traffic;
 
 /// Who the metrics are of.
 #[derive(Clone, Copy)]
@@ -65,6 +68,7 @@ pub(crate) async fn serve(
     subject: Subject,
     tables: Tables,
     bearing: Bearing,
+    traffic: Arc<Traffic>,
 ) -> Infallible {
     let Some(listener) = listener else {
         return std::future::pending().await;
@@ -87,14 +91,26 @@ pub(crate) async fn serve(
             // Its descriptor is free only then.
             let _cancelled = oldest.await;
         }
-        let reader = answer(stream, subject, tables.clone(), bearing.clone());
+        let reader = answer(
+            stream,
+            subject,
+            tables.clone(),
+            bearing.clone(),
+            traffic.clone(),
+        );
         readers.push_back(tokio::spawn(reader));
     }
 }
 
-async fn answer(stream: TcpStream, subject: Subject, tables: Tables, bearing: Bearing) {
+async fn answer(
+    stream: TcpStream,
+    subject: Subject,
+    tables: Tables,
+    bearing: Bearing,
+    traffic: Arc<Traffic>,
+) {
     let service = service_fn(move |request| {
-        std::future::ready(respond(&request, subject, &tables, &bearing))
+        std::future::ready(respond(&request, subject, &tables, &bearing, &traffic))
     });
     let served = hyper::server::conn::http1::Builder::new()
         .keep_alive(false)
@@ -109,6 +125,7 @@ fn respond<B>(
     subject: Subject,
     tables: &Tables,
     bearing: &Bearing,
+    traffic: &Traffic,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (status, body) = match request.uri().path() {
         "/metrics" => {
@@ -117,6 +134,7 @@ fn respond<B>(
             if let (Some(ledger), Some(bearing)) = (ledger, &*bearing.borrow()) {
                 health(&mut text, &ledger, bearing.voter_progress.problems());
             }
+            routes::render(&mut text, traffic);
             (200, text)
         }
         _ => (404, "metrics are at /metrics\n".to_owned()),

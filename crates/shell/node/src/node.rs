@@ -414,7 +414,8 @@ impl Node {
         let images = crate::image_source::Managers::new(node, connect.clone(), agent.facts());
         config.executor.fetch_images_from(images);
         let subject = metrics::Subject { cluster, node };
-        let metrics = metrics::serve(metrics, subject, supervisor.tables(), supervisor.bearing());
+        let (tables, traffic) = (supervisor.tables(), routed.traffic.clone());
+        let metrics = metrics::serve(metrics, subject, tables, supervisor.bearing(), traffic);
         let (stop, departure) = (CancellationToken::new(), agent.departure());
         let (state, bearing) = (agent.state(), supervisor.bearing());
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());

@@ -18,6 +18,7 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::figures::Figures;
 use crate::local::Reachable;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,6 +51,8 @@ pub(crate) enum Call {
     Listen(Vec<Port>),
     /// Refuses new requests for a task, and asks for the number of open ones.
     Drain(String),
+    /// Takes what was counted since the last such call.
+    TakeFigures,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -60,6 +63,7 @@ pub(crate) struct Reply {
     pub(crate) ports: Vec<Port>,
     pub(crate) open: usize,
     pub(crate) problems: Vec<String>,
+    pub(crate) figures: Figures,
 }
 
 pub(crate) fn send(

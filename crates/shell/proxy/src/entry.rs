@@ -1,11 +1,10 @@
 //! A client's request, from its route to the response of a task.
 
-use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{CONTENT_TYPE, UPGRADE};
+use http::header::{CONTENT_TYPE, SET_COOKIE, UPGRADE};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -15,10 +14,12 @@ use routes::{Route, Target};
 use tokio::time::{Instant, timeout};
 
 use crate::body::{Body, Payload, plain};
+use crate::figures::Open;
 use crate::hop::Destination;
-use crate::limits::{HEADER_BYTES_MAX, WAIT_TIMEOUT};
+use crate::limits::{HEADER_BYTES_MAX, WAIT_TIMEOUT, WAKE_TIMEOUT};
 use crate::state::{Member, Proxy, View};
-use crate::{headers, upstream};
+use crate::visit::Visit;
+use crate::{balance, headers, upstream};
 
 /// Pause before tasks that have all refused a request are asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -48,7 +49,19 @@ fn not_found() -> Response<Body> {
 pub(crate) async fn serve(
     proxy: Arc<Proxy>,
     client: Client,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let mut visit = Visit::begin(&proxy, client.address, &request);
+    let response = answer(&proxy, client, request, &mut visit).await;
+    visit.status = response.status().as_u16();
+    response
+}
+
+async fn answer(
+    proxy: &Proxy,
+    client: Client,
     mut request: Request<Incoming>,
+    visit: &mut Visit<'_>,
 ) -> Response<Body> {
     let has_upgrade = request.headers().contains_key(UPGRADE);
     let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
@@ -66,7 +79,7 @@ pub(crate) async fn serve(
     };
     let own = proxy
         .view()
-        .map(|view| screen(&view, client, &host, &mut head));
+        .map(|view| screen(&view, client, &host, &mut head, visit));
     if let Some(response) = own.unwrap_or_else(|| Some(not_found())) {
         return response;
     }
@@ -81,11 +94,17 @@ pub(crate) async fn serve(
         head,
         payload,
     };
-    forward(&proxy, exchange).await
+    forward(proxy, exchange, visit).await
 }
 
 /// Returns the proxy's own response, or prepares the request for a task.
-fn screen(view: &View, client: Client, host: &str, head: &mut Parts) -> Option<Response<Body>> {
+fn screen(
+    view: &View,
+    client: Client,
+    host: &str,
+    head: &mut Parts,
+    visit: &mut Visit<'_>,
+) -> Option<Response<Body>> {
     let Some(entry) = view.entry() else {
         return Some(not_found());
     };
@@ -96,9 +115,10 @@ fn screen(view: &View, client: Client, host: &str, head: &mut Parts) -> Option<R
         let answer = format!("{token}.{}", entry.thumbprint);
         return Some(plain(StatusCode::OK, answer));
     }
-    let Some((route, _)) = view.routes.find(host, head.uri.path()) else {
+    let Some((route, pool)) = view.routes.find(host, head.uri.path()) else {
         return Some(not_found());
     };
+    visit.meter = Some(pool.meter.clone());
     let is_trusted = entry.trusts(client.address);
     let claimed = head.headers.get(headers::FORWARDED_PROTO);
     let is_secure = client.has_tls || (is_trusted && claimed.is_some_and(|p| p == "https"));
@@ -134,67 +154,79 @@ fn stripped(route: &Route, head: &Parts) -> Option<String> {
     })
 }
 
-/// Of two random tasks that were not tried, the one with fewer open requests.
-fn choose<'a>(members: &'a [Member], tried: &[String]) -> Option<&'a Member> {
-    let untried = members
-        .iter()
-        .filter(|member| !tried.contains(&member.task));
-    let (suspects, others): (Vec<_>, Vec<_>) = untried.partition(|m| m.load.is_suspect());
-    let candidates = if others.is_empty() { suspects } else { others };
-    let (count, random) = (candidates.len(), RandomState::new().hash_one(()) as usize);
-    let first = random.checked_rem(count)?;
-    let second = (first + 1 + (random / count) % (count - 1).max(1)) % count;
-    let pair = [candidates[first], candidates[second]];
-    pair.into_iter().min_by_key(|member| member.load.open())
-}
-
-async fn forward(proxy: &Proxy, mut exchange: Exchange) -> Response<Body> {
+async fn forward(proxy: &Proxy, mut exchange: Exchange, visit: &mut Visit<'_>) -> Response<Body> {
     let unavailable = || plain(StatusCode::SERVICE_UNAVAILABLE, "no task is available\n");
     let (mut attempts, mut tried) = (Attempts::default(), Vec::new());
     let (mut changes, mut deadline) = (proxy.changes(), None);
     loop {
         let view = changes.borrow_and_update().clone();
-        let routes = view.as_ref().map(|view| &view.routes);
-        let found = routes.and_then(|all| all.find(&exchange.host, exchange.head.uri.path()));
-        let Some((route, pool)) = found else {
+        let (head, routes) = (&exchange.head, view.as_ref().map(|view| &view.routes));
+        let shares = routes.map(|all| all.find_all(&exchange.host, head.uri.path()));
+        let Some(choice) = balance::choose(shares.unwrap_or_default(), &head.headers, &tried)
+        else {
             return not_found();
         };
+        let (route, pool) = choice.share;
+        visit.meter = Some(pool.meter.clone());
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return unavailable();
         }
-        let Some(member) = choose(&pool.members, &tried) else {
+        let open = pool.meter.open();
+        let Some(member) = choice.member else {
             let Ok(_place) = pool.waiting.try_acquire() else {
                 return unavailable();
             };
-            deadline.get_or_insert_with(|| Instant::now() + WAIT_TIMEOUT);
+            let patience = if route.owner.may_sleep {
+                WAKE_TIMEOUT
+            } else {
+                WAIT_TIMEOUT
+            };
+            deadline.get_or_insert_with(|| Instant::now() + patience);
             let _either_way = timeout(RETRY_PAUSE, changes.changed()).await;
             tried.clear();
             continue;
         };
-        let failure = match attempt(proxy, route, member, &mut exchange).await {
-            Ok(response) => return response,
+        visit.task.clone_from(&member.task);
+        let failure = match attempt(proxy, route, (member, open), &mut exchange).await {
+            Ok(mut response) => {
+                member.load.answer(response.status().is_server_error());
+                if route.owner.is_sticky && !choice.is_known {
+                    stick(&mut response, member);
+                }
+                return response;
+            }
             Err(failure) => failure,
         };
         // A broken request may be the client's fault, which must not count against the task.
-        if failure == Failure::Unsent {
-            member.load.fail();
+        match failure {
+            Failure::Unsent => member.load.fail(),
+            Failure::Broken if matches!(exchange.payload, Payload::Whole(_)) => {
+                member.load.answer(true)
+            }
+            Failure::Broken => {}
         }
         tried.push(member.task.clone());
         let (method, payload) = (exchange.head.method.as_str(), exchange.payload.reclaim());
-        match (
-            attempts.may_retry(failure, method, payload.is_some()),
-            payload,
-        ) {
-            (true, Some(payload)) => exchange.payload = payload,
-            _ => return plain(StatusCode::BAD_GATEWAY, "the task did not answer\n"),
+        let may_retry = attempts.may_retry(failure, method, payload.is_some());
+        match payload.filter(|_| may_retry) {
+            Some(payload) => exchange.payload = payload,
+            None => return plain(StatusCode::BAD_GATEWAY, "the task did not answer\n"),
         }
+    }
+}
+
+/// Has the client send its next requests to the same task.
+fn stick(response: &mut Response<Body>, member: &Member) {
+    let cookie = format!("{}; Path=/; Secure; HttpOnly; SameSite=Lax", member.cookie);
+    if let Ok(value) = cookie.try_into() {
+        response.headers_mut().append(SET_COOKIE, value);
     }
 }
 
 async fn attempt(
     proxy: &Proxy,
     route: &Route,
-    member: &Member,
+    (member, open): (&Member, Open),
     exchange: &mut Exchange,
 ) -> Result<Response<Body>, Failure> {
     let Target::Tasks { port, h2c, .. } = route.target else {
@@ -220,6 +252,6 @@ async fn attempt(
     Ok(upstream::relay(
         response,
         exchange.upgrade.take(),
-        (counted, lease),
+        (counted, lease, open),
     ))
 }

@@ -9,9 +9,11 @@
 //! [`process::main`] is the process, and [`Supervisor`] is the daemon's side of it.
 
 mod activity;
+mod balance;
 mod body;
 mod control;
 mod entry;
+pub mod figures;
 mod headers;
 mod hop;
 mod limits;
@@ -24,10 +26,11 @@ mod supervisor;
 mod tests;
 mod tls;
 mod upstream;
+mod visit;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use supervisor::{Addresses, Report, Supervisor, Wanted, dismiss, open_requests};
+pub use supervisor::{Addresses, Report, Supervisor, Wanted, dismiss, open_requests, take_figures};
 
 /// A panic in one request must not stop all others.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

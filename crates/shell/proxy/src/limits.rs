@@ -26,6 +26,15 @@ pub(crate) const REPLAY_BYTES_MAX: u64 = 64 * 1024;
 /// Time that a request waits for a task.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The same for a service that scales to zero, whose first task has to start.
+pub(crate) const WAKE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Lines of the access log that wait for the daemon.
+pub(crate) const LOG_BYTES_MAX: usize = 8 << 20;
+
+/// One text of a client in such a line.
+pub(crate) const LOG_FIELD_BYTES_MAX: usize = 1_024;
+
 /// Requests of one route that wait for a task.
 pub(crate) const WAITING_MAX: usize = 1_024;
 

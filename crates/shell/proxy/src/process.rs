@@ -136,6 +136,7 @@ impl Controller {
                 }
             }
             Call::Drain(task) => reply.open = self.proxy.locals.drain(&task),
+            Call::TakeFigures => reply.figures = self.proxy.take_figures(),
         }
         let shared: Vec<_> = shared.iter().map(|fd| fd.as_fd()).collect();
         control::send(stream, &reply, &shared)

@@ -11,9 +11,10 @@ use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use routes::proxy_protocol::{self, Header};
 use rustls::server::Acceptor;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -76,7 +77,40 @@ pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener)
     proxy.retired.run_until_cancelled(accept).await;
 }
 
-async fn connection(proxy: Arc<Proxy>, port: Port, io: Watched, address: IpAddr) -> io::Result<()> {
+/// The address of a connection's client. A load balancer that speaks the PROXY protocol must name
+/// it, and nobody else may.
+async fn client_of(proxy: &Proxy, io: &mut Watched, peer: IpAddr) -> io::Result<IpAddr> {
+    let speaks = |entry: &routes::Entry| entry.has_proxy_protocol && entry.trusts(peer);
+    if !proxy
+        .view()
+        .is_some_and(|view| view.entry().is_some_and(speaks))
+    {
+        return Ok(peer);
+    }
+    let mut bytes = Vec::new();
+    loop {
+        match proxy_protocol::read(&bytes) {
+            Header::Needs(more) => {
+                let known = bytes.len();
+                bytes.resize(known + more, 0);
+                io.stream.read_exact(&mut bytes[known..]).await?;
+            }
+            Header::Client(client) => return Ok(client.unwrap_or(peer).to_canonical()),
+            Header::Invalid => return Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+}
+
+async fn connection(
+    proxy: Arc<Proxy>,
+    port: Port,
+    mut io: Watched,
+    peer: IpAddr,
+) -> io::Result<()> {
+    let address = match port {
+        Port::Hop => peer,
+        _ => timeout(HEADER_TIMEOUT, client_of(&proxy, &mut io, peer)).await??,
+    };
     io.stream.set_nodelay(true)?;
     // Nothing else ends a tunnel whose client has vanished.
     SockRef::from(&io.stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(STALL_TIMEOUT))?;

@@ -15,10 +15,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::body::BoxError;
+use crate::figures::{Figures, Meter};
 use crate::hop::{Link, Reservations};
 use crate::limits::WAITING_MAX;
 use crate::local::Locals;
-use crate::{lock, tls};
+use crate::visit::AccessLog;
+use crate::{balance, lock, tls};
 
 /// How long a task that failed is chosen only if there is no other.
 const SUSPICION_TIME: Duration = Duration::from_secs(10);
@@ -32,6 +34,9 @@ pub(crate) struct Proxy {
     /// Set when the proxy is to finish its requests and end.
     pub(crate) retired: CancellationToken,
     pub(crate) connections: TaskTracker,
+    /// Counts the requests that have no route.
+    pub(crate) unmatched: Arc<Meter>,
+    pub(crate) log: AccessLog,
 }
 
 /// A table, prepared for requests. A request keeps the view that it began with.
@@ -50,6 +55,7 @@ pub(crate) struct Pool {
     pub(crate) members: Vec<Member>,
     /// Places for requests that wait for a task.
     pub(crate) waiting: Arc<Semaphore>,
+    pub(crate) meter: Arc<Meter>,
 }
 
 /// A task, as an entry proxy sees it.
@@ -58,6 +64,8 @@ pub(crate) struct Member {
     /// `None` for a task of this node.
     pub(crate) link: Option<Arc<Link>>,
     pub(crate) load: Arc<Load>,
+    /// `NAME=VALUE` for a sticky route, else empty.
+    pub(crate) cookie: String,
 }
 
 /// What this proxy has seen of a task.
@@ -65,6 +73,8 @@ pub(crate) struct Member {
 pub(crate) struct Load {
     open: AtomicUsize,
     failed_at: Mutex<Option<Instant>>,
+    /// Responses that the daemon has yet to take, and the errors among them.
+    outcomes: Mutex<(u64, u64)>,
 }
 
 /// An open request.
@@ -78,6 +88,12 @@ impl Load {
 
     pub(crate) fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn answer(&self, is_error: bool) {
+        let (responses, errors) = &mut *lock(&self.outcomes);
+        *responses += 1;
+        *errors += u64::from(is_error);
     }
 
     pub(crate) fn fail(&self) {
@@ -104,6 +120,8 @@ impl Proxy {
             reservations: Reservations::default(),
             retired: CancellationToken::new(),
             connections: TaskTracker::new(),
+            unmatched: Meter::new(String::new(), <_>::default(), None),
+            log: AccessLog::default(),
         })
     }
 
@@ -113,6 +131,23 @@ impl Proxy {
 
     pub(crate) fn changes(&self) -> watch::Receiver<Option<Arc<View>>> {
         self.view.subscribe()
+    }
+
+    pub(crate) fn take_figures(&self) -> Figures {
+        let (view, (log, log_dropped)) = (self.view(), self.log.take());
+        let pools = view.iter().flat_map(|view| view.routes.iter());
+        let meters = pools.map(|(_, pool)| &pool.meter).chain([&self.unmatched]);
+        let loads = view.iter().flat_map(|view| &view.loads);
+        let tasks = loads.filter_map(|(task, load)| {
+            let (responses, errors) = std::mem::take(&mut *lock(&load.outcomes));
+            (responses > 0).then(|| (task.clone(), responses, errors))
+        });
+        Figures {
+            routes: meters.filter_map(|meter| meter.take()).collect(),
+            tasks: tasks.collect(),
+            log,
+            log_dropped,
+        }
     }
 
     /// Takes a new table, and keeps the connections and counts that still apply. Returns the
@@ -193,13 +228,25 @@ fn pool(
             .entry(task.clone())
             .or_insert(known.unwrap_or_default())
             .clone();
-        Some(Member { task, link, load })
+        let cookie = route.owner.is_sticky.then(|| balance::cookie(route, &task));
+        Some(Member {
+            task,
+            link,
+            load,
+            cookie: cookie.unwrap_or_default(),
+        })
     });
-    let before = old.and_then(|old| old.routes.find(&route.host, &route.path));
-    let before = before.filter(|(other, _)| other.host == route.host && other.path == route.path);
+    let mut before = old
+        .iter()
+        .flat_map(|old| old.routes.find_all(&route.host, &route.path));
+    let before = before.find(|(other, _)| {
+        (&other.host, &other.path, &other.owner.id) == (&route.host, &route.path, &route.owner.id)
+    });
+    let meter = before.map(|(_, pool)| &*pool.meter);
     let waiting = before.map(|(_, pool)| pool.waiting.clone());
     Pool {
         members: members.collect(),
+        meter: Meter::new(route.address(), route.owner.clone(), meter),
         waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
     }
 }

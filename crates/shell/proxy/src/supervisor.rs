@@ -21,6 +21,7 @@ use routes::{KeyedChain, Table};
 use socket2::{Domain, Socket, Type};
 
 use crate::control::{self, Call, Port, Reply};
+use crate::figures::Figures;
 use crate::tls;
 
 /// This program, also after its file was replaced.
@@ -113,6 +114,12 @@ pub fn open_requests(dir: &Path, task: &str) -> usize {
         Err(error) => usize::from(!has_ended(&error)),
     };
     names(dir).iter().map(open).sum()
+}
+
+/// Takes the figures of all proxies of a directory that answer.
+pub fn take_figures(dir: &Path) -> Vec<Figures> {
+    let take = |name: &String| Some(call(dir, name, &Call::TakeFigures, &[]).ok()?.0.figures);
+    names(dir).iter().filter_map(take).collect()
 }
 
 fn has_ended(error: &io::Error) -> bool {

@@ -1,5 +1,7 @@
 //! Two proxies on loopback, each on a thread, in front of a task that describes its requests.
 
+mod steering;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -38,7 +40,10 @@ async fn describe(mut request: Request<Incoming>) -> Result<Response<Body>, Infa
         return Ok(response);
     }
     let (head, incoming) = request.into_parts();
-    let size = incoming.collect().await.unwrap().to_bytes().len();
+    let size = incoming
+        .collect()
+        .await
+        .map_or(0, |all| all.to_bytes().len());
     let text = format!(
         "{} {:?} size={size} {:?}",
         head.uri, head.version, head.headers
@@ -150,6 +155,7 @@ impl Pair {
             host: "proxy".to_owned(),
             path: path.to_owned(),
             strip: true,
+            owner: <_>::default(),
             target: Target::Tasks {
                 port,
                 h2c,

@@ -16,6 +16,9 @@ use types::{Annotations, Resources, ServiceMode, ServiceSpec, Timestamp};
 use crate::edits::{Edited, change, config_reference, reference, roll_back};
 use crate::rng::Rng;
 
+/// The label that `load=N` sets: the thousandths of a core that all tasks of a service use.
+pub const LOAD_LABEL: &str = "load";
+
 /// The change that a line asks for, which may be refused as any operator's may.
 ///
 /// # Errors
@@ -42,6 +45,7 @@ pub fn edit(
             .ok_or_else(|| format!("{word}: no value"))?;
         return Ok(match (key, &known) {
             ("remove", Some(s)) => control::service::remove(draft, &s.id.to_string()),
+            ("promote", Some(s)) => control::scaling::promote(draft, &s.id.to_string()).map(drop),
             ("rollback", Some(s)) => roll_back(draft, s, now),
             _ => {
                 set(&mut spec, key, value, draft.state())?;
@@ -70,6 +74,13 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
     let count = || number(key, value);
     match key {
         "replicas" => spec.mode = ServiceMode::Replicated { replicas: count()? },
+        "autoscale" => spec.options.autoscale = Some(value.parse()?),
+        "canary" => spec.options.canary = u32::try_from(count()?).unwrap_or(0),
+        "load" => drop(
+            spec.annotations
+                .labels
+                .insert(LOAD_LABEL.into(), value.into()),
+        ),
         "global" => spec.mode = ServiceMode::Global,
         "job" => {
             let total_completions = count()?;

@@ -399,6 +399,7 @@ impl World {
             self.protect(at);
             self.drive_rotation(at);
         }
+        self.autoscale(at);
         let full = self.hosts[at].full_until > self.now;
         if full && (self.now / TICK).is_multiple_of(10) && self.leads(at) {
             // Nothing can be accepted here: somebody else should lead.

@@ -30,6 +30,7 @@ mod queue;
 mod restores;
 mod roots;
 mod run;
+mod scaling;
 mod serving;
 mod snapshot;
 mod told;

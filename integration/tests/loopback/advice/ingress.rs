@@ -1,10 +1,13 @@
 //! The ingress in front of host processes. Containers and ACME are in `rig/ingress.rs`.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use integration::{Cluster, program_or_skip};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::advice;
 use crate::commands::{ctl, has};
@@ -12,7 +15,7 @@ use crate::commands::{ctl, has};
 const SLOW: Duration = Duration::from_secs(60);
 const PORTS: &str = "--http-port=18080 --https-port=18443";
 
-fn sh(cluster: &Cluster, script: &str) -> Result<String> {
+pub(super) fn sh(cluster: &Cluster, script: &str) -> Result<String> {
     let mut command = Command::new("sh");
     let done = command
         .args(["-ec", script])
@@ -23,7 +26,7 @@ fn sh(cluster: &Cluster, script: &str) -> Result<String> {
 }
 
 /// Waits until a URL is answered as expected through the first node.
-fn expect(cluster: &Cluster, ca: &str, url: &str, expected: &str) -> Result<()> {
+pub(super) fn expect(cluster: &Cluster, ca: &str, url: &str, expected: &str) -> Result<()> {
     let curl = format!(
         "curl -sS -m20 --noproxy '*' --cacert {ca} --connect-to ::{}: \
          -w '%{{http_code}} %{{redirect_url}}' {url}",
@@ -163,11 +166,45 @@ fn conflicts_are_refused(cluster: &Cluster) -> Result<()> {
         "belongs to the ingress",
     );
     has(
-        create("--route a.localhost:80,weight=1")?.err,
-        "\"weight\" is not supported",
+        create("--route web.localhost/app:80,weight=1")?.refused(1)?,
+        "give both routes a weight",
     );
     let enable = |flag| ctl(cluster, &format!("ingress enable {flag}"))?.refused(1);
     has(enable("--trusted-proxy 10.0.0.0/40")?, "not an address");
     has(enable("--http-port 18443")?, "two different ports");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: opens 16,385 connections"]
+fn a_connection_beyond_the_limit_waits_and_the_others_are_served() -> Result<()> {
+    const CONNECTIONS_MAX: usize = 16_384;
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    let mut cluster = Cluster::loopback("process")?;
+    cluster.form(1, 0)?;
+    ctl(&cluster, &format!("ingress enable {PORTS}"))?.ok()?;
+    let ask = |mut stream: &TcpStream| stream.write_all(b"HEAD / HTTP/1.1\r\nHost: a\r\n\r\n");
+    let open = || -> Result<TcpStream> {
+        let stream = TcpStream::connect((cluster.node(0).address.as_str(), 18_080))?;
+        ask(&stream)?;
+        Ok(stream)
+    };
+    let is_answered = |mut stream: &TcpStream, patience| {
+        stream.set_read_timeout(Some(patience)).is_ok()
+            && stream.read(&mut [0; 1_024]).is_ok_and(|bytes| bytes > 0)
+    };
+    let mut all = Vec::new();
+    while all.len() < CONNECTIONS_MAX {
+        let batch: Vec<_> = (0..128).map(|_| open()).collect::<Result<_>>()?;
+        ensure!(batch.iter().all(|stream| is_answered(stream, SLOW)));
+        all.extend(batch);
+    }
+    let last = open()?;
+    ensure!(!is_answered(&last, Duration::from_secs(1)));
+    ask(&all[0])?;
+    ensure!(is_answered(&all[0], SLOW));
+    all.pop();
+    ensure!(is_answered(&last, SLOW));
     Ok(())
 }

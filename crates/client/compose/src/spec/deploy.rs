@@ -28,7 +28,10 @@ pub(super) fn deploy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
                 b.args.endpoint_mode = b.one_of("endpoint-mode", value, &["vip", "dnsrr"])?
             }
             "labels" => b.pairs(List::Label, value)?,
-            "update_config" => b.policies.update = policy(b, "update", value)?,
+            "update_config" => {
+                b.policies.update = policy(b, "update", value)?;
+                trial(b, value)?;
+            }
             "rollback_config" => b.policies.rollback = policy(b, "rollback", value)?,
             "restart_policy" => restart_policy(b, value)?,
             "resources" => resources(b, value)?,
@@ -83,6 +86,21 @@ fn policy(b: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy
         }
     }
     Ok(policy)
+}
+
+/// How the new tasks of an update have to prove themselves.
+fn trial(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    for (key, value) in field.map()?.iter().filter(|(_, value)| !value.is_empty()) {
+        match *key {
+            "x-canary" => b.args.options.canary = b.value("canary", value)?,
+            "x-rollback-on-errors" => {
+                let margin = b.parsed("rollback-on-errors", value, types::options::percent)?;
+                b.args.options.rollback_on_errors = margin;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 fn restart_policy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {

@@ -186,8 +186,8 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
     let is_cleared = name == "entrypoint" && !value.is_null();
     match name {
         "x-routes" if !value.is_empty() => return super::routes::convert(builder, value),
-        "x-scale" if !value.is_empty() && builder.field.get("x-routes")?.is_some() => {
-            return value.fail("autoscaling is not supported; remove the key");
+        "x-scale" if !value.is_empty() && super::routes::is_scale(builder, value)? => {
+            return super::routes::scale(builder, value);
         }
         _ => {}
     }

@@ -1,6 +1,7 @@
-//! `x-routes` of a service.
+//! `x-routes` and `x-scale` of a service.
 
 use docker_cli::flags::lists::List;
+use types::autoscale::Autoscale;
 use types::route::Route;
 
 use super::context::is_external;
@@ -21,6 +22,22 @@ pub(super) fn convert(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Reads the bounds and the targets of the autoscaler.
+pub(super) fn scale(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+    let text = text(field)?;
+    text.parse::<Autoscale>().or_else(|why| field.fail(why))?;
+    b.flag("autoscale", &text);
+    b.args.options.autoscale = Some(text);
+    Ok(())
+}
+
+/// Whether `x-scale` is meant for the cluster. Files that earlier releases accepted may use the
+/// name for something else.
+pub(super) fn is_scale(b: &Builder<'_>, field: &Field<'_>) -> Result<bool> {
+    let has = |key| field.value.get(key).is_some();
+    Ok(b.field.get("x-routes")?.is_some() || (has("max") && (has("cpu") || has("requests"))))
+}
+
 fn text(item: &Field<'_>) -> Result<String> {
     if !item.value.is_object() {
         return item.text();
@@ -28,7 +45,7 @@ fn text(item: &Field<'_>) -> Result<String> {
     let mut pairs = Vec::new();
     for (key, value) in item.map()? {
         let text = match key {
-            "strip" => value.truth()?.to_string(),
+            "strip" | "sticky" => value.truth()?.to_string(),
             _ => value.text()?,
         };
         if text.contains(',') {

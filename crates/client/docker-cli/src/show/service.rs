@@ -65,6 +65,9 @@ fn service_options(options: &ServiceOptions) -> Value {
         )
         .maybe("ProgressDeadline", options.progress_deadline.map(nanos))
         .maybe("JobDeadline", options.job_deadline.map(nanos))
+        .unless_empty("Canary", options.canary)
+        .unless_empty("RollbackOnErrors", options.error_margin)
+        .maybe("Autoscale", options.autoscale.map(|a| a.to_string().into()))
         .done()
 }
 

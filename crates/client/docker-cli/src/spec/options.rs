@@ -67,6 +67,18 @@ pub struct OptionArgs {
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     #[arg(help_heading = "Update and rollback")]
     pub update_progress_deadline: Option<Duration>,
+    /// Replace this many tasks in an update, then wait for `service promote` (0 for no canary)
+    #[arg(long, value_name = "N", help_heading = "Update and rollback")]
+    pub canary: Option<u32>,
+    /// Roll back an update whose tasks fail this many percent more requests than the old ones (0
+    /// for never)
+    #[arg(long, value_name = "PERCENT", value_parser = types::options::percent)]
+    #[arg(help_heading = "Update and rollback")]
+    pub rollback_on_errors: Option<u8>,
+    /// Let the replicas follow the load, such as min=0,max=8,requests=20 or max=4,cpu=0.5 ("none"
+    /// turns it off)
+    #[arg(long, value_name = "POLICY", help_heading = "Resources and placement")]
+    pub autoscale: Option<String>,
 }
 
 /// Applies the flags; labels that users gave themselves are read and checked in the same way.
@@ -92,6 +104,13 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
     }
     if let Some(deadline) = args.job_deadline {
         options.job_deadline = job_deadline(deadline, is_job)?;
+    }
+    options.canary = args.canary.unwrap_or(options.canary);
+    options.error_margin = args.rollback_on_errors.unwrap_or(options.error_margin);
+    match args.autoscale.as_deref() {
+        Some("" | "none") => options.autoscale = None,
+        Some(policy) => options.autoscale = Some(word("autoscale", policy)?),
+        None => {}
     }
     schedule(&mut options.schedule, args, is_job)?;
     options.put(labels);

@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use types::route::{LABEL_PREFIX, Route};
-use wire::api::port_config::PublishMode;
-use wire::api::task_spec::Runtime;
-use wire::api::{ServiceSpec, mount};
+use types::route::Route;
+use wire::api::ServiceSpec;
 
 use super::error::{Result, SpecError};
-use super::mode;
 use crate::flags::lists::{Edits, List};
 use crate::flags::policy::{Policies, Policy};
 
@@ -41,9 +38,7 @@ pub(super) fn edit(routes: &mut BTreeMap<String, Route>, edits: &Edits) -> Resul
 /// Makes a new service with routes update start-first, unless an order was given, or two of its
 /// tasks may be unable to run side by side.
 pub fn default_order(spec: &mut ServiceSpec, policies: &Policies) {
-    let mut labels = spec.annotations.iter().flat_map(|a| a.labels.keys());
-    let is_routed = labels.any(|key| key.starts_with(LABEL_PREFIX));
-    if !is_routed || policies.update.order.is_some() || !may_overlap(spec) {
+    if policies.update.order.is_some() || !docker_json::order::starts_first_by_default(spec) {
         return;
     }
     let start_first = Policy {
@@ -54,19 +49,4 @@ pub fn default_order(spec: &mut ServiceSpec, policies: &Policies) {
     if policies.rollback.order.is_none() {
         start_first.apply(&mut spec.rollback);
     }
-}
-
-fn may_overlap(spec: &ServiceSpec) -> bool {
-    let Some(task) = &spec.task else {
-        return false;
-    };
-    let Some(Runtime::Container(container)) = &task.runtime else {
-        return false;
-    };
-    let mut mounts = container.mounts.iter();
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    mounts.all(|m| m.readonly || m.r#type() == mount::Type::Tmpfs)
-        && ports.all(|port| port.publish_mode() != PublishMode::Host)
-        && task.placement.as_ref().is_none_or(|p| p.max_replicas == 0)
-        && !mode::is_job(spec.mode.as_ref())
 }

@@ -71,6 +71,7 @@ impl Watched {
                 self.stable_since.get_or_insert(now);
             }
             Phase::Failed | Phase::Paused | Phase::Removed => self.fail(),
+            Phase::Updating if self.progress.canary_held => self.verdict = Some(Verdict::Converged),
             Phase::Updating | Phase::RollingBack => {
                 self.update_seen = true;
                 self.stable_since = None;

@@ -30,6 +30,11 @@ pub(super) fn summary(watched: &Watched, now: Option<Duration>) -> String {
     let (name, progress) = (&watched.target.name, &watched.progress);
     let counts = counts(watched);
     let rest = match (&watched.verdict, watched.stable_at()) {
+        (Some(Verdict::Converged), _) if progress.canary_held => format!(
+            "the canary runs on {} of {} tasks; `swarmctl service promote {name}` continues, \
+             `swarmctl service rollback {name}` goes back",
+            progress.tasks_up_to_date, progress.tasks_desired
+        ),
         (Some(Verdict::Converged), _) => format!("converged, {counts}"),
         (Some(Verdict::Failed(why)), _) => format!("failed: {why}"),
         (None, Some(at)) => match now {

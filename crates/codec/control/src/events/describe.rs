@@ -116,6 +116,9 @@ fn service_change(old: &Service, new: &Service) -> Option<Event> {
             UpdateState::Unknown => {}
         }
     }
+    if let Some(status) = status.filter(|_| new.is_canary_held() && !old.is_canary_held()) {
+        return Some(info("update-held", status.message.as_str()));
+    }
     let (from, to) = (image(&old.spec.task), image(&new.spec.task));
     Some(match (old.spec.mode, new.spec.mode) {
         _ if old.spec == new.spec => return None,

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use autoscale::Outcomes;
 use store::State;
 use types::ingress::{PLUGIN_KIND, Settings};
-use types::{Node, NodeState, Timestamp};
+use types::{Node, NodeState, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
 use super::certificates::{row, source};
@@ -127,8 +128,12 @@ fn automatic(state: &State, host: &str, now: Timestamp) -> Served {
     }
 }
 
-/// All routes, by host and path.
-pub fn routes(state: &State, now: Timestamp) -> Vec<pb::RouteStatus> {
+/// All routes, by host and path. `traffic` gives the latest responses of a route.
+pub fn routes(
+    state: &State,
+    now: Timestamp,
+    traffic: impl Fn(ServiceId, &str) -> Outcomes,
+) -> Vec<pb::RouteStatus> {
     let hosts = hosts(state);
     let served = |host: &str| match hosts.get(host).copied().flatten() {
         Some(name) => of_secret(state, name, host, now),
@@ -148,6 +153,7 @@ pub fn routes(state: &State, now: Timestamp) -> Vec<pb::RouteStatus> {
         if state.enabled_ingress().is_none() {
             "the ingress is disabled".clone_into(&mut certificate.problem);
         }
+        let Outcomes { responses, errors } = traffic(service.id, &route.address());
         pb::RouteStatus {
             route: route.address(),
             service: service.spec.annotations.name.clone(),
@@ -159,6 +165,9 @@ pub fn routes(state: &State, now: Timestamp) -> Vec<pb::RouteStatus> {
             issuer: certificate.issuer,
             not_after_ns: certificate.not_after.0,
             problem: certificate.problem,
+            weight: route.weight.map(u32::from),
+            responses,
+            errors,
         }
     });
     let mut all: Vec<_> = all.collect();

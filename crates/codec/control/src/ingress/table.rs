@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use routes::{Backend, Entry, KeyedChain, Peer, Table, Target};
+use routes::{Backend, Entry, KeyedChain, Owner, Peer, Table, Target};
 use store::{Change, State};
 use types::ingress::Ingress;
 use types::route::Route;
@@ -101,6 +101,13 @@ fn entry(state: &State, ingress: &Ingress) -> Entry {
         path: route.path.clone(),
         strip: route.strip,
         target: target(state, service.id, route),
+        owner: Owner {
+            id: service.id.to_string(),
+            name: service.spec.annotations.name.clone(),
+            weight: route.weight,
+            is_sticky: route.sticky,
+            may_sleep: (service.spec.options.autoscale).is_some_and(|policy| policy.min == 0),
+        },
     });
     let certificates = hosts(state).into_iter().filter_map(|(host, secret)| {
         let pem = String::from_utf8_lossy(certificate(state, host, secret)?.expose());
@@ -114,6 +121,8 @@ fn entry(state: &State, ingress: &Ingress) -> Entry {
         thumbprint: ingress.thumbprint.clone(),
         routes: routes.collect(),
         certificates: certificates.collect(),
+        has_access_log: ingress.settings.has_access_log,
+        has_proxy_protocol: ingress.settings.has_proxy_protocol,
     }
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) ->
     {
         check_exclusive(spec, one)?;
     }
+    check_autoscale(state, &task)?;
     // A service that is in conflict already can still be scaled down or corrected step by step.
     let was_in_conflict = || old.is_some_and(|old| conflict(state, id, &old.spec).is_some());
     match conflict(state, id, spec) {
@@ -56,8 +57,14 @@ fn check_exclusive(spec: &ServiceSpec, one: &Use<'_>) -> Result<()> {
             "use the update and rollback order stop-first",
         );
     }
+    if spec.options.canary > 0 {
+        return refuse(
+            &cause("a canary tries an unproven version on its data"),
+            "update the service without a canary",
+        );
+    }
     let concurrent = match spec.mode {
-        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::Replicated { replicas } => spec.options.autoscale.map_or(replicas, |a| a.max),
         ServiceMode::ReplicatedJob {
             max_concurrent,
             total_completions,
@@ -71,6 +78,25 @@ fn check_exclusive(spec: &ServiceSpec, one: &Use<'_>) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// A single replica waits for the node that has its volume, and one of several does not. That must
+/// not change with the load.
+fn check_autoscale(state: &State, task: &Task) -> Result<()> {
+    let replicas = task.service_spec.options.autoscale.map_or(1, |a| a.max);
+    let at_most = volumes::uses_under(state, task, ServiceMode::Replicated { replicas });
+    let is_at_risk = |one: &&Use<'_>| one.slot.is_some() && !one.waits && !one.mount.readonly;
+    match at_most.iter().find(is_at_risk) {
+        Some(one) => refuse(
+            &format!(
+                "autoscaled replicas on different nodes would see different data in volume {:?}",
+                one.mount.source
+            ),
+            "give each replica its own volume with {{.Task.Slot}} in the name, or set x-pin to \
+             true or false to confirm this",
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Why the first task of a spec could never run where its volumes are pinned, and the remedy.
@@ -123,6 +149,9 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
                 "with start-first, the old and the new task write to volume {name:?} at the \
                  same time"
             ),
+            _ if one.waits && is_written && spec.options.canary > 0 => {
+                format!("a canary writes to volume {name:?}, and a rollback does not undo that")
+            }
             _ if !one.is_sole && !is_explicit && is_written => format!(
                 "replicas on different nodes see different data in volume {name:?}; set x-pin to \
                  true or false to confirm this"

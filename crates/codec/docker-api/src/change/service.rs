@@ -6,6 +6,7 @@ use serde_json::Value;
 use store::State;
 use types::Service;
 use types::network::NODE_NETWORKS;
+use types::service::UpdateConfig;
 use wire::api::container_spec::PullOptions;
 use wire::api::update_service_request::Rollback;
 use wire::api::{self, ServiceSpec, task_spec::Runtime};
@@ -15,6 +16,7 @@ use crate::{ApiError, Result, find};
 
 pub(super) fn create(input: &Input<'_>) -> Result<api::CreateServiceRequest> {
     let mut spec = normalized(input.state, input.spec()?);
+    default_order(&mut spec, input.body);
     keep_empty_resources(&mut spec, input.body);
     let image = container(&mut spec).map_or("", |container| &container.image);
     let made_up = names::made_up(image, input.now);
@@ -71,6 +73,7 @@ fn dropped_options(before: &types::ServiceSpec, after: &types::ServiceSpec) -> O
 
 fn revised(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
     let mut spec = normalized(input.state, input.spec()?);
+    default_order(&mut spec, input.body);
     name_unless_named(&mut spec, service.spec.annotations.name.clone());
     let stored = ServiceSpec::from(service.spec.as_ref());
     let resources = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.resources.clone());
@@ -85,6 +88,19 @@ fn revised(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
     };
     set_credentials(&mut spec, credentials);
     Ok(spec)
+}
+
+/// Makes a service with routes update start-first, as `swarmctl` does, unless an order is given.
+fn default_order(spec: &mut ServiceSpec, body: &Value) {
+    let is_given = |key: &str| body[key]["Order"].as_str().is_some_and(|o| !o.is_empty());
+    if is_given("UpdateConfig") || !docker_json::order::starts_first_by_default(spec) {
+        return;
+    }
+    let rollback = (!is_given("RollbackConfig")).then_some(&mut spec.rollback);
+    for policy in [&mut spec.update].into_iter().chain(rollback) {
+        let policy = policy.get_or_insert_with(|| (&UpdateConfig::default()).into());
+        policy.set_order(api::update_config::UpdateOrder::StartFirst);
+    }
 }
 
 /// Parts that come back as they were shown stay as they are stored. The JSON cannot say everything,

@@ -284,6 +284,7 @@ impl TryFrom<api::UpdateStatus> for UpdateStatus {
             completed_at: moment(status.completed_at),
             message: status.message,
             stated_origin: None,
+            canary: <_>::default(),
         })
     }
 }

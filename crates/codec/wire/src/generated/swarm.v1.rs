@@ -581,6 +581,9 @@ pub struct ObjectRecord {
     /// Of a service that has an update status.
     #[prost(enumeration = "UpdateOrigin", tag = "50")]
     pub update_origin: i32,
+    /// Likewise.
+    #[prost(enumeration = "CanaryPhase", tag = "120")]
+    pub canary_phase: i32,
     #[prost(
         oneof = "object_record::Object",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 40, 41, 42, 45, 55, 56, 75, 76, 77"
@@ -942,6 +945,11 @@ pub struct IngressSettings {
     /// In PEM; empty for the roots of the leader's machine.
     #[prost(string, tag = "7")]
     pub acme_roots: ::prost::alloc::string::String,
+    #[prost(bool, tag = "120")]
+    pub access_log: bool,
+    /// Whether the connections of trusted proxies begin with a PROXY protocol header.
+    #[prost(bool, tag = "121")]
+    pub proxy_protocol: bool,
 }
 /// The ingress proxy of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -996,6 +1004,37 @@ pub struct IssuedCertificate {
     pub issued_at_ns: u64,
     #[prost(fixed64, tag = "4")]
     pub not_after_ns: u64,
+}
+/// How far the canaries of an update are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CanaryPhase {
+    /// They are being started, or there are none.
+    Starting = 0,
+    Held = 1,
+    Promoted = 2,
+}
+impl CanaryPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Starting => "CANARY_PHASE_STARTING",
+            Self::Held => "CANARY_PHASE_HELD",
+            Self::Promoted => "CANARY_PHASE_PROMOTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CANARY_PHASE_STARTING" => Some(Self::Starting),
+            "CANARY_PHASE_HELD" => Some(Self::Held),
+            "CANARY_PHASE_PROMOTED" => Some(Self::Promoted),
+            _ => None,
+        }
+    }
 }
 /// What began an update or a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -3402,6 +3441,9 @@ pub struct ServiceProgress {
     /// What began the update or rollback that is under way.
     #[prost(enumeration = "UpdateOrigin", tag = "80")]
     pub update_origin: i32,
+    /// The update has replaced its canaries, and waits to be promoted. The phase is UPDATING.
+    #[prost(bool, tag = "120")]
+    pub canary_held: bool,
 }
 /// Nested message and enum types in `ServiceProgress`.
 pub mod service_progress {
@@ -8870,6 +8912,14 @@ pub struct RouteStatus {
     /// Why the route does not work or its certificate is not renewed; empty if all is well.
     #[prost(string, tag = "7")]
     pub problem: ::prost::alloc::string::String,
+    /// Absent unless the route has a weight.
+    #[prost(uint32, optional, tag = "120")]
+    pub weight: ::core::option::Option<u32>,
+    /// Responses in the last minute, and those of them with a status of 500 or above.
+    #[prost(uint64, tag = "121")]
+    pub responses: u64,
+    #[prost(uint64, tag = "122")]
+    pub errors: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchProxyTableRequest {}
@@ -11941,6 +11991,545 @@ pub mod raft_transport_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "swarm.v1.RaftTransport";
     impl<T> tonic::server::NamedService for RaftTransportServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteServiceRequest {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteServiceResponse {
+    /// The version of the service after the change.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListAutoscalersRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AutoscalerStatus {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub replicas: u64,
+    /// As in the service's label.
+    #[prost(string, tag = "4")]
+    pub policy: ::prost::alloc::string::String,
+    /// The load, and why the number of replicas is what it is.
+    #[prost(string, tag = "5")]
+    pub status: ::prost::alloc::string::String,
+    /// The latest decisions of this leader, oldest first.
+    #[prost(message, repeated, tag = "6")]
+    pub decisions: ::prost::alloc::vec::Vec<ScalingDecision>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScalingDecision {
+    #[prost(fixed64, tag = "1")]
+    pub at_ns: u64,
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+    #[prost(uint64, tag = "3")]
+    pub to: u64,
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrafficReport {
+    #[prost(message, repeated, tag = "1")]
+    pub routes: ::prost::alloc::vec::Vec<RouteTraffic>,
+    #[prost(message, repeated, tag = "2")]
+    pub tasks: ::prost::alloc::vec::Vec<TaskTraffic>,
+}
+/// Routes without traffic are left out.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RouteTraffic {
+    /// Host and path.
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service_id: ::prost::alloc::string::String,
+    /// The mean number of open requests, in thousandths.
+    #[prost(uint64, tag = "3")]
+    pub open_milli: u64,
+    /// Whether a request has asked for a task, or was open.
+    #[prost(bool, tag = "4")]
+    pub active: bool,
+    #[prost(uint64, tag = "5")]
+    pub responses: u64,
+    #[prost(uint64, tag = "6")]
+    pub errors: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskTraffic {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub responses: u64,
+    #[prost(uint64, tag = "3")]
+    pub errors: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportTrafficResponse {}
+/// Generated client implementations.
+pub mod scaling_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct ScalingClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ScalingClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ScalingClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ScalingClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ScalingClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lets a canary update replace all other tasks.
+        pub async fn promote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PromoteServiceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteServiceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Scaling/Promote");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Scaling", "Promote"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_autoscalers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListAutoscalersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::AutoscalerStatus>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Scaling/ListAutoscalers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Scaling", "ListAutoscalers"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Tells the leader about the requests that the calling entry node has seen since its last
+        /// report. The leader keeps the figures in memory.
+        pub async fn report_traffic(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TrafficReport>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportTrafficResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Scaling/ReportTraffic",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Scaling", "ReportTraffic"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod scaling_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ScalingServer.
+    #[async_trait]
+    pub trait Scaling: std::marker::Send + std::marker::Sync + 'static {
+        /// Lets a canary update replace all other tasks.
+        async fn promote(
+            &self,
+            request: tonic::Request<super::PromoteServiceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteServiceResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the ListAutoscalers method.
+        type ListAutoscalersStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::AutoscalerStatus, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        async fn list_autoscalers(
+            &self,
+            request: tonic::Request<super::ListAutoscalersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::ListAutoscalersStream>,
+            tonic::Status,
+        >;
+        /// Tells the leader about the requests that the calling entry node has seen since its last
+        /// report. The leader keeps the figures in memory.
+        async fn report_traffic(
+            &self,
+            request: tonic::Request<super::TrafficReport>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportTrafficResponse>,
+            tonic::Status,
+        >;
+    }
+    #[derive(Debug)]
+    pub struct ScalingServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ScalingServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ScalingServer<T>
+    where
+        T: Scaling,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/swarm.v1.Scaling/Promote" => {
+                    #[allow(non_camel_case_types)]
+                    struct PromoteSvc<T: Scaling>(pub Arc<T>);
+                    impl<
+                        T: Scaling,
+                    > tonic::server::UnaryService<super::PromoteServiceRequest>
+                    for PromoteSvc<T> {
+                        type Response = super::PromoteServiceResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PromoteServiceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Scaling>::promote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PromoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Scaling/ListAutoscalers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListAutoscalersSvc<T: Scaling>(pub Arc<T>);
+                    impl<
+                        T: Scaling,
+                    > tonic::server::ServerStreamingService<
+                        super::ListAutoscalersRequest,
+                    > for ListAutoscalersSvc<T> {
+                        type Response = super::AutoscalerStatus;
+                        type ResponseStream = T::ListAutoscalersStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListAutoscalersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Scaling>::list_autoscalers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListAutoscalersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Scaling/ReportTraffic" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportTrafficSvc<T: Scaling>(pub Arc<T>);
+                    impl<T: Scaling> tonic::server::UnaryService<super::TrafficReport>
+                    for ReportTrafficSvc<T> {
+                        type Response = super::ReportTrafficResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TrafficReport>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Scaling>::report_traffic(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportTrafficSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ScalingServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "swarm.v1.Scaling";
+    impl<T> tonic::server::NamedService for ScalingServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -22,6 +22,8 @@ impl Gen {
                 acme_directory: self.text(),
                 acme_email: self.text(),
                 acme_roots: self.text(),
+                has_access_log: self.flip(),
+                has_proxy_protocol: self.flip(),
             },
             account: self.secret_bytes(),
             thumbprint: self.text(),

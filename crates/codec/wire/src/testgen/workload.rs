@@ -42,6 +42,7 @@ impl Gen {
             endpoint: self.maybe(Self::endpoint).map(Arc::new),
             update_status: self.maybe(|g| UpdateStatus {
                 stated_origin: None,
+                canary: <_>::default(),
                 state: g.pick(&[
                     UpdateState::Unknown,
                     UpdateState::Updating,
@@ -128,6 +129,9 @@ impl Gen {
                 .collect(),
             progress_deadline: self.maybe(|g| Duration::from_millis(u64::from(g.half()))),
             job_deadline: self.maybe(|g| Duration::from_millis(1 + u64::from(g.half()))),
+            canary: self.half(),
+            error_margin: self.pick(&[0, 5]),
+            autoscale: self.pick(&["", "min=0,max=3,cpu=0.5"]).parse().ok(),
         }
     }
 

@@ -7,6 +7,7 @@ use store::{Action, Digest, Key, NewTask, Object, Transaction};
 use types::claim::VolumePolicy;
 use types::data_path::TrafficEncryption::{Off, On, Preparing};
 use types::data_path::{DataPath, PublicKey, Tunnel};
+use types::service::CanaryPhase;
 use types::task::Eviction;
 use types::{ClusterId, NetworkId, NodeId, ServiceId, TaskId, TaskState, TaskStatus, Timestamp};
 
@@ -94,6 +95,12 @@ fn action(g: &mut Gen, service: ServiceId) -> Action {
                 types::UpdateOrigin::Failure,
             ];
             service.update_status.get_or_insert_default().stated_origin = Some(g.pick(&origins));
+            let phases = [
+                CanaryPhase::Starting,
+                CanaryPhase::Held,
+                CanaryPhase::Promoted,
+            ];
+            service.update_status.get_or_insert_default().canary = g.pick(&phases);
             Action::Update(service.into())
         }
         12 => {

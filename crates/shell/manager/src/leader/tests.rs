@@ -156,6 +156,8 @@ impl Alone {
             membership,
             dispatch: DispatchApi::new(),
             logs: LogBroker::new(ledger.clone()),
+            scaling: Arc::default(),
+            usage: <_>::default(),
             stages,
             threads,
             own,

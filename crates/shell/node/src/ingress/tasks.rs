@@ -20,6 +20,8 @@ const DRAIN_POLL_PERIOD: Duration = Duration::from_millis(100);
 pub(crate) struct Tasks {
     /// The directory of the proxies.
     pub(super) dir: PathBuf,
+    /// What they have counted.
+    pub(crate) traffic: Arc<super::Traffic>,
     are_containers: bool,
     known: Mutex<Known>,
 }
@@ -35,6 +37,7 @@ impl Tasks {
     pub(crate) fn new(worker_dir: &Path, executor: &dyn Executor) -> Arc<Self> {
         Arc::new(Self {
             dir: super::dir(worker_dir),
+            traffic: Arc::default(),
             are_containers: executor.name() == "docker",
             known: Mutex::default(),
         })

@@ -1,0 +1,125 @@
+//! `service promote` and `service autoscale`.
+
+use clap::Args;
+use serde_json::json;
+use tonic::{Response, Status};
+use types::Timestamp;
+use wire::api::ServiceSpec;
+use wire::swarm::v1::{AutoscalerStatus, ListAutoscalersRequest, PromoteServiceRequest};
+
+use crate::backup::show::table;
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out::listing::ListArgs;
+use crate::spec::options;
+use crate::wait::{self, Target, WaitArgs};
+use crate::{out, resolve};
+
+/// Flags of `service promote`.
+#[derive(Debug, Args)]
+pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    wait: WaitArgs,
+    /// Name or ID
+    service: String,
+}
+
+/// Flags of `service autoscale`.
+#[derive(Debug, Args)]
+pub(crate) struct AutoscaleArgs {
+    #[command(flatten)]
+    list: ListArgs,
+    /// Name or ID of a service, to show its latest decisions
+    service: Option<String>,
+}
+
+/// Lets a canary update continue, prints the name of the service and waits.
+///
+/// # Errors
+/// If there is no such update, or the service does not converge.
+pub(crate) async fn promote(client: &Client, args: &PromoteArgs) -> Result<()> {
+    let mut target = Target::of(&resolve::service(client, &args.service).await?);
+    let request = PromoteServiceRequest {
+        service_id: target.id.clone(),
+    };
+    let attempt = format!("promote service {}", target.name);
+    target.version = call(&attempt, client.scaling().promote(request))
+        .await?
+        .version;
+    out::print(&target.name)?;
+    wait::converge(client, vec![target], &args.wait).await
+}
+
+async fn autoscalers(client: &Client) -> Result<Vec<AutoscalerStatus>> {
+    let collect = async {
+        let opened = client
+            .scaling()
+            .list_autoscalers(ListAutoscalersRequest {})
+            .await?;
+        let (mut stream, mut all) = (opened.into_inner(), Vec::new());
+        while let Some(row) = stream.message().await? {
+            all.push(row);
+        }
+        Ok::<_, Status>(Response::new(all))
+    };
+    call("list the autoscaled services", Box::pin(collect)).await
+}
+
+/// Lists the autoscaled services, or the decisions about one.
+///
+/// # Errors
+/// If the service is not autoscaled.
+pub(crate) async fn show(client: &Client, args: &AutoscaleArgs) -> Result<()> {
+    let mut all = autoscalers(client).await?;
+    let Some(name) = &args.service else {
+        all.sort_by(|a, b| a.service.cmp(&b.service));
+        let rows = all.iter().map(|row| {
+            json!({
+                "ID": row.service,
+                "Replicas": row.replicas.to_string(),
+                "Policy": row.policy,
+                "Status": row.status,
+            })
+        });
+        let columns = &[
+            ("ID", "SERVICE"),
+            ("Replicas", "REPLICAS"),
+            ("Policy", "POLICY"),
+            ("Status", "STATUS"),
+        ];
+        return table(columns, rows, &args.list);
+    };
+    let id = resolve::service(client, name).await?.id;
+    let found = all.iter().find(|row| row.service_id == id);
+    let found =
+        found.ok_or_else(|| CliError::Failed(format!("service {name} is not autoscaled")))?;
+    let rows = found.decisions.iter().map(|decision| {
+        let time = format!("{:.19}Z", Timestamp(decision.at_ns).to_string());
+        let (from, to) = (decision.from.to_string(), decision.to.to_string());
+        json!({"ID": time, "From": from, "To": to, "Reason": decision.reason})
+    });
+    let columns = &[
+        ("ID", "TIME"),
+        ("From", "FROM"),
+        ("To", "TO"),
+        ("Reason", "REASON"),
+    ];
+    table(columns, rows, &args.list)?;
+    out::note(&format!("now: {}", found.status));
+    Ok(())
+}
+
+/// Refuses a number of replicas that the cluster would not take over.
+///
+/// # Errors
+/// If the spec is autoscaled.
+pub(crate) fn check_manual(name: &str, spec: &ServiceSpec) -> Result<()> {
+    match options::read(spec).0.autoscale {
+        None => Ok(()),
+        Some(policy) => Err(CliError::Failed(format!(
+            "cannot set the replicas of service {name}: it is autoscaled ({policy})\n\
+             hint: change min and max, or run `swarmctl service update --autoscale none {name}` \
+             first"
+        ))),
+    }
+}

@@ -1,0 +1,214 @@
+//! Joins the reports of nodes with the cluster state, and says what to change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orchestrator::Judge;
+use store::{Action, State, Step};
+use types::autoscale::Autoscale;
+use types::service::UpdateState;
+use types::{NodeId, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
+
+use crate::errors::{Outcomes, Trial};
+use crate::scaler::{Decision, Load, Sample, Scaler};
+use crate::traffic::{Report, Traffic, is_entry};
+
+/// How often [`Controller::plan`] is to be called.
+pub const PERIOD: Duration = Duration::from_secs(1);
+
+/// Programs use much CPU while they start, which more replicas would not relieve.
+const WARM_UP: Duration = Duration::from_secs(30);
+
+/// What one leadership knows about load.
+#[derive(Debug, Default)]
+pub struct Controller {
+    traffic: Traffic,
+    scalers: BTreeMap<ServiceId, Scaler>,
+    trials: BTreeMap<ServiceId, Trial>,
+}
+
+/// A change of a service.
+#[derive(Debug, Clone)]
+pub struct Order {
+    /// The service as it was judged.
+    pub service: Arc<Service>,
+    /// What to do.
+    pub change: Change,
+}
+
+/// What to do with a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    /// Set its number of replicas.
+    Scale(Decision),
+    /// Roll back its update, for this reason.
+    RollBack(String),
+}
+
+/// Whether a service gives the controller any work.
+pub fn is_watched(service: &Service) -> bool {
+    service.spec.options.autoscale.is_some() || service.spec.options.error_margin > 0
+}
+
+impl Order {
+    /// The step that makes the change. It is dropped if the service has changed meanwhile.
+    pub fn step(&self, state: &State) -> Option<Step> {
+        match &self.change {
+            Change::Scale(decision) => {
+                let mut service = Service::clone(&self.service);
+                orchestrator::rescale(&mut service, decision.to);
+                Some(Step::unguarded(Action::Update(service.into())))
+            }
+            Change::RollBack(why) => orchestrator::abort(state, &self.service, state.time(), why),
+        }
+    }
+}
+
+/// When the update began that is under way.
+fn update_of(service: &Service) -> Option<Timestamp> {
+    let status = service.update_status.as_ref()?;
+    (status.state == UpdateState::Updating).then_some(status.started_at)
+}
+
+impl Controller {
+    /// Takes the report of a node. Returns whether a service waits to be woken.
+    pub fn record(&mut self, state: &State, node: NodeId, now: Timestamp, report: &Report) -> bool {
+        if !is_entry(state, node) {
+            return false;
+        }
+        self.traffic.record(state, node, now, report);
+        for (task, outcomes) in &report.tasks {
+            if let Some(task) = state.tasks().get(*task) {
+                self.record_task(state, task, now, *outcomes);
+            }
+        }
+        let mut is_urgent = false;
+        let active = report.routes.iter().filter(|route| route.is_active);
+        let services = active.filter_map(|route| state.services().get(route.service));
+        for service in services.filter(|service| service.spec.options.autoscale.is_some()) {
+            self.scaler(service.id, now).note_request(now);
+            is_urgent |= service.spec.mode == ServiceMode::Replicated { replicas: 0 };
+        }
+        is_urgent
+    }
+
+    fn record_task(&mut self, state: &State, task: &Task, now: Timestamp, outcomes: Outcomes) {
+        let service = task.service_id.and_then(|id| state.services().get(id));
+        let Some(service) = service.filter(|service| service.spec.options.error_margin > 0) else {
+            return;
+        };
+        let (update, trial) = (
+            update_of(service),
+            self.trials.entry(service.id).or_default(),
+        );
+        trial.follow(update);
+        let is_outdated = Judge::new(state, service, &[]).is_outdated(task);
+        let is_over = service.update_status.iter().all(|s| s.state.is_over());
+        // The errors of a version that is paused or rolled back must not excuse the next one.
+        if update.is_some() || (is_over && !is_outdated) {
+            trial.add(now, update.is_some() && !is_outdated, outcomes);
+        }
+    }
+
+    fn scaler(&mut self, service: ServiceId, now: Timestamp) -> &mut Scaler {
+        let known = self.scalers.entry(service);
+        known.or_insert_with(|| Scaler::new(now))
+    }
+
+    /// What to change now. `cpu` gives the use of a task in billionths of a core, if it is known.
+    pub fn plan(
+        &mut self,
+        state: &State,
+        now: Timestamp,
+        cpu: &dyn Fn(&Task) -> Option<u64>,
+    ) -> Vec<Order> {
+        let options = |id: &ServiceId| Some(&state.services().get(*id)?.spec.options);
+        self.scalers
+            .retain(|id, _| options(id).is_some_and(|o| o.autoscale.is_some()));
+        self.trials
+            .retain(|id, _| options(id).is_some_and(|o| o.error_margin > 0));
+        let is_complete = self.traffic.is_complete(state, now);
+        let mut orders = Vec::new();
+        for service in state
+            .services()
+            .iter()
+            .filter(|service| is_watched(service))
+        {
+            let rollback = self.trials.get_mut(&service.id).and_then(|trial| {
+                trial.follow(update_of(service));
+                trial.verdict(service.spec.options.error_margin)
+            });
+            let scale = service.spec.options.autoscale.and_then(|policy| {
+                let mut sample = sample(state, (service, &policy), now, cpu)?;
+                sample.load.requests = self.traffic.open(service.id, now);
+                if policy.needs_routes() && !is_complete {
+                    sample.hold = Some("the requests of some entry nodes are unknown");
+                }
+                self.scaler(service.id, now).decide(&policy, sample, now)
+            });
+            let change = rollback.map(Change::RollBack).or(scale.map(Change::Scale));
+            orders.extend(change.map(|change| Order {
+                service: service.clone(),
+                change,
+            }));
+        }
+        orders
+    }
+
+    /// Notes that an order was carried out.
+    pub fn confirm(&mut self, order: Order) {
+        if let Change::Scale(decision) = order.change {
+            self.scaler(order.service.id, decision.at)
+                .remember(decision);
+        }
+    }
+
+    /// Why a service has its number of replicas, and the latest decisions, oldest first.
+    pub fn explain(&self, service: ServiceId) -> Option<(&str, impl Iterator<Item = &Decision>)> {
+        let scaler = self.scalers.get(&service)?;
+        Some((&scaler.status, scaler.decisions.iter()))
+    }
+
+    /// The responses of a route in the last minute.
+    pub fn of_route(&self, service: ServiceId, route: &str, now: Timestamp) -> Outcomes {
+        self.traffic.of_route(service, route, now)
+    }
+}
+
+/// What the tasks of a service say about it.
+fn sample(
+    state: &State,
+    (service, policy): (&Service, &Autoscale),
+    now: Timestamp,
+    cpu: &dyn Fn(&Task) -> Option<u64>,
+) -> Option<Sample> {
+    let ServiceMode::Replicated { replicas } = service.spec.mode else {
+        return None;
+    };
+    let (mut load, mut hold) = (Load::default(), None);
+    let tasks = policy
+        .milli_cpus
+        .iter()
+        .flat_map(|_| state.tasks().of_service(service.id));
+    for task in tasks.filter(|task| task.is_runnable() && task.status.state == TaskState::Running) {
+        let is_warm = now.since(task.status.applied_at) >= WARM_UP.min(policy.cooldown);
+        match cpu(task).filter(|_| is_warm) {
+            Some(nanos) => load.cpu = load.cpu.saturating_add(nanos / 1_000_000),
+            None => hold = Some("the CPU use of some tasks is unknown"),
+        }
+    }
+    // Removing slots could take all canaries away, or all tasks that still work.
+    if service
+        .update_status
+        .as_ref()
+        .is_some_and(|s| !s.state.is_over())
+    {
+        hold = Some("an update has not finished");
+    }
+    Some(Sample {
+        replicas,
+        load,
+        hold,
+    })
+}

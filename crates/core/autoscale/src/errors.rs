@@ -1,0 +1,168 @@
+//! Whether the new tasks of an update fail clearly more requests than the old ones.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use types::Timestamp;
+
+/// The responses that are compared. A canary that is held for days is judged by its latest ones.
+const WINDOW: Duration = Duration::from_secs(5 * 60);
+
+/// Fewer errors than this never roll an update back.
+const ERRORS_MIN: u64 = 5;
+
+/// Old tasks with fewer responses are assumed to have answered the rest well.
+const BASELINE_MIN: u64 = 20;
+
+/// Standard errors between the two rates. The test is repeated each second, so the usual two would
+/// soon be reached by chance.
+const SCORE_MIN: f64 = 4.5;
+
+/// Responses, and the errors among them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Outcomes {
+    /// All responses.
+    pub responses: u64,
+    /// Those with a status of 500 or above.
+    pub errors: u64,
+}
+
+impl Outcomes {
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            responses: self.responses.saturating_add(other.responses),
+            errors: self
+                .errors
+                .saturating_add(other.errors.min(other.responses)),
+        }
+    }
+
+    fn rate(self) -> f64 {
+        self.errors as f64 / self.responses.max(1) as f64
+    }
+}
+
+/// Outcomes by the second in which they were reported.
+#[derive(Debug, Default)]
+pub(crate) struct Series(VecDeque<(u64, Outcomes)>);
+
+impl Series {
+    /// Only new outcomes displace old ones, so the rate of tasks that are gone stays known.
+    pub(crate) fn add(&mut self, now: Timestamp, outcomes: Outcomes, window: Duration) {
+        if outcomes.responses == 0 {
+            return;
+        }
+        match self.0.back_mut() {
+            Some((second, sum)) if *second == now.secs() => *sum = sum.plus(outcomes),
+            _ => self.0.push_back((now.secs(), outcomes)),
+        }
+        let oldest = now.minus(window).secs();
+        while self.0.front().is_some_and(|(second, _)| *second < oldest) {
+            self.0.pop_front();
+        }
+    }
+
+    pub(crate) fn since(&self, start: Timestamp) -> Outcomes {
+        let recent = self.0.iter().filter(|(second, _)| *second >= start.secs());
+        recent.fold(Outcomes::default(), |sum, (_, one)| sum.plus(*one))
+    }
+}
+
+/// The responses of one service. Between updates, all of them count as those of old tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Trial {
+    /// When the update began that `new` belongs to.
+    update: Option<Timestamp>,
+    old: Series,
+    new: Series,
+}
+
+impl Trial {
+    pub(crate) fn follow(&mut self, update: Option<Timestamp>) {
+        if std::mem::replace(&mut self.update, update) != update {
+            self.new = Series::default();
+        }
+    }
+
+    pub(crate) fn add(&mut self, now: Timestamp, is_new: bool, outcomes: Outcomes) {
+        let series = if is_new { &mut self.new } else { &mut self.old };
+        series.add(now, outcomes, WINDOW);
+    }
+
+    /// Why the update is to be rolled back, if it is. `margin` is in percentage points.
+    pub(crate) fn verdict(&self, margin: u8) -> Option<String> {
+        let [new, ever] = [&self.new, &self.old].map(|series| series.since(Timestamp::ZERO));
+        // An outage that began after the new tasks did is diluted in the longer series.
+        let beside = self.old.since(Timestamp::from_secs(self.new.0.front()?.0));
+        let old = if beside.rate() > ever.rate() {
+            beside
+        } else {
+            ever
+        };
+        let baseline = Outcomes {
+            responses: old.responses.max(BASELINE_MIN),
+            ..old
+        };
+        let (gap, pooled) = (new.rate() - baseline.rate(), new.plus(baseline).rate());
+        let shares = 1.0 / new.responses.max(1) as f64 + 1.0 / baseline.responses as f64;
+        let standard_error = (pooled * (1.0 - pooled) * shares).sqrt();
+        let is_worse = new.errors >= ERRORS_MIN
+            && gap * 100.0 >= f64::from(margin)
+            && gap >= SCORE_MIN * standard_error;
+        is_worse.then(|| {
+            format!(
+                "because the new tasks failed {} of {} requests, and the old ones {} of {}",
+                new.errors, new.responses, old.errors, old.responses
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::Entropy;
+    use types::entropy::SeededEntropy;
+
+    use super::*;
+
+    /// The second in which a canary with a fifth of the requests is rolled back, within an hour.
+    fn rolled_back_at(seed: u64, old_percent: u64, new_percent: u64) -> Option<u64> {
+        let (mut entropy, mut trial) = (SeededEntropy::new(seed), Trial::default());
+        (0..3_600).find(|second| {
+            for (is_new, responses, percent) in [(false, 8, old_percent), (true, 2, new_percent)] {
+                let errors = (0..responses).filter(|_| entropy.below(100) < percent);
+                let errors = errors.count() as u64;
+                let now = Timestamp::from_secs(*second);
+                trial.add(now, is_new, Outcomes { responses, errors });
+            }
+            trial.verdict(5).is_some()
+        })
+    }
+
+    #[test]
+    fn an_outage_that_hits_both_versions_rolls_nothing_back() {
+        let mut trial = Trial::default();
+        for second in 0..900 {
+            let outcomes = |responses| Outcomes {
+                responses,
+                errors: if second >= 310 { responses } else { 0 },
+            };
+            trial.add(Timestamp::from_secs(second), false, outcomes(80));
+            if second >= 300 {
+                trial.add(Timestamp::from_secs(second), true, outcomes(20));
+            }
+            assert_eq!(trial.verdict(5), None, "{second}");
+        }
+    }
+
+    #[test]
+    fn a_worse_canary_is_rolled_back_and_one_that_fails_like_the_old_tasks_is_not() {
+        for seed in 0..5 {
+            assert!(rolled_back_at(seed, 0, 100).unwrap() <= 3);
+            assert!(rolled_back_at(seed, 2, 20).unwrap() <= 90);
+            for (old, new) in [(0, 0), (30, 30), (100, 100), (20, 0), (0, 1)] {
+                assert_eq!(rolled_back_at(seed, old, new), None, "{seed} {old} {new}");
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! How many replicas one service needs.
+//!
+//! Three things keep a noisy load from moving the number back and forth: the load is a mean over
+//! some seconds; a replica is added above 110% of the target, but removed only if the rest stay
+//! below 90%; and that must have held for the whole cooldown.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use types::Timestamp;
+use types::autoscale::Autoscale;
+
+use crate::controller::PERIOD;
+
+/// Samples in the mean of the load.
+const SAMPLES_MAX: usize = 10;
+
+const UP_PERCENT: u64 = 110;
+const DOWN_PERCENT: u64 = 90;
+
+const DECISIONS_MAX: usize = 10;
+
+/// A change of the number of replicas.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Decision {
+    /// When it was made.
+    pub at: Timestamp,
+    /// The number before.
+    pub from: u64,
+    /// The number after.
+    pub to: u64,
+    /// Why.
+    pub reason: String,
+}
+
+/// The load of a whole service, in thousandths of a request and of a core.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Load {
+    pub(crate) requests: u64,
+    pub(crate) cpu: u64,
+}
+
+/// What is known of a service at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sample {
+    pub(crate) replicas: u64,
+    /// At least this much.
+    pub(crate) load: Load,
+    /// Why no replica may be removed now, whatever the load.
+    pub(crate) hold: Option<&'static str>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Scaler {
+    loads: VecDeque<(Timestamp, Load)>,
+    /// The replicas that were needed within the cooldown. Each is more than all later ones.
+    needs: VecDeque<(Timestamp, u64)>,
+    replicas: Option<u64>,
+    /// The last moment at which there was a request, or may have been one.
+    busy_at: Timestamp,
+    /// Whether a request has come that no task has been there for.
+    is_called: bool,
+    pub(crate) status: String,
+    pub(crate) decisions: VecDeque<Decision>,
+}
+
+/// The replicas with which each has at most `percent` of its targets.
+fn needed(policy: &Autoscale, load: Load, percent: u64) -> u64 {
+    let requests = policy
+        .requests
+        .map(|target| (load.requests, target * 1_000));
+    let cpu = policy.milli_cpus.map(|target| (load.cpu, target));
+    let each = requests.into_iter().chain(cpu);
+    let each = each.map(|(load, target)| load.saturating_mul(100).div_ceil(target * percent));
+    each.max().unwrap_or(0)
+}
+
+fn describe(policy: &Autoscale, load: Load) -> String {
+    let units = |milli: u64| milli as f64 / 1_000.0;
+    let requests = policy.requests.map(|target| {
+        let open = units(load.requests);
+        format!("{open:.1} open requests (target {target} per task)")
+    });
+    let cpu = policy.milli_cpus.map(|target| {
+        let (used, target) = (units(load.cpu), units(target));
+        format!("{used:.2} CPUs in use (target {target} per task)")
+    });
+    let parts: Vec<_> = requests.into_iter().chain(cpu).collect();
+    match parts.is_empty() {
+        true => format!("{:.1} open requests", units(load.requests)),
+        false => parts.join(", "),
+    }
+}
+
+impl Scaler {
+    pub(crate) fn new(now: Timestamp) -> Self {
+        Self {
+            loads: VecDeque::new(),
+            needs: VecDeque::new(),
+            replicas: None,
+            busy_at: now,
+            is_called: false,
+            status: String::new(),
+            decisions: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn note_request(&mut self, now: Timestamp) {
+        (self.busy_at, self.is_called) = (now, true);
+    }
+
+    pub(crate) fn remember(&mut self, decision: Decision) {
+        if self.decisions.len() == DECISIONS_MAX {
+            self.decisions.pop_front();
+        }
+        self.decisions.push_back(decision);
+    }
+
+    fn mean(&mut self, now: Timestamp, load: Load) -> Load {
+        // Looks that are out of turn, for a service that is woken, must not shorten the mean.
+        if self
+            .loads
+            .back()
+            .is_none_or(|(at, _)| now.since(*at) >= PERIOD / 2)
+        {
+            self.loads.push_back((now, load));
+        }
+        if self.loads.len() > SAMPLES_MAX {
+            self.loads.pop_front();
+        }
+        let count = self.loads.len() as u64;
+        let mean = |part: fn(&Load) -> u64| self.loads.iter().map(|(_, l)| part(l) / count).sum();
+        Load {
+            requests: mean(|load| load.requests),
+            cpu: mean(|load| load.cpu),
+        }
+    }
+
+    /// Notes a need, and returns the highest one within the cooldown.
+    fn peak(&mut self, now: Timestamp, need: u64, cooldown: Duration) -> u64 {
+        self.needs
+            .retain(|(at, more)| *more > need && now.since(*at) < cooldown);
+        self.needs.push_back((now, need));
+        self.needs.front().map_or(need, |(_, peak)| *peak)
+    }
+
+    /// The change to make now, if any.
+    pub(crate) fn decide(
+        &mut self,
+        policy: &Autoscale,
+        sample: Sample,
+        now: Timestamp,
+    ) -> Option<Decision> {
+        let (from, load) = (sample.replicas, self.mean(now, sample.load));
+        let is_changed = self.replicas.replace(from) != Some(from);
+        let fewest = policy.bound(needed(policy, load, DOWN_PERCENT).max(1));
+        let is_held = is_changed || sample.hold.is_some();
+        let need = if is_held { from.max(fewest) } else { fewest };
+        let peak = self.peak(now, need, policy.cooldown);
+        if is_held {
+            self.busy_at = now;
+        }
+        self.is_called &= from == 0;
+        let (figures, idle) = (describe(policy, load), now.since(self.busy_at));
+        let is_overloaded = needed(policy, load, UP_PERCENT) > from;
+        let (to, reason) = match from {
+            0 if self.is_called => (1, "a request is waiting".to_owned()),
+            0 => (0, "asleep until the next request".to_owned()),
+            _ if is_overloaded && from < policy.max => {
+                (policy.bound(needed(policy, load, 100)), figures)
+            }
+            _ if is_overloaded => (from, format!("{figures}; at the maximum")),
+            _ if policy.min == 0 && idle >= policy.idle && fewest == 1 => {
+                (0, format!("no request for {}s", idle.as_secs()))
+            }
+            _ if peak < from => {
+                let time = policy.cooldown.as_secs();
+                (
+                    peak,
+                    format!("{figures}; {peak} would have been enough for {time}s"),
+                )
+            }
+            _ => match sample.hold {
+                Some(why) => (from, format!("{figures}; not scaling down: {why}")),
+                None if fewest < from => (from, format!("{figures}; waiting for the cooldown")),
+                None => (from, figures),
+            },
+        };
+        self.status.clone_from(&reason);
+        (to != from).then_some(Decision {
+            at: now,
+            from,
+            to,
+            reason,
+        })
+    }
+}

@@ -1,0 +1,195 @@
+//! The controller against a store, with one entry node and a load that a test chooses.
+
+use std::sync::Arc;
+
+use store::{Action, Draft, Object, State, Step};
+use types::entropy::SeededEntropy;
+use types::ingress::{Ingress, Proxy};
+use types::service::{UpdateState, UpdateStatus};
+use types::{
+    Cluster, ClusterId, Entropy, IngressId, Node, NodeId, Service, ServiceId, ServiceMode,
+    ServiceSpec, Task, TaskId, TaskState, Timestamp,
+};
+
+use crate::{Change, Controller, Decision, PERIOD, Report, RouteTraffic};
+
+const NODE: NodeId = NodeId::MIN;
+const WEB: ServiceId = ServiceId::MIN;
+
+struct World {
+    state: State,
+    now: Timestamp,
+    controller: Controller,
+    decisions: Vec<Decision>,
+    cpu: Option<u64>,
+}
+
+impl World {
+    fn new(policy: &str, replicas: u64) -> Self {
+        let mut spec = ServiceSpec {
+            mode: ServiceMode::Replicated { replicas },
+            ..ServiceSpec::default()
+        };
+        spec.options.autoscale = Some(policy.parse().unwrap());
+        spec.options.routes = [(String::new(), "a.test:80".parse().unwrap())].into();
+        let cluster = Cluster {
+            feature_level: types::level::NEWEST,
+            ..Cluster::new(ClusterId::MIN, <_>::default())
+        };
+        let ingress = Ingress {
+            id: IngressId::MIN,
+            meta: <_>::default(),
+            is_enabled: true,
+            settings: <_>::default(),
+            account: <_>::default(),
+            thumbprint: String::new(),
+            local_ca: String::new(),
+            local_ca_key: <_>::default(),
+        };
+        let proxy = Proxy {
+            id: NODE,
+            meta: <_>::default(),
+            address: ([127, 0, 0, 1], 1).into(),
+            fingerprint: String::new(),
+            problems: Vec::new(),
+        };
+        let mut world = Self {
+            state: State::default(),
+            now: Timestamp::from_secs(1_000),
+            controller: Controller::default(),
+            decisions: Vec::new(),
+            cpu: None,
+        };
+        let (node, service) = (Node::new(NODE, <_>::default()), Service::new(WEB, spec));
+        let all: [Object; 5] = [
+            cluster.into(),
+            node.into(),
+            ingress.into(),
+            proxy.into(),
+            service.into(),
+        ];
+        world.write(Step::together(all.map(Action::Create).to_vec()));
+        world
+    }
+
+    fn write(&mut self, step: Step) {
+        let mut draft = Draft::new(&self.state, self.now);
+        draft.add(step).unwrap();
+        self.state = draft.finish().2;
+    }
+
+    fn web(&self) -> &Arc<Service> {
+        self.state.services().get(WEB).unwrap()
+    }
+
+    /// Runs for some seconds with so many open requests; `None` is a node that does not report.
+    fn run(&mut self, seconds: u64, open: Option<u64>) -> u64 {
+        for _ in 0..seconds {
+            self.now = self.now.plus(PERIOD);
+            if let Some(open) = open {
+                let routes = vec![RouteTraffic {
+                    route: "a.test".to_owned(),
+                    service: WEB,
+                    open_milli: open * 1_000,
+                    is_active: open > 0,
+                    outcomes: <_>::default(),
+                }];
+                let report = Report {
+                    routes,
+                    tasks: Vec::new(),
+                };
+                self.controller.record(&self.state, NODE, self.now, &report);
+            }
+            let cpu = self.cpu;
+            for order in self.controller.plan(&self.state, self.now, &|_| cpu) {
+                self.write(order.step(&self.state).unwrap());
+                if let Change::Scale(decision) = order.change {
+                    self.decisions.push(decision);
+                }
+            }
+        }
+        let ServiceMode::Replicated { replicas } = self.web().spec.mode else {
+            unreachable!()
+        };
+        replicas
+    }
+}
+
+#[test]
+fn a_service_grows_within_seconds_and_shrinks_after_the_cooldown() {
+    let mut world = World::new("min=2,max=8,requests=20", 2);
+    assert_eq!(world.run(60, Some(43)), 2);
+    assert_eq!(world.run(10, Some(100)), 5);
+    assert_eq!(world.run(10, Some(10_000)), 8);
+    assert_eq!(world.run(295, Some(1)), 8);
+    assert_eq!(world.run(20, Some(1)), 2);
+    let reason = &world.decisions.last().unwrap().reason;
+    let expected = "1.0 open requests (target 20 per task); 2 would have been enough for 300s";
+    assert_eq!(reason, expected);
+}
+
+#[test]
+fn a_noisy_load_does_not_move_the_replicas_back_and_forth() {
+    for (seed, mean) in (0..).zip([10, 20, 22, 36, 40, 60, 100, 200]) {
+        let mut world = World::new("max=50,requests=20", 1);
+        let mut entropy = SeededEntropy::new(seed);
+        // Each report is anywhere from half of the mean to one and a half times the mean.
+        for _ in 0..3_600 {
+            world.run(2, Some(mean / 2 + entropy.below(mean + 1)));
+        }
+        let downs = world.decisions.iter().filter(|d| d.to < d.from).count();
+        assert!(downs <= 1, "{mean}: {:?}", world.decisions);
+        let replicas = world.run(0, None);
+        assert!(
+            (mean / 22..=mean / 14 + 1).contains(&replicas),
+            "{mean}: {replicas}"
+        );
+    }
+}
+
+#[test]
+fn an_idle_service_sleeps_and_the_first_request_wakes_it() {
+    let mut world = World::new("min=0,max=3,requests=20,idle=1m", 1);
+    assert_eq!(world.run(50, Some(0)), 1);
+    assert_eq!(world.run(1, Some(1)), 1);
+    assert_eq!(world.run(59, Some(0)), 1);
+    assert_eq!(world.run(1, Some(0)), 0);
+    assert_eq!(world.run(600, Some(0)), 0);
+    world.controller = Controller::default();
+    assert_eq!(world.run(1, Some(1)), 1);
+    assert_eq!(world.run(30, Some(0)), 1);
+}
+
+#[test]
+fn silence_a_new_leader_and_an_update_remove_no_replica() {
+    let mut world = World::new("min=0,max=8,requests=20,idle=5m", 6);
+    assert_eq!(world.run(2_000, None), 6);
+    assert_eq!(world.run(290, Some(0)), 6);
+    world.controller = Controller::default();
+    assert_eq!(world.run(290, Some(0)), 6);
+    let mut service = Service::clone(world.web());
+    service.update_status = Some(UpdateStatus {
+        state: UpdateState::Updating,
+        ..UpdateStatus::default()
+    });
+    world.write(Step::unguarded(Action::Update(service.into())));
+    assert_eq!(world.run(2_000, Some(0)), 6);
+    assert_eq!(world.run(10, Some(160)), 8);
+    assert!(world.web().update_status.is_some() && world.web().previous_spec.is_none());
+}
+
+#[test]
+fn cpu_counts_after_the_warm_up_and_is_never_assumed_to_be_zero() {
+    let mut world = World::new("max=8,cpu=0.5", 1);
+    let mut task = Task::new(TaskId::MIN, ServiceSpec::default());
+    (task.service_id, task.desired_state) = (Some(WEB), TaskState::Running);
+    (task.status.state, task.status.applied_at) = (TaskState::Running, world.now);
+    world.write(Step::unguarded(Action::Create(task.into())));
+    world.cpu = Some(2_000_000_000);
+    assert_eq!(world.run(29, None), 1);
+    assert_eq!(world.run(15, None), 4);
+    world.cpu = None;
+    assert_eq!(world.run(1_000, None), 4);
+    world.cpu = Some(0);
+    assert_eq!(world.run(301, None), 1);
+}

@@ -1,0 +1,107 @@
+//! What the entry nodes have reported about requests.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use store::State;
+use types::{NodeId, ServiceId, TaskId, Timestamp};
+
+use crate::errors::{Outcomes, Series};
+
+/// Nodes report every two seconds. An older report says nothing about the present.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// The time over which the responses of a route are summed up for people.
+const ROUTE_WINDOW: Duration = Duration::from_secs(60);
+
+/// What an entry node has seen since its last report.
+#[derive(Debug, Clone, Default)]
+pub struct Report {
+    /// The routes that had traffic.
+    pub routes: Vec<RouteTraffic>,
+    /// The tasks that answered.
+    pub tasks: Vec<(TaskId, Outcomes)>,
+}
+
+/// The traffic of one route of one service.
+#[derive(Debug, Clone)]
+pub struct RouteTraffic {
+    /// Host and path.
+    pub route: String,
+    /// The service.
+    pub service: ServiceId,
+    /// The mean number of open requests, in thousandths.
+    pub open_milli: u64,
+    /// Whether a request has asked for a task, or was open.
+    pub is_active: bool,
+    /// Its responses.
+    pub outcomes: Outcomes,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    /// The latest report of each node: when it came, and the open requests of each service.
+    nodes: BTreeMap<NodeId, (Timestamp, BTreeMap<ServiceId, u64>)>,
+    routes: BTreeMap<(ServiceId, String), Series>,
+}
+
+/// The entry nodes that are up and have a proxy.
+pub(crate) fn entry_nodes(state: &State) -> impl Iterator<Item = NodeId> + '_ {
+    let nodes = state.proxies().iter().map(|proxy| proxy.id);
+    nodes.filter(|node| is_entry(state, *node) && !state.is_node_lost(*node))
+}
+
+pub(crate) fn is_entry(state: &State, node: NodeId) -> bool {
+    let both = state.enabled_ingress().zip(state.nodes().get(node));
+    both.is_some_and(|(ingress, node)| {
+        scheduler::constraint::check_all(&ingress.settings.constraints, node)
+    })
+}
+
+fn has_route(state: &State, service: ServiceId, address: &str) -> bool {
+    let service = state.services().get(service);
+    let mut routes = service.iter().flat_map(|s| s.spec.options.routes.values());
+    routes.any(|route| address.strip_prefix(&route.host) == Some(&route.path))
+}
+
+impl Traffic {
+    pub(crate) fn record(&mut self, state: &State, node: NodeId, now: Timestamp, report: &Report) {
+        let mut open = BTreeMap::new();
+        for one in &report.routes {
+            if has_route(state, one.service, &one.route) {
+                let sum: &mut u64 = open.entry(one.service).or_default();
+                *sum = sum.saturating_add(one.open_milli);
+                let series = self.routes.entry((one.service, one.route.clone()));
+                series.or_default().add(now, one.outcomes, ROUTE_WINDOW);
+            }
+        }
+        self.nodes.insert(node, (now, open));
+        self.nodes
+            .retain(|_, (at, _)| now.since(*at) <= REPORT_AGE_MAX);
+        self.routes
+            .retain(|(service, route), _| has_route(state, *service, route));
+    }
+
+    fn fresh(&self, node: NodeId, now: Timestamp) -> Option<&BTreeMap<ServiceId, u64>> {
+        let (at, open) = self.nodes.get(&node)?;
+        (now.since(*at) <= REPORT_AGE_MAX).then_some(open)
+    }
+
+    /// Whether every entry node has reported lately, so that no request is unknown.
+    pub(crate) fn is_complete(&self, state: &State, now: Timestamp) -> bool {
+        let mut nodes = entry_nodes(state).peekable();
+        nodes.peek().is_some() && nodes.all(|node| self.fresh(node, now).is_some())
+    }
+
+    /// The open requests of a service that are known, in thousandths.
+    pub(crate) fn open(&self, service: ServiceId, now: Timestamp) -> u64 {
+        let reports = self.nodes.keys().filter_map(|node| self.fresh(*node, now));
+        let counts = reports.filter_map(|open| open.get(&service).copied());
+        counts.fold(0, u64::saturating_add)
+    }
+
+    pub(crate) fn of_route(&self, service: ServiceId, route: &str, now: Timestamp) -> Outcomes {
+        let series = self.routes.get(&(service, route.to_owned()));
+        series.map_or_else(Outcomes::default, |s| s.since(now.minus(ROUTE_WINDOW)))
+    }
+}

@@ -1,0 +1,75 @@
+//! Canary updates: an update replaces a few tasks, and waits until somebody promotes it.
+//!
+//! The canaries are the slots that are not outdated. They are counted from the tasks, so neither a
+//! new leader nor the loss of task history lets the update go further.
+
+use types::Service;
+use types::service::{CanaryPhase, UpdateState};
+
+use crate::needs;
+use crate::service_view::ServiceView;
+use crate::slot_index::SlotIndex;
+use crate::spec_diff::Difference;
+use crate::update::Turn;
+
+/// How many slots may have the present spec; `None` if all may. A return to the tasks of the
+/// previous spec needs no trial.
+pub(crate) fn limit(service: &Service) -> Option<u64> {
+    let (status, previous) = (
+        service.update_status.as_ref()?,
+        service.previous_spec.as_ref()?,
+    );
+    let is_on_trial = service.spec.options.canary > 0
+        && matches!(status.state, UpdateState::Updating | UpdateState::Paused)
+        && status.canary != CanaryPhase::Promoted
+        && Difference::between(previous, &service.spec) == Difference::Hard;
+    is_on_trial.then_some(service.spec.options.canary.into())
+}
+
+/// Keeps the turn of an update within `limit`, and holds the update when its canaries have proved
+/// themselves. `is_settled` is whether no new task is starting or being monitored.
+pub(crate) fn restrain(
+    service_view: &ServiceView<'_>,
+    slot_index: &SlotIndex,
+    (limit, is_settled): (u64, bool),
+    mut turn: Turn,
+) -> Turn {
+    let (service, canaries) = (service_view.service, slot_index.up_to_date());
+    let room = limit.min(slot_index.held()).saturating_sub(canaries);
+    let room = usize::try_from(room).unwrap_or(usize::MAX);
+    if room == 0 && is_settled && !service.is_canary_held() {
+        let mut service = Service::clone(service);
+        let status = service.update_status.get_or_insert_default();
+        status.canary = CanaryPhase::Held;
+        "the canary runs; the update waits to be promoted".clone_into(&mut status.message);
+        return Turn::status(service);
+    }
+    turn.slots.truncate(room);
+    // A slot that is emptied now would be filled with the previous spec again.
+    turn.unplaced
+        .truncate(if service.is_canary_held() { 0 } else { room });
+    turn
+}
+
+/// The version for a new slot while the canaries are held: scaling up must not add to them.
+pub(crate) fn stable_version(service_view: &ServiceView<'_>) -> Option<u64> {
+    let service = service_view.service;
+    let is_held = service.update_status.as_ref()?.canary == CanaryPhase::Held;
+    let previous = service.previous_spec.as_ref().filter(|_| is_held)?;
+    limit(service)?;
+    let can_start = needs::removed(service_view.view, previous).is_none();
+    service.previous_spec_version.filter(|_| can_start)
+}
+
+/// Lets a canary update replace all other tasks. Returns whether the service has one under way.
+pub fn promote(service: &mut Service) -> bool {
+    let is_on_trial = limit(service).is_some();
+    match &mut service.update_status {
+        Some(status) if is_on_trial && status.state == UpdateState::Updating => {
+            status.canary = CanaryPhase::Promoted;
+            "update promoted".clone_into(&mut status.message);
+            true
+        }
+        _ => false,
+    }
+}

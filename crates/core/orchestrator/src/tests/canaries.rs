@@ -1,0 +1,115 @@
+//! Updates that hold after a few tasks.
+
+use std::time::Duration;
+
+use store::Action;
+use types::level::SCALING;
+use types::service::{UpdateConfig, UpdateOrder, UpdateState};
+use types::{Service, ServiceMode};
+
+use super::cluster::{Behaviour, Cluster, replicated, set_image};
+use crate::{abort, promote, rescale};
+
+const LONG: Duration = Duration::from_secs(120);
+const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
+
+/// Five replicas, of which two are held at `v2`. No task history is kept.
+fn held(order: UpdateOrder) -> Cluster {
+    let mut spec = replicated(5);
+    spec.update = Some(UpdateConfig {
+        order,
+        parallelism: 0,
+        ..UpdateConfig::default()
+    });
+    let mut c = Cluster::new(2, spec);
+    c.set_history_and_level(0, SCALING);
+    c.update(|spec| spec.options.canary = 2);
+    c.run(LONG);
+    c.update(|spec| set_image(spec, "v2"));
+    assert_eq!(versions(&mut c), [3, 2, 0]);
+    assert!(c.get().is_canary_held());
+    c
+}
+
+/// The tasks of `v1`, `v2` and `v3` that run once nothing moves any more.
+fn versions(c: &mut Cluster) -> [usize; 3] {
+    c.run(LONG);
+    let images = c.images_running();
+    ["v1", "v2", "v3"].map(|image| images.values().filter(|runs| *runs == image).count())
+}
+
+fn edit(c: &mut Cluster, change: impl FnOnce(&mut Service)) {
+    let mut service = Service::clone(c.get());
+    change(&mut service);
+    c.act(Action::Update(service.into()));
+}
+
+#[test]
+fn a_canary_holds_through_failures_and_leaders_until_it_is_promoted() {
+    for order in ORDERS {
+        let mut c = held(order);
+        let ids: Vec<_> = c.running().iter().map(|task| task.id).collect();
+        ids.into_iter().for_each(|id| c.fail(id));
+        assert_eq!(versions(&mut c), [3, 2, 0]);
+        c.change_leader();
+        assert_eq!(versions(&mut c), [3, 2, 0]);
+        c.update(|spec| spec.options.canary = 3);
+        assert!(!c.get().is_canary_held());
+        assert_eq!(versions(&mut c), [2, 3, 0]);
+        edit(&mut c, |service| assert!(promote(service)));
+        assert_eq!(versions(&mut c), [0, 5, 0]);
+        assert_eq!(c.update_state(), UpdateState::Completed);
+        assert!(!promote(&mut Service::clone(c.get())));
+    }
+}
+
+#[test]
+fn scaling_neither_adds_canaries_nor_ends_their_trial() {
+    for order in ORDERS {
+        let mut c = held(order);
+        edit(&mut c, |service| rescale(service, 8));
+        assert_eq!(versions(&mut c), [6, 2, 0]);
+        for (replicas, expected) in [(1, [0, 1, 0]), (0, [0, 0, 0]), (4, [2, 2, 0])] {
+            c.update(|spec| spec.mode = ServiceMode::Replicated { replicas });
+            assert_eq!(versions(&mut c), expected);
+            assert!(c.get().is_canary_held());
+        }
+    }
+}
+
+#[test]
+fn a_canary_that_was_never_promoted_is_nothing_to_go_back_to() {
+    for order in ORDERS {
+        let mut c = held(order);
+        c.update(|spec| set_image(spec, "v3"));
+        assert_eq!(versions(&mut c), [3, 0, 2]);
+        let step = abort(&c.state, c.get(), c.now, "because of errors").unwrap();
+        c.apply(vec![step]);
+        assert_eq!(versions(&mut c), [5, 0, 0]);
+        assert!(
+            c.update_message()
+                .ends_with("rolled back because of errors")
+        );
+    }
+}
+
+#[test]
+fn deploying_the_old_version_again_ends_the_trial() {
+    let mut c = held(UpdateOrder::StopFirst);
+    c.update(|spec| set_image(spec, "v1"));
+    assert_eq!(versions(&mut c), [5, 0, 0]);
+    assert_eq!(c.update_state(), UpdateState::Completed);
+}
+
+#[test]
+fn a_canary_that_crashes_is_not_held_and_cannot_be_promoted() {
+    let mut c = Cluster::new(2, replicated(3));
+    c.set_history_and_level(5, SCALING);
+    c.update(|spec| spec.options.canary = 1);
+    c.images.insert("v2".to_owned(), Behaviour::Crashes);
+    c.run(LONG);
+    c.update(|spec| set_image(spec, "v2"));
+    assert_eq!(versions(&mut c)[0], 2);
+    assert_eq!(c.update_state(), UpdateState::Paused);
+    assert!(!promote(&mut Service::clone(c.get())));
+}

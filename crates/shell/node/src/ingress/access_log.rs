@@ -1,0 +1,20 @@
+//! Writes the lines that the proxy hands over: it opens no file itself.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// At this size, the file replaces the one before it.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// Opens the file anew each time, so that other programs may move it away.
+pub(super) fn append(dir: &Path, lines: &str) -> io::Result<()> {
+    let path = dir.join("access.log");
+    if fs::metadata(&path).is_ok_and(|file| file.len() >= FILE_BYTES_MAX) {
+        fs::rename(&path, dir.join("access.log.1"))?;
+    }
+    let mut options = OpenOptions::new();
+    let mut file = options.append(true).create(true).mode(0o600).open(path)?;
+    file.write_all(lines.as_bytes())
+}

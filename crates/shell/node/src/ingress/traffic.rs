@@ -1,0 +1,222 @@
+//! Takes the figures of the node's proxies, for the metrics, the access log and the leader.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use proxy::figures::{Counts, Figures};
+use routes::Entry;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tonic::transport::Channel;
+use wire::swarm::v1 as pb;
+use wire::swarm::v1::scaling_client::ScalingClient;
+
+use super::{Told, access_log};
+
+const TAKE_PERIOD: Duration = Duration::from_secs(1);
+
+/// The same while a request would have to wake a service, or lines of the access log pile up.
+const QUICK_TAKE_PERIOD: Duration = Duration::from_millis(250);
+
+const REPORT_PERIOD: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Rows of each kind that wait for a leader. More would not fit into a message.
+const UNSENT_MAX: usize = 20_000;
+
+/// A route's host and path, and the ID of its service.
+type Key = (String, String);
+
+/// The traffic of this node.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    known: Mutex<Known>,
+    /// A request waits for a service that sleeps.
+    called: Notify,
+}
+
+/// One route since the daemon started.
+#[derive(Clone, Default)]
+pub(crate) struct Total {
+    pub(crate) route: String,
+    /// The name of the service.
+    pub(crate) service: String,
+    pub(crate) counts: Counts,
+    pub(crate) open: u64,
+}
+
+#[derive(Default)]
+struct Known {
+    /// Empty unless this is an entry node.
+    totals: BTreeMap<Key, Total>,
+    log_dropped: u64,
+    unsent: Option<Unsent>,
+}
+
+/// What the leader has yet to hear.
+#[derive(Default)]
+struct Unsent {
+    /// The counts of each route, and the sum of its mean open requests in thousandths.
+    routes: BTreeMap<Key, (Counts, u64)>,
+    /// How often figures were taken.
+    takes: u64,
+    tasks: BTreeMap<String, (u64, u64)>,
+}
+
+impl Known {
+    /// Keeps a total for each route, and one for the requests that match none.
+    fn follow(&mut self, entry: &Entry) {
+        let routes = entry.routes.iter();
+        let routes = routes.map(|route| (route.address(), route.owner.clone()));
+        let mut before = std::mem::take(&mut self.totals);
+        for (route, owner) in routes.chain([<_>::default()]) {
+            let key = (route.clone(), owner.id);
+            let counts = before.remove(&key).unwrap_or_default().counts;
+            let total = Total {
+                route,
+                service: owner.name,
+                counts,
+                open: 0,
+            };
+            self.totals.insert(key, total);
+        }
+    }
+
+    fn add(&mut self, all: Vec<Figures>) {
+        let unsent = self.unsent.get_or_insert_default();
+        if unsent.tasks.len().max(unsent.routes.len()) > UNSENT_MAX {
+            *unsent = Unsent::default();
+        }
+        unsent.takes += 1;
+        for figures in all {
+            self.log_dropped = self.log_dropped.saturating_add(figures.log_dropped);
+            for one in figures.routes {
+                let key = (one.route, one.service);
+                let Some(total) = self.totals.get_mut(&key) else {
+                    continue;
+                };
+                total.counts.add(&one.counts);
+                total.open = total.open.saturating_add(one.open);
+                let mean = one.counts.open_micros.saturating_mul(1_000) / one.span_micros.max(1);
+                let (counts, means) = unsent.routes.entry(key).or_default();
+                counts.add(&one.counts);
+                *means = means.saturating_add(mean);
+            }
+            for (task, responses, errors) in figures.tasks {
+                let sum = unsent.tasks.entry(task).or_default();
+                *sum = (
+                    sum.0.saturating_add(responses),
+                    sum.1.saturating_add(errors),
+                );
+            }
+        }
+    }
+
+    fn is_called(&self, route: &routes::Route) -> bool {
+        let key = (route.address(), route.owner.id.clone());
+        let unsent = self.unsent.as_ref().and_then(|all| all.routes.get(&key));
+        unsent.is_some_and(|(counts, _)| counts.begun > 0)
+    }
+}
+
+impl From<Unsent> for pb::TrafficReport {
+    fn from(unsent: Unsent) -> Self {
+        let route =
+            |((route, service_id), (counts, means)): (Key, (Counts, u64))| pb::RouteTraffic {
+                route,
+                service_id,
+                open_milli: means / unsent.takes.max(1),
+                active: counts.begun > 0 || counts.open_micros > 0,
+                responses: counts.responses(),
+                errors: counts.errors(),
+            };
+        let task = |(task_id, (responses, errors))| pb::TaskTraffic {
+            task_id,
+            responses,
+            errors,
+        };
+        Self {
+            routes: unsent.routes.into_iter().map(route).collect(),
+            tasks: unsent.tasks.into_iter().map(task).collect(),
+        }
+    }
+}
+
+/// Takes the figures, and writes their lines to the access log.
+fn take(dir: &Path) -> Vec<Figures> {
+    let mut all = proxy::take_figures(dir);
+    for figures in all.iter_mut().filter(|figures| !figures.log.is_empty()) {
+        if access_log::append(dir, &figures.log).is_err() {
+            figures.log_dropped += figures.log.lines().count() as u64;
+        }
+    }
+    all
+}
+
+impl Traffic {
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The totals of all routes, and the lines that the access log has lost.
+    pub(crate) fn totals(&self) -> (Vec<Total>, u64) {
+        let known = self.known();
+        (known.totals.values().cloned().collect(), known.log_dropped)
+    }
+
+    /// Takes figures for as long as this is an entry node.
+    pub(super) async fn collect(&self, dir: &Path, mut told: watch::Receiver<Told>) -> Infallible {
+        loop {
+            let table = match &*told.borrow_and_update() {
+                Told::Table(table) => Some(table.clone()),
+                Told::Nothing | Told::Disabled => None,
+            };
+            let Some(entry) = table.as_ref().and_then(|table| table.entry.as_ref()) else {
+                *self.known() = Known::default();
+                let _the_sender_outlives_this = told.changed().await;
+                continue;
+            };
+            let dir = dir.to_owned();
+            let taken = tokio::task::spawn_blocking(move || take(&dir)).await;
+            self.record(entry, taken.unwrap_or_default());
+            let is_quick = entry.has_access_log || entry.routes.iter().any(|r| r.is_asleep());
+            sleep(if is_quick {
+                QUICK_TAKE_PERIOD
+            } else {
+                TAKE_PERIOD
+            })
+            .await;
+        }
+    }
+
+    fn record(&self, entry: &Entry, figures: Vec<Figures>) {
+        let mut known = self.known();
+        known.follow(entry);
+        known.add(figures);
+        if entry
+            .routes
+            .iter()
+            .any(|route| route.is_asleep() && known.is_called(route))
+        {
+            self.called.notify_one();
+        }
+    }
+
+    /// Reports also when nothing has happened: the leader does not take silence for idleness.
+    pub(super) async fn report(&self, channel: Channel) -> Result<(), Status> {
+        let mut client = ScalingClient::new(channel);
+        loop {
+            let _either_way = timeout(REPORT_PERIOD, self.called.notified()).await;
+            let unsent = self.known().unsent.take();
+            if let Some(unsent) = unsent {
+                let sent = client.report_traffic(pb::TrafficReport::from(unsent));
+                let sent = timeout(REPORT_TIMEOUT, sent).await;
+                sent.map_err(|_| Status::deadline_exceeded("no leader answers"))??;
+            }
+        }
+    }
+}

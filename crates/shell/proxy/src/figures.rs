@@ -1,0 +1,180 @@
+//! What an entry proxy counts. The daemon takes the figures, and the proxy starts again at zero.
+//!
+//! They travel as JSON between programs of different releases: add only fields that have a default.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::lock;
+
+/// The upper bounds of the buckets for the time until a response begins, in milliseconds.
+pub const BUCKET_MILLIS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
+
+/// What a proxy has seen since it was last asked.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Figures {
+    /// The routes that had traffic.
+    pub routes: Vec<RouteFigures>,
+    /// The tasks that answered: their IDs, their responses, and the errors among those.
+    pub tasks: Vec<(String, u64, u64)>,
+    /// Lines for the access log.
+    pub log: String,
+    /// Lines for which there was no room.
+    pub log_dropped: u64,
+}
+
+/// The traffic of one route of one service.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteFigures {
+    /// Host and path; empty for the requests that no route matches.
+    pub route: String,
+    /// The ID of the service.
+    pub service: String,
+    /// Its requests.
+    pub counts: Counts,
+    /// The requests that are open now.
+    pub open: u64,
+    /// The time that the counts cover, in microseconds.
+    pub span_micros: u64,
+}
+
+/// Counts of requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    /// Requests that asked for a task.
+    pub begun: u64,
+    /// The time for which they were open, summed up, in microseconds.
+    pub open_micros: u64,
+    /// Responses by the first digit of their status, from 1 to 5.
+    pub classes: [u64; 5],
+    /// Responses by the first of [`BUCKET_MILLIS`] within which they began.
+    pub buckets: [u64; BUCKET_MILLIS.len()],
+    /// The time until they began, summed up, in microseconds.
+    pub wait_micros: u64,
+}
+
+impl Counts {
+    /// Adds other counts.
+    pub fn add(&mut self, other: &Self) {
+        let own = [
+            &mut self.begun,
+            &mut self.open_micros,
+            &mut self.wait_micros,
+        ];
+        let own = own
+            .into_iter()
+            .chain(&mut self.classes)
+            .chain(&mut self.buckets);
+        let more = [other.begun, other.open_micros, other.wait_micros];
+        let more = more.into_iter().chain(other.classes).chain(other.buckets);
+        own.zip(more)
+            .for_each(|(sum, n)| *sum = sum.saturating_add(n));
+    }
+
+    /// All responses.
+    pub fn responses(&self) -> u64 {
+        self.classes.iter().copied().fold(0, u64::saturating_add)
+    }
+
+    /// Responses with a status of 500 or above.
+    pub fn errors(&self) -> u64 {
+        self.classes[4]
+    }
+}
+
+/// Counts the requests of one route of one service.
+pub(crate) struct Meter {
+    pub(crate) route: String,
+    pub(crate) owner: routes::Owner,
+    reading: Arc<Mutex<Reading>>,
+}
+
+struct Reading {
+    counts: Counts,
+    open: u64,
+    /// Up to when `counts.open_micros` is summed up.
+    summed_at: Instant,
+    taken_at: Instant,
+}
+
+/// An open request.
+pub(crate) struct Open(Arc<Mutex<Reading>>);
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+impl Reading {
+    fn sum_up(&mut self) -> Instant {
+        let now = Instant::now();
+        let before = std::mem::replace(&mut self.summed_at, now);
+        self.counts.open_micros += self.open * micros(now - before);
+        now
+    }
+}
+
+impl Meter {
+    /// A meter that continues the counts of `before`, which open requests still refer to.
+    pub(crate) fn new(route: String, owner: routes::Owner, before: Option<&Self>) -> Arc<Self> {
+        let fresh = || {
+            Arc::new(Mutex::new(Reading {
+                counts: Counts::default(),
+                open: 0,
+                summed_at: Instant::now(),
+                taken_at: Instant::now(),
+            }))
+        };
+        let reading = before.map_or_else(fresh, |before| before.reading.clone());
+        Arc::new(Self {
+            route,
+            owner,
+            reading,
+        })
+    }
+
+    pub(crate) fn open(&self) -> Open {
+        let mut reading = lock(&self.reading);
+        reading.sum_up();
+        reading.open += 1;
+        reading.counts.begun += 1;
+        Open(self.reading.clone())
+    }
+
+    pub(crate) fn answer(&self, status: u16, wait: Duration) {
+        let (counts, wait) = (&mut lock(&self.reading).counts, micros(wait));
+        counts.classes[usize::from(status / 100).clamp(1, 5) - 1] += 1;
+        counts.wait_micros += wait;
+        if let Some(at) = BUCKET_MILLIS.iter().position(|ms| wait <= ms * 1_000) {
+            counts.buckets[at] += 1;
+        }
+    }
+
+    /// The figures since the last call, if there was traffic.
+    pub(crate) fn take(&self) -> Option<RouteFigures> {
+        let mut reading = lock(&self.reading);
+        let now = reading.sum_up();
+        let since = std::mem::replace(&mut reading.taken_at, now);
+        let counts = std::mem::take(&mut reading.counts);
+        (counts != Counts::default()).then(|| RouteFigures {
+            route: self.route.clone(),
+            service: self.owner.id.clone(),
+            counts,
+            open: reading.open,
+            span_micros: micros(now - since),
+        })
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        let mut reading = lock(&self.0);
+        reading.sum_up();
+        reading.open -= 1;
+    }
+}

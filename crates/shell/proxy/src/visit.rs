@@ -1,0 +1,135 @@
+//! The record of one request of a client, for the metrics and the access log.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use http::header::{HOST, USER_AGENT};
+use http::{HeaderValue, Request};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::figures::Meter;
+use crate::limits::{LOG_BYTES_MAX, LOG_FIELD_BYTES_MAX};
+use crate::lock;
+use crate::state::Proxy;
+
+/// What nginx logs for a client that leaves before the response.
+const STATUS_ABANDONED: u16 = 499;
+
+/// The lines that the daemon has yet to take, and the number of those that found no room.
+#[derive(Default)]
+pub(crate) struct AccessLog(Mutex<(String, u64)>);
+
+/// A request. It is recorded when it is dropped, so also if its client leaves.
+pub(crate) struct Visit<'a> {
+    proxy: &'a Proxy,
+    since: Instant,
+    asked: Option<Asked>,
+    pub(crate) status: u16,
+    /// That of its route, once that is known.
+    pub(crate) meter: Option<Arc<Meter>>,
+    /// The last task that was tried.
+    pub(crate) task: String,
+}
+
+/// What the access log keeps of a request. The query is left out, since it often holds tokens.
+#[derive(Serialize)]
+struct Asked {
+    time: f64,
+    client: IpAddr,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    forwarded_for: String,
+    method: String,
+    host: String,
+    path: String,
+    protocol: String,
+    user_agent: String,
+}
+
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    asked: &'a Asked,
+    status: u16,
+    duration_ms: f64,
+    route: &'a str,
+    service: &'a str,
+    task: &'a str,
+}
+
+impl AccessLog {
+    fn push(&self, line: &str) {
+        let (text, dropped) = &mut *lock(&self.0);
+        match text.len() + line.len() < LOG_BYTES_MAX {
+            true => text.extend([line, "\n"]),
+            false => *dropped += 1,
+        }
+    }
+
+    pub(crate) fn take(&self) -> (String, u64) {
+        std::mem::take(&mut lock(&self.0))
+    }
+}
+
+impl Asked {
+    fn new<B>(client: IpAddr, is_trusted: bool, request: &Request<B>) -> Self {
+        let text = |bytes: &[u8]| {
+            String::from_utf8_lossy(&bytes[..bytes.len().min(LOG_FIELD_BYTES_MAX)]).into_owned()
+        };
+        let header = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
+        let host = request
+            .uri()
+            .host()
+            .map(str::as_bytes)
+            .or(header(HOST.as_str()));
+        let forwarded_for = header("x-forwarded-for").filter(|_| is_trusted);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        Self {
+            time: now.unwrap_or_default().as_millis() as f64 / 1_000.0,
+            client,
+            forwarded_for: text(forwarded_for.unwrap_or_default()),
+            method: text(request.method().as_str().as_bytes()),
+            host: text(host.unwrap_or_default()),
+            path: text(request.uri().path().as_bytes()),
+            protocol: format!("{:?}", request.version()),
+            user_agent: text(header(USER_AGENT.as_str()).unwrap_or_default()),
+        }
+    }
+}
+
+impl<'a> Visit<'a> {
+    pub(crate) fn begin<B>(proxy: &'a Proxy, client: IpAddr, request: &Request<B>) -> Self {
+        let view = proxy.view();
+        let entry = view.as_ref().and_then(|view| view.entry());
+        let entry = entry.filter(|entry| entry.has_access_log);
+        Self {
+            proxy,
+            since: Instant::now(),
+            asked: entry.map(|entry| Asked::new(client, entry.trusts(client), request)),
+            status: STATUS_ABANDONED,
+            meter: None,
+            task: String::new(),
+        }
+    }
+}
+
+impl Drop for Visit<'_> {
+    fn drop(&mut self) {
+        let meter = self.meter.as_ref().unwrap_or(&self.proxy.unmatched);
+        let wait = self.since.elapsed();
+        meter.answer(self.status, wait);
+        let Some(asked) = &self.asked else { return };
+        let line = Line {
+            asked,
+            status: self.status,
+            duration_ms: wait.as_micros() as f64 / 1_000.0,
+            route: &meter.route,
+            service: &meter.owner.name,
+            task: &self.task,
+        };
+        if let Ok(line) = serde_json::to_string(&line) {
+            self.proxy.log.push(&line);
+        }
+    }
+}
