@@ -278,6 +278,10 @@ impl Reading<'_> {
             }
             let why = match ended {
                 Err(End::Status(status)) if self.args.common.follow && may_go_on(&status) => status,
+                // What was followed has been removed, so the last stream finds nothing.
+                Err(End::Status(status)) if !self.is_first && status.code() == Code::NotFound => {
+                    return Ok(());
+                }
                 ended => return ended,
             };
             let since = *troubled.get_or_insert_with(Instant::now);
