@@ -38,7 +38,9 @@ serve() {
     printf '%s\n' 'deploy ALL=NOPASSWD: ALL' 'guest ALL=ALL' >/etc/sudoers.d/rig
     install -m 644 "$dir/key.pub" /etc/ssh/rig_keys
     mkdir -p /run/sshd
-    /usr/sbin/sshd -f /dev/null -h "$dir/key" -o AuthorizedKeysFile=/etc/ssh/rig_keys -o StrictModes=no
+    # With another home, logins do not run the tester's .bashrc.
+    /usr/sbin/sshd -f /dev/null -h "$dir/key" -o AuthorizedKeysFile=/etc/ssh/rig_keys -o StrictModes=no \
+        -o SetEnv=HOME=/run
 }
 
 offer() {
