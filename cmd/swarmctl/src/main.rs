@@ -25,6 +25,7 @@ mod task;
 mod top;
 mod version;
 mod volume;
+mod web;
 
 use std::process::ExitCode;
 

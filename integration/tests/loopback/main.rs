@@ -8,6 +8,7 @@ mod backups;
 mod clocks;
 mod commands;
 mod compose;
+mod console;
 mod daemon;
 mod dev;
 mod disks;

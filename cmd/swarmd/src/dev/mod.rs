@@ -79,6 +79,18 @@ async fn show(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
     say!("  swarmctl service logs {}", demo::NAME);
     let api = crate::api::default_socket(&nodes.control_socket());
     say!("  docker -H unix://{} service ls", api.display());
+    match console(nodes).await {
+        Ok(console) => {
+            say!("or open the web console: {}", console.link());
+            tokio::spawn(console.serve());
+        }
+        Err(error) => say!("cannot start the web console: {error}"),
+    }
     say!("end with Ctrl-C");
     nodes.watch().await
+}
+
+async fn console(nodes: &Nodes) -> anyhow::Result<web_console::Local> {
+    let client = manager_client::client::Client::connect(&nodes.control_socket()).await?;
+    Ok(web_console::Local::bind(client, 0).await?)
 }

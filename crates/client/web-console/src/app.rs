@@ -1,0 +1,292 @@
+//! Finds the page for a request, and asks the cluster for what it shows.
+
+use std::time::Duration;
+
+use http::{Method, Request, StatusCode};
+use hyper::body::Incoming;
+use manager_client::client::{CALL_TIMEOUT, Client, call, lost};
+use manager_client::error::{CliError, Result};
+use manager_client::out::human;
+use tonic::{Code, Response, Status, Streaming};
+use wire::swarm::v1 as pb;
+use wire::{Refusal, api};
+
+use crate::actions::Action;
+use crate::pages::{Snapshot, cluster, resources, workloads};
+use crate::reply::{self, Fields, Reply};
+use crate::view::{Cell, Page};
+use crate::{problems, streams};
+
+/// Most tasks that a page is made from.
+const TASKS_MAX: u32 = 2_000;
+
+/// A page does not wait longer for a part that it can do without.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+const READ: &str = "read the cluster state";
+
+const NO_QUORUM: &str = "No quorum. This is what this manager knows, and it may be out of date. \
+                         Tasks keep running, but nothing can be changed.";
+
+/// Answers a request with the rights of `client`.
+///
+/// The caller must have checked the login, `Host` and `Origin`. Only `POST` changes anything.
+pub async fn respond(client: &Client, request: Request<Incoming>) -> Reply {
+    let (head, body) = request.into_parts();
+    let path = head.uri.path();
+    if let Some(asset) = reply::asset(path) {
+        return asset;
+    }
+    let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+    let answer = match Action::at(path) {
+        Some(action) if head.method == Method::POST => match Fields::read(body).await {
+            Some(form) => Box::pin(action.perform(client, &form)).await,
+            None => return reply::text(StatusCode::PAYLOAD_TOO_LARGE, "the form is too large"),
+        },
+        _ if head.method == Method::GET => Box::pin(get(client, path, &query)).await,
+        _ => return reply::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"),
+    };
+    answer.unwrap_or_else(|error| failure(&error, head.method == Method::GET))
+}
+
+fn failure(error: &CliError, is_live: bool) -> Reply {
+    let mut text = error.to_string();
+    let (status, title) = match error {
+        _ if error.is(Refusal::Outdated) => {
+            text = "It has changed since you opened the form, so nothing was done. Check its \
+                    present state, and try again."
+                .into();
+            (StatusCode::CONFLICT, "The form is out of date")
+        }
+        _ if error.is_passing() => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "The cluster did not answer",
+        ),
+        CliError::NoSuch { .. } => (StatusCode::NOT_FOUND, "Not found"),
+        CliError::Call { code, .. } if *code == Code::PermissionDenied => {
+            (StatusCode::FORBIDDEN, "Not allowed")
+        }
+        _ => (StatusCode::BAD_REQUEST, "That did not work"),
+    };
+    let page = Page {
+        is_live,
+        buttons: vec![Cell::styled("button", "Go to the overview").to("/")],
+        ..Page::notice("none", title, text)
+    };
+    reply::page(status, &page)
+}
+
+pub(crate) fn no_such(kind: &'static str, wanted: &str) -> CliError {
+    let wanted = wanted.to_owned();
+    CliError::NoSuch { kind, wanted }
+}
+
+/// All messages of a stream.
+pub(crate) async fn all<T>(
+    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+) -> Result<Vec<T>> {
+    let mut stream = call(READ, opened).await?;
+    let mut messages = Vec::new();
+    loop {
+        let next = tokio::time::timeout(CALL_TIMEOUT, stream.message()).await;
+        match next.unwrap_or_else(|_| Err(Status::unavailable("no answer in time"))) {
+            Ok(Some(message)) => messages.push(message),
+            Ok(None) => return Ok(messages),
+            Err(status) => return Err(CliError::call(READ, &lost(status))),
+        }
+    }
+}
+
+/// What only the leader knows, if it answers soon.
+pub(crate) fn optional<T>(
+    seen: &Snapshot,
+    asked: impl Future<Output = Result<T>>,
+) -> impl Future<Output = Option<T>> {
+    let asked = seen.status.has_quorum.then(|| Box::pin(asked));
+    async move {
+        tokio::time::timeout(OPTIONAL_TIMEOUT, asked?)
+            .await
+            .ok()?
+            .ok()
+    }
+}
+
+async fn get(client: &Client, path: &str, query: &Fields) -> Result<Reply> {
+    let id = query.get("id");
+    let mut selector = api::LogSelector::default();
+    match path {
+        "/changes" => return streams::changes(client).await,
+        "/logs/task" => selector.task_ids.push(id.into()),
+        "/logs/service" => selector.service_ids.push(id.into()),
+        _ => {
+            let mut seen = Box::pin(snapshot(client, path, id)).await?;
+            let mut page = match Action::at(path) {
+                Some(action) => Box::pin(action.form(client, &seen, query)).await?,
+                None => Box::pin(page(client, &mut seen, path, id)).await?,
+            };
+            if !seen.status.has_quorum {
+                page.banner = NO_QUORUM.into();
+                page.buttons.retain(|_| path == "/events");
+            }
+            let rest: String = form_urlencoded::byte_serialize(id.as_bytes()).collect();
+            page.turn_to(
+                query.get("page").parse().unwrap_or(1),
+                &format!("id={rest}"),
+            );
+            return Ok(reply::page(StatusCode::OK, &page));
+        }
+    }
+    streams::logs(client, selector).await
+}
+
+/// What the called manager knows, with the tasks that the page is about.
+async fn snapshot(client: &Client, path: &str, id: &str) -> Result<Snapshot> {
+    let mut request = pb::GetOverviewRequest {
+        tasks_max: TASKS_MAX,
+        with_ended: matches!(path, "/service" | "/task"),
+        ..<_>::default()
+    };
+    match path {
+        "/" | "/overview" => {}
+        "/stack" => request.stack = id.into(),
+        "/service" => request.service = id.into(),
+        "/node" => request.node_id = id.into(),
+        "/task" => request.task_id = id.into(),
+        _ => request.tasks_max = 0,
+    }
+    let (mut cluster, mut summaries) = (client.cluster(), client.overview());
+    let (status, overview) = tokio::try_join!(
+        call(READ, cluster.status(pb::StatusRequest {})),
+        call(READ, summaries.get(request.clone())),
+    )?;
+    let mut seen = Snapshot {
+        now: human::now(),
+        status,
+        overview,
+        ..<_>::default()
+    };
+    // Some links have only the name of a node.
+    let named = seen.node(id).filter(|n| path == "/node" && n.id != id);
+    if let Some(node) = named {
+        request.node_id.clone_from(&node.id);
+        seen.overview = call(READ, summaries.get(request)).await?;
+    }
+    Ok(seen)
+}
+
+/// Adds the usage and the events of what the page is about.
+async fn complete(client: &Client, seen: &mut Snapshot, path: &str, id: &str) -> Result<()> {
+    let (mut usage, mut filter) = (pb::GetUsageRequest::default(), pb::EventFilter::default());
+    let mut tail = 10;
+    match (path, seen.service(id), seen.node(id)) {
+        ("/service", Some(service), _) => {
+            (usage.service_id, usage.tasks_max) = (service.id.clone(), TASKS_MAX);
+            filter.services.push(service.name.clone());
+        }
+        ("/node", _, Some(node)) => {
+            (usage.node_id, usage.tasks_max) = (node.id.clone(), TASKS_MAX);
+            filter.nodes.push(node.name.clone());
+        }
+        ("/task", ..) => (usage.task_id, filter.objects) = (id.into(), vec![id.into()]),
+        ("/stack", ..) => filter.stacks.push(id.into()),
+        ("/events", ..) => {
+            (tail, filter.warnings_only) = (1_000, id == "warnings");
+            let is_kind = !id.is_empty() && !filter.warnings_only;
+            filter.kinds.extend(is_kind.then(|| id.to_owned()));
+        }
+        _ => {}
+    }
+    usage.history = true;
+    let events = pb::WatchEventsRequest {
+        filter: Some(filter),
+        tail: Some(tail),
+        ..<_>::default()
+    };
+    let batches = all(client.events().watch(events)).await?;
+    seen.events = batches.into_iter().flat_map(|batch| batch.events).collect();
+    let used = optional(seen, async { call(READ, client.usage().get(usage)).await }).await;
+    let used = used.unwrap_or_default();
+    let readings = used
+        .nodes
+        .into_iter()
+        .chain(used.services)
+        .chain(used.tasks);
+    seen.usage = readings.map(|one| (one.id.clone(), one)).collect();
+    seen.history = used.history;
+    Ok(())
+}
+
+async fn page(client: &Client, seen: &mut Snapshot, path: &str, id: &str) -> Result<Page> {
+    Box::pin(complete(client, seen, path, id)).await?;
+    let seen = &*seen;
+    Ok(match path {
+        "/" | "/overview" => cluster::overview(seen, Box::pin(problems::list(client, seen)).await),
+        "/nodes" => cluster::nodes(seen),
+        "/node" => cluster::node(seen, seen.node(id).ok_or_else(|| no_such("node", id))?),
+        "/events" => cluster::events(seen, id),
+        "/stacks" => workloads::stacks(seen),
+        "/stack" if !id.is_empty() => workloads::stack(seen, id),
+        "/services" => workloads::services(seen),
+        "/service" => Box::pin(service(client, seen, id)).await?,
+        "/task" => {
+            let task = seen.overview.tasks.iter().find(|task| task.id == id);
+            let task = task.ok_or_else(|| no_such("task", id))?;
+            let request = pb::ExplainRequest {
+                task_id: id.into(),
+                examples_max: 20,
+            };
+            let explained = async { call(READ, client.cluster().explain(request)).await };
+            workloads::task(seen, task, optional(seen, explained).await)
+        }
+        "/networks" | "/volumes" | "/routes" if !seen.status.has_quorum => {
+            let text = "This list comes from the leader. It returns with the quorum.";
+            let mut page = Page::notice("none", "No leader", text);
+            page.is_live = true;
+            page
+        }
+        "/networks" => {
+            let networks = manager_client::list::networks(client, <_>::default());
+            resources::networks(seen, Box::pin(networks).await?)
+        }
+        "/volumes" => {
+            let volumes = all(client
+                .volumes()
+                .list(pb::ListLocalVolumesRequest::default()))
+            .await?;
+            let mut backups = client.backups();
+            let health = all(backups.list_health(pb::ListBackupHealthRequest {})).await?;
+            let work = all(backups.list_operations(pb::ListOperationsRequest::default())).await?;
+            resources::volumes(seen, &volumes, &health, work)
+        }
+        "/routes" => {
+            let ingress = call(READ, client.ingress().get(pb::GetIngressRequest {})).await?;
+            resources::routes(seen, &ingress, &routes(client).await?)
+        }
+        _ => return Err(no_such("page", path)),
+    })
+}
+
+async fn routes(client: &Client) -> Result<Vec<pb::RouteStatus>> {
+    all(client.ingress().list_routes(pb::ListRoutesRequest {})).await
+}
+
+async fn service(client: &Client, seen: &Snapshot, id: &str) -> Result<Page> {
+    let service = seen.service(id).ok_or_else(|| no_such("service", id))?;
+    let request = pb::WatchServiceRequest {
+        service_id: service.id.clone(),
+        tasks_max: 1,
+        until_settled: false,
+    };
+    let progress = async {
+        let mut stream = call(READ, client.cluster().watch_service(request)).await?;
+        stream.message().await.map_err(|e| CliError::call(READ, &e))
+    };
+    let (progress, routes) = tokio::join!(optional(seen, progress), optional(seen, routes(client)));
+    let routes = routes.unwrap_or_default();
+    Ok(workloads::service(
+        seen,
+        service,
+        progress.flatten(),
+        &routes,
+    ))
+}

@@ -1,0 +1,76 @@
+//! Who may use a local console: one browser, which gets a cookie for a link that works once.
+//!
+//! Browsers send cookies to every port of a host, and tasks may listen on other ports of this
+//! machine. So the console has a random host name below `localhost`, which nothing else knows.
+
+use std::time::{Duration, Instant};
+
+use http::{HeaderMap, Method};
+use sha2::{Digest, Sha256};
+
+const LINK_VALIDITY: Duration = Duration::from_secs(15 * 60);
+const COOKIE: &str = "swarm-console=";
+
+/// Secrets are compared by their digests, so that timing tells nothing about them.
+fn is_same(given: &str, secret: &str) -> bool {
+    Sha256::digest(given) == Sha256::digest(secret)
+}
+
+fn random<const BYTES: usize>() -> Result<String, getrandom::Error> {
+    let mut bytes = [0; BYTES];
+    getrandom::fill(&mut bytes)?;
+    Ok(bytes.map(|byte| format!("{byte:02x}")).concat())
+}
+
+pub(crate) struct Login {
+    pub(crate) host: String,
+    pub(crate) token: String,
+    cookie: String,
+    /// `None` once the link has been used.
+    link_ends: Option<Instant>,
+}
+
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or(""))
+}
+
+impl Login {
+    pub(crate) fn new(now: Instant) -> Result<Self, getrandom::Error> {
+        Ok(Self {
+            host: format!("{}.localhost", random::<12>()?),
+            token: random::<32>()?,
+            cookie: random::<32>()?,
+            link_ends: Some(now + LINK_VALIDITY),
+        })
+    }
+
+    /// Whether a request is for this console, and was not made by a page of another origin.
+    pub(crate) fn is_own(&self, method: &Method, headers: &HeaderMap) -> bool {
+        // The port may differ behind a tunnel.
+        let host = header(headers, "host").unwrap_or_default();
+        let name = host.split_once(':').map_or(host, |(name, _)| name);
+        let is_own_origin = match header(headers, "origin") {
+            Some(origin) => origin.strip_prefix("http://") == Some(host),
+            None => method == Method::GET,
+        };
+        is_same(name, &self.host) && is_own_origin
+    }
+
+    pub(crate) fn has_cookie(&self, headers: &HeaderMap) -> bool {
+        let cookies = header(headers, "cookie").unwrap_or_default().split(';');
+        let mut own = cookies.filter_map(|cookie| cookie.trim().strip_prefix(COOKIE));
+        own.any(|cookie| is_same(cookie, &self.cookie))
+    }
+
+    pub(crate) fn is_valid(&self, token: &str, now: Instant) -> bool {
+        self.link_ends.is_some_and(|end| now < end) && is_same(token, &self.token)
+    }
+
+    /// Spends the link, and returns the value for `Set-Cookie`.
+    pub(crate) fn spend(&mut self, token: &str, now: Instant) -> Option<String> {
+        self.is_valid(token, now).then(|| {
+            self.link_ends = None;
+            format!("{COOKIE}{}; HttpOnly; SameSite=Strict; Path=/", self.cookie)
+        })
+    }
+}

@@ -1,0 +1,144 @@
+//! Turns answers of the control API into pages. Nothing here does I/O or reads a clock.
+
+pub(crate) mod cluster;
+pub(crate) mod resources;
+pub(crate) mod workloads;
+
+use std::collections::BTreeMap;
+
+use manager_client::out::human;
+use types::Timestamp;
+use wire::swarm::v1 as pb;
+
+use crate::view::{Cell, Part, Table, tone};
+
+/// What most pages are made from.
+#[derive(Default)]
+pub(crate) struct Snapshot {
+    pub(crate) now: Timestamp,
+    pub(crate) status: pb::StatusResponse,
+    pub(crate) overview: pb::ClusterOverview,
+    /// Of nodes, services and tasks, by ID.
+    pub(crate) usage: BTreeMap<String, pb::UsageReading>,
+    pub(crate) history: Vec<pb::UsagePoint>,
+    /// Oldest first.
+    pub(crate) events: Vec<pb::Event>,
+}
+
+impl Snapshot {
+    pub(crate) fn service(&self, key: &str) -> Option<&pb::ServiceSummary> {
+        let mut all = self.overview.services.iter();
+        all.find(|service| service.id == key || service.name == key)
+    }
+
+    pub(crate) fn node(&self, key: &str) -> Option<&pb::NodeSummary> {
+        let mut all = self.overview.nodes.iter();
+        all.find(|node| node.id == key || node.name == key)
+    }
+
+    fn ago(&self, at_ns: u64) -> Cell {
+        let text = human::ago(Timestamp(at_ns), self.now).to_lowercase();
+        Cell::styled("muted nowrap", text)
+    }
+
+    /// CPU in percent of one core, and memory.
+    fn used(&self, id: &str) -> [Cell; 2] {
+        let used = self.usage.get(id);
+        let cpu = used.map(|used| format!("{:.1}%", used.nano_cpus as f64 / 1e7));
+        let memory = used.map(|used| human::bytes(used.memory_bytes));
+        [cpu, memory].map(|text| Cell::styled("nowrap", text.unwrap_or_default()))
+    }
+
+    fn charts(&self) -> Part {
+        Part::Charts(crate::chart::both(&self.history))
+    }
+
+    fn task_table(&self) -> Part {
+        let row = |task: &pb::TaskSummary| {
+            let [cpu, memory] = self.used(&task.id);
+            vec![
+                Cell::link(&task.name, "task", &task.id).note(&task.image),
+                task_badge(task).note(&task.error),
+                Cell::link(&task.node, "node", &task.node_id),
+                cpu,
+                memory,
+                Cell::text(task.restarts),
+                self.ago(task.since_ns),
+            ]
+        };
+        let mut tasks: Vec<_> = self.overview.tasks.iter().collect();
+        tasks.sort_by_key(|task| has_ended(task));
+        let head = ("Tasks", "Task,State,Node,CPU,Memory,Restarts,Since");
+        let mut table = Table::new(head, tasks.into_iter().map(row), ("No tasks.", ""));
+        if let more @ 1.. = self.overview.tasks_omitted {
+            let text = format!("{more} more tasks are not listed.");
+            table.footer.push(Cell::text(text));
+        }
+        Part::Table(table)
+    }
+
+    fn event_table(&self, title: &'static str) -> Part {
+        let row = |event: &pb::Event| {
+            let name = match event.kind.as_str() {
+                kind @ ("task" | "service" | "node") => {
+                    Cell::link(&event.name, kind, &event.object_id)
+                }
+                _ => Cell::text(&event.name),
+            };
+            let tone = if event.warning {
+                tone::WARN
+            } else {
+                tone::IDLE
+            };
+            vec![
+                self.ago(event.at_ns),
+                Cell::styled("muted", &event.kind),
+                name,
+                Cell::badge(tone, &event.action),
+                Cell::text(&event.message),
+            ]
+        };
+        let (head, rows) = ("When,Type,Object,Event,Details", self.events.iter().rev());
+        let empty = ("No recent events.", "swarmctl events --follow");
+        Part::Table(Table::new((title, head), rows.map(row), empty))
+    }
+}
+
+pub(crate) fn has_ended(task: &pb::TaskSummary) -> bool {
+    types::TaskState::from_name(&task.state).is_some_and(types::TaskState::is_terminal)
+}
+
+fn task_state(task: &pb::TaskSummary) -> (&'static str, &str) {
+    let is_stopping = matches!(&*task.desired_state, "shutdown" | "remove");
+    match task.state.as_str() {
+        _ if task.lost => (tone::BAD, "lost"),
+        state @ ("failed" | "rejected" | "orphaned") => (tone::BAD, state),
+        state if has_ended(task) => (tone::IDLE, state),
+        _ if is_stopping => (tone::IDLE, "stopping"),
+        "running" if task.outdated => (tone::OLD, "running, old version"),
+        "running" => (tone::GOOD, "running"),
+        state if !task.error.is_empty() => (tone::WARN, state),
+        state => (tone::BUSY, state),
+    }
+}
+
+fn task_badge(task: &pb::TaskSummary) -> Cell {
+    let (tone, state) = task_state(task);
+    Cell::badge(tone, state)
+}
+
+fn service_state(service: &pb::ServiceSummary) -> (&'static str, &str) {
+    match service.update.as_str() {
+        paused if paused.ends_with("paused") => (tone::WARN, paused),
+        "" if service.mode.ends_with("job") => (tone::IDLE, "job"),
+        "" if service.desired == 0 => (tone::IDLE, "stopped"),
+        "" if service.running >= service.desired => (tone::GOOD, "healthy"),
+        "" if service.running == 0 => (tone::BAD, "down"),
+        "" => (tone::WARN, "degraded"),
+        update => (tone::BUSY, update),
+    }
+}
+
+fn button(text: &str, action: &str, key: &str) -> Cell {
+    Cell::styled("button", text).to(crate::view::path(action, key))
+}

@@ -1,0 +1,208 @@
+//! The overview with its map, nodes, and events.
+
+use std::collections::BTreeMap;
+
+use manager_client::out::human;
+use wire::swarm::v1::{self as pb, member::Reachability};
+
+use super::{Snapshot, button, service_state, task_state};
+use crate::chart::cores;
+use crate::view::{Cell, Column, Map, Page, Part, Problem, Stat, Table, Tile, tone};
+
+/// Most nodes on the map.
+const COLUMNS_MAX: usize = 60;
+
+/// With more tasks on a node, the map shows squares without names.
+const NAMED_TILES_MAX: usize = 14;
+
+pub(crate) fn overview(seen: &Snapshot, problems: Vec<Problem>) -> Page {
+    let mut parts = vec![Part::Problems(problems), stats(seen), map(seen)];
+    if seen.overview.services.is_empty() {
+        parts.push(super::workloads::service_table(seen, ""));
+    }
+    parts.extend([seen.charts(), seen.event_table("Recent events")]);
+    let status = &seen.status;
+    Page {
+        subtitle: format!(
+            "Cluster {:.12} · swarmd {}",
+            status.cluster_id, status.version
+        ),
+        ..Page::new("overview", "Overview", parts)
+    }
+}
+
+fn stats(seen: &Snapshot) -> Part {
+    let (nodes, services) = (&seen.overview.nodes, &seen.overview.services);
+    let stat = |label, part: u64, all: u64| Stat {
+        label,
+        value: Cell::meter(format!("{part} / {all}"), part, all),
+    };
+    let count = |label, part: usize, all: usize| stat(label, part as u64, all as u64);
+    let ready = nodes.iter().filter(|node| node.state == "ready").count();
+    let is_well = |s: &&pb::ServiceSummary| ![tone::BAD, tone::WARN].contains(&service_state(s).0);
+    let healthy = services.iter().filter(is_well).count();
+    let lasting = || services.iter().filter(|s| !s.mode.ends_with("job"));
+    let running = lasting().map(|s| s.running).sum();
+    let members = &seen.status.members;
+    let is_reached = |member: &&pb::Member| match member.reachability() {
+        Reachability::Reachable => true,
+        Reachability::Unreachable => false,
+        // A follower talks only to the leader.
+        Reachability::Unspecified => {
+            let node = seen.node(&member.node_id);
+            seen.status.has_quorum && node.is_some_and(|node| node.state == "ready")
+        }
+    };
+    let reached = members.iter().filter(is_reached).count();
+    Part::Stats(vec![
+        count("Nodes ready", ready, nodes.len()),
+        count("Managers reachable", reached, members.len()),
+        count("Services healthy", healthy, services.len()),
+        stat("Tasks running", running, lasting().map(|s| s.desired).sum()),
+    ])
+}
+
+pub(super) fn map(seen: &Snapshot) -> Part {
+    let mut tiles = BTreeMap::<&str, Vec<Tile>>::new();
+    for task in &seen.overview.tasks {
+        let (tone, state) = task_state(task);
+        let own_node = format!(".{}", task.node);
+        tiles.entry(&task.node_id).or_default().push(Tile {
+            id: task.id.clone(),
+            name: task.name.trim_end_matches(&own_node).to_owned(),
+            tone,
+            title: format!("{}: {state}", task.name),
+        });
+    }
+    let is_dense = tiles.values().any(|tasks| tasks.len() > NAMED_TILES_MAX);
+    let waiting = tiles.remove("").map(|tasks| Column {
+        head: Cell::text("Waiting").note("no node yet"),
+        tone: "waiting",
+        meters: Vec::new(),
+        tasks,
+    });
+    let nodes = &seen.overview.nodes;
+    let column = |node: &pb::NodeSummary| {
+        let ((tone, state), [cpu, memory]) = (node_state(node), meters(seen, node));
+        let meters = [("CPU", cpu), ("Mem", memory)].map(|(label, value)| Stat { label, value });
+        let about = format!("{} · {state}", role(seen, node));
+        Column {
+            head: Cell::link(&node.name, "node", &node.id).note(about),
+            tone,
+            meters: meters.into(),
+            tasks: tiles.remove(&*node.id).unwrap_or_default(),
+        }
+    };
+    let columns = nodes.iter().take(COLUMNS_MAX).map(column);
+    let omitted = nodes.len().saturating_sub(COLUMNS_MAX);
+    Part::Map(Map {
+        columns: columns.chain(waiting).collect(),
+        is_dense,
+        omitted: match (omitted, seen.overview.tasks_omitted) {
+            (0, 0) => String::new(),
+            _ => "The map shows part of the cluster. Open a node or a service for more.".into(),
+        },
+    })
+}
+
+fn role<'a>(seen: &Snapshot, node: &'a pb::NodeSummary) -> &'a str {
+    match seen.status.leader_node_id == node.id {
+        true => "leader",
+        false => &node.role,
+    }
+}
+
+fn node_state(node: &pb::NodeSummary) -> (&'static str, &str) {
+    match (&*node.state, &*node.availability) {
+        ("ready", "active") => (tone::GOOD, "ready"),
+        ("ready", other) => (tone::IDLE, other),
+        ("down", _) => (tone::BAD, "down"),
+        (other, _) => (tone::WARN, other),
+    }
+}
+
+fn share(part: u64, all: u64) -> Cell {
+    let percent = 100.0 * part as f64 / all.max(1) as f64;
+    Cell::meter(format!("{percent:.0}%"), part, all)
+}
+
+fn meters(seen: &Snapshot, node: &pb::NodeSummary) -> [Cell; 2] {
+    match seen.usage.get(&node.id) {
+        Some(used) => [
+            share(used.nano_cpus, node.nano_cpus),
+            share(used.memory_bytes, node.memory_bytes),
+        ],
+        None => [Cell::text(""), Cell::text("")],
+    }
+}
+
+fn node_badge(node: &pb::NodeSummary) -> Cell {
+    let (tone, state) = node_state(node);
+    Cell::badge(tone, state)
+}
+
+pub(crate) fn nodes(seen: &Snapshot) -> Page {
+    let row = |node: &pb::NodeSummary| {
+        let [cpu, memory] = meters(seen, node);
+        vec![
+            Cell::link(&node.name, "node", &node.id).note(&node.address),
+            node_badge(node),
+            Cell::text(role(seen, node)),
+            Cell::text(node.tasks),
+            cpu,
+            share(node.reserved_nano_cpus, node.nano_cpus),
+            memory,
+            share(node.reserved_memory_bytes, node.memory_bytes),
+        ]
+    };
+    let head = "Node,Status,Role,Tasks,CPU used,CPU reserved,Memory used,Memory reserved";
+    let rows = seen.overview.nodes.iter().map(row);
+    let table = Table::new(("", head), rows, ("No nodes.", ""));
+    Page::new("nodes", "Nodes", vec![Part::Table(table), seen.charts()])
+}
+
+pub(crate) fn node(seen: &Snapshot, node: &pb::NodeSummary) -> Page {
+    let labels: Vec<_> = node
+        .labels
+        .iter()
+        .map(|(k, v)| format!("{k}={v}"))
+        .collect();
+    let reserved = |show: fn(u64) -> String, part, all| {
+        Cell::meter(format!("{} of {}", show(part), show(all)), part, all)
+    };
+    let cpu = reserved(cores, node.reserved_nano_cpus, node.nano_cpus);
+    let memory = reserved(human::bytes, node.reserved_memory_bytes, node.memory_bytes);
+    let facts = vec![
+        ("Address", Cell::styled("mono", &node.address)),
+        ("Platform", Cell::text(&node.platform)),
+        ("Engine", Cell::text(&node.engine)),
+        ("Reserved CPU", cpu),
+        ("Reserved memory", memory),
+        ("Labels", Cell::styled("mono", labels.join(" "))),
+        ("Last report", Cell::text(&node.message)),
+    ];
+    let mut parts = vec![Part::Facts("Details", facts), seen.charts()];
+    parts.extend([seen.task_table(), seen.event_table("Events")]);
+    Page {
+        subtitle: format!("{} · {}", role(seen, node), node.id),
+        badge: Some(node_badge(node)),
+        buttons: vec![match &*node.availability {
+            "active" => button("Drain", "node/drain", &node.id),
+            _ => button("Activate", "node/activate", &node.id),
+        }],
+        ..Page::new("nodes", &node.name, parts)
+    }
+}
+
+pub(crate) fn events(seen: &Snapshot, chosen: &str) -> Page {
+    let choice = |key: &str| {
+        let class = if key == chosen { "button on" } else { "button" };
+        let text = if key.is_empty() { "all" } else { key };
+        Cell::styled(class, text).to(crate::view::path("events", key))
+    };
+    let keys = ",warnings,task,service,node,volume,backup,certificate".split(',');
+    Page {
+        buttons: keys.map(choice).collect(),
+        ..Page::new("events", "Events", vec![seen.event_table("")])
+    }
+}

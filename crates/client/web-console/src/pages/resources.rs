@@ -1,0 +1,177 @@
+//! Networks, volumes with their backups, and routes with their certificates.
+
+use manager_client::out::human;
+use types::Timestamp;
+use wire::api;
+use wire::swarm::v1::{self as pb, OperationPhase, volume_location::Status};
+
+use super::{Snapshot, button};
+use crate::view::{Cell, Page, Part, Table, tone};
+
+pub(crate) fn networks(seen: &Snapshot, networks: Vec<api::Network>) -> Page {
+    let row = |network: api::Network| {
+        let spec = network.spec.unwrap_or_default();
+        let name = spec.annotations.unwrap_or_default().name;
+        let configs = network.ipam.unwrap_or_default().configs;
+        let subnets: Vec<_> = configs.into_iter().map(|config| config.subnet).collect();
+        let flags = [
+            (spec.ingress, "routing mesh"),
+            (spec.internal, "internal"),
+            (spec.attachable, "attachable"),
+        ];
+        let flags: Vec<_> = flags.iter().filter(|f| f.0).map(|f| f.1).collect();
+        let services = seen.overview.services.iter();
+        let users = services.filter(|service| service.networks.contains(&name));
+        let users: Vec<_> = users.map(|service| service.name.as_str()).collect();
+        vec![
+            Cell::styled("strong", &name),
+            Cell::styled("mono", subnets.join(", ")),
+            Cell::text(flags.join(", ")),
+            Cell::text(users.join(", ")),
+        ]
+    };
+    let empty = ("No networks yet.", "swarmctl network create backend");
+    let head = ("", "Network,Subnets,Options,Services");
+    let mut table = Table::new(head, networks.into_iter().map(row), empty);
+    table.rows.sort_by(|a, b| a[0].text.cmp(&b[0].text));
+    Page::new("networks", "Networks", vec![Part::Table(table)])
+}
+
+fn volume_rows(volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
+    let problems: Vec<_> = volume.problems.iter().map(|p| p.message.as_str()).collect();
+    let row = |at: &pb::VolumeLocation| {
+        let tone = match at.status() {
+            Status::Pinned | Status::Preferred if at.node_is_up => tone::GOOD,
+            Status::Pinned | Status::Missing => tone::BAD,
+            Status::Unprotected => tone::WARN,
+            _ => tone::IDLE,
+        };
+        let backup = |slot: &u64| {
+            let mut cell = button("Back up now", "volume/backup", &volume.name);
+            cell.href += &format!("&slot={slot}");
+            cell
+        };
+        vec![
+            Cell::styled("strong", &volume.name).note(problems.join("; ")),
+            Cell::badge(tone, at.status().as_str_name().to_lowercase()),
+            Cell::link(&at.hostname, "node", &at.node_id),
+            Cell::text(volume.services.join(", ")),
+            at.slots.first().map(backup).unwrap_or_default(),
+        ]
+    };
+    volume.locations.iter().map(row).collect()
+}
+
+pub(crate) fn backup_name(volume: &str) -> &str {
+    match volume {
+        "" => "cluster state",
+        name => name,
+    }
+}
+
+fn health(problem: &str) -> Cell {
+    match problem {
+        "" => Cell::badge(tone::GOOD, "ok"),
+        _ => Cell::badge(tone::BAD, "problem").note(problem),
+    }
+}
+
+pub(crate) fn volumes(
+    seen: &Snapshot,
+    volumes: &[pb::LocalVolume],
+    backups: &[pb::BackupHealth],
+    mut operations: Vec<pb::OperationStatus>,
+) -> Page {
+    let empty = ("No volumes yet. They appear when a service mounts one.", "");
+    let rows = volumes.iter().flat_map(volume_rows);
+    let volumes = Table::new(("", "Volume,Status,Node,Services,"), rows, empty);
+    let backup = |one: &pb::BackupHealth| {
+        vec![
+            Cell::styled("strong", backup_name(&one.volume)),
+            health(if one.problem.is_empty() {
+                ""
+            } else {
+                &one.message
+            }),
+            Cell::text(&one.target),
+            Cell::styled("mono", &one.cron),
+            seen.ago(one.last_success_ns),
+        ]
+    };
+    let head = ("Backups", "Of,Status,Target,Schedule,Last success");
+    let add = "swarmctl backup target add --help";
+    let empty = ("Nothing is backed up yet. Add a target first.", add);
+    let backups = Table::new(head, backups.iter().map(backup), empty);
+    let operation = |one: pb::OperationStatus| {
+        let phase = match one.phase() {
+            OperationPhase::Done => Cell::badge(tone::GOOD, "done"),
+            OperationPhase::Failed => Cell::badge(tone::BAD, "failed"),
+            _ => Cell::badge(tone::BUSY, "running"),
+        };
+        vec![
+            seen.ago(one.created_at_ns),
+            Cell::text(format!("{} of {}", one.kind, backup_name(&one.volume))),
+            phase.note(one.outcome.unwrap_or_default().message),
+            Cell::text(one.hostname),
+        ]
+    };
+    operations.sort_by_key(|one| std::cmp::Reverse(one.created_at_ns));
+    let head = ("Operations", "Started,Operation,Status,Node");
+    let empty = ("No recent backups or restores.", "");
+    let operations = Table::new(head, operations.into_iter().map(operation), empty);
+    let parts = [volumes, backups, operations].map(Part::Table);
+    Page::new("volumes", "Volumes and backups", parts.into())
+}
+
+pub(crate) fn routes(
+    seen: &Snapshot,
+    ingress: &pb::IngressStatus,
+    routes: &[pb::RouteStatus],
+) -> Page {
+    let route = |route: &pb::RouteStatus| {
+        let left = Timestamp(route.not_after_ns).since(seen.now);
+        let expiry = match route.not_after_ns {
+            0 => String::new(),
+            _ if left.is_zero() => "expired".into(),
+            _ => format!("expires in {}", human::duration(left).to_lowercase()),
+        };
+        vec![
+            Cell::styled("strong", &route.route),
+            health(&route.problem),
+            Cell::link(&route.service, "service", &route.service).note(&route.target),
+            Cell::text(route.ready_tasks),
+            Cell::text(&route.issuer).note(expiry),
+        ]
+    };
+    let empty = match ingress.enabled {
+        true => ("No service has a route yet.", ""),
+        false => ("The HTTPS ingress is off.", "swarmctl ingress enable"),
+    };
+    let head = ("", "Route,Status,Service,Ready tasks,Certificate");
+    let mut parts = vec![Part::Table(Table::new(
+        head,
+        routes.iter().map(route),
+        empty,
+    ))];
+    let proxy = |proxy: &pb::ProxyStatus| {
+        let tone = if proxy.state == "ready" {
+            tone::GOOD
+        } else {
+            tone::WARN
+        };
+        vec![
+            Cell::link(&proxy.node, "node", &proxy.node),
+            Cell::badge(tone, &proxy.state).note(proxy.problems.join("; ")),
+            Cell::text(if proxy.entry { "yes" } else { "no" }),
+        ]
+    };
+    if ingress.enabled {
+        let (head, rows) = (("Proxies", "Node,Status,Entry node"), ingress.nodes.iter());
+        parts.push(Part::Table(Table::new(
+            head,
+            rows.map(proxy),
+            ("None.", ""),
+        )));
+    }
+    Page::new("routes", "Routes and certificates", parts)
+}

@@ -1,0 +1,136 @@
+//! Rendered pages, and the rules of the login.
+
+use std::time::{Duration, Instant};
+
+use askama::Template;
+use http::{HeaderMap, Method};
+use wire::swarm::v1 as pb;
+
+use crate::login::Login;
+use crate::pages::{Snapshot, cluster, workloads};
+use crate::view::Page;
+
+/// A cluster in which everything that users can name is called `name`.
+fn snapshot(name: &str) -> Snapshot {
+    let text = || name.to_owned();
+    let mut seen = Snapshot::default();
+    seen.overview.nodes.push(pb::NodeSummary {
+        id: "n".into(),
+        name: text(),
+        state: "down".into(),
+        message: text(),
+        labels: [(text(), text())].into(),
+        ..<_>::default()
+    });
+    seen.overview.services.push(pb::ServiceSummary {
+        name: text(),
+        stack: text(),
+        image: text(),
+        desired: 2,
+        ..<_>::default()
+    });
+    seen.overview.tasks.push(pb::TaskSummary {
+        id: "t".into(),
+        name: text(),
+        service: text(),
+        state: "pending".into(),
+        error: text(),
+        ..<_>::default()
+    });
+    seen.events.push(pb::Event {
+        name: text(),
+        message: text(),
+        ..<_>::default()
+    });
+    let point = |age| pb::UsagePoint {
+        age,
+        nano_cpus: 500_000_000,
+        memory_bytes: 1 << 30,
+    };
+    seen.history = [5, 4, 1].map(point).into();
+    seen
+}
+
+fn pages(seen: &Snapshot) -> [Page; 7] {
+    let all = &seen.overview;
+    [
+        cluster::overview(seen, Vec::new()),
+        cluster::nodes(seen),
+        cluster::node(seen, &all.nodes[0]),
+        workloads::stacks(seen),
+        workloads::stack(seen, &all.services[0].stack),
+        workloads::service(seen, &all.services[0], None, &[]),
+        workloads::task(seen, &all.tasks[0], None),
+    ]
+}
+
+#[test]
+fn pages_are_rendered_as_recorded() {
+    let [overview, .., service, _] = pages(&snapshot("web"));
+    for (name, page) in [("overview", overview), ("service", service)] {
+        let path = format!("{}/recorded/{name}.html", env!("CARGO_MANIFEST_DIR"));
+        let html = page.render().unwrap();
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            std::fs::write(&path, &html).unwrap();
+        }
+        assert_eq!(html, std::fs::read_to_string(path).unwrap());
+    }
+}
+
+#[test]
+fn names_errors_and_log_lines_stay_text() {
+    for page in pages(&snapshot("\"x='<blink>")) {
+        let html = page.render().unwrap();
+        assert!(html.contains("blink"), "{html}");
+        assert!(!html.contains("<blink") && !html.contains("\"x="), "{html}");
+    }
+    let line = crate::streams::line(&wire::api::LogMessage {
+        data: "a\n\nevent: problem\rdata: b\n".into(),
+        ..<_>::default()
+    });
+    assert_eq!(line.matches(['\n', '\r']).count(), 2);
+}
+
+#[test]
+fn long_lists_come_in_pages() {
+    let mut seen = snapshot("web");
+    seen.events = vec![seen.events[0].clone(); 250];
+    let mut page = cluster::events(&seen, "");
+    page.turn_to(usize::MAX, "id=");
+    let html = page.render().unwrap();
+    assert!(html.contains("201–250 of 250") && !html.contains("Next"));
+}
+
+#[test]
+fn a_link_works_once_and_within_its_time() {
+    let start = Instant::now();
+    let mut login = Login::new(start).unwrap();
+    let (token, late) = (login.token.clone(), start + Duration::from_secs(901));
+    assert_eq!(login.spend("", start), None);
+    assert_eq!(login.spend(&token, late), None);
+    let cookie = login.spend(&token, start).unwrap();
+    assert_eq!(login.spend(&token, start), None);
+    let mut headers = HeaderMap::new();
+    assert!(!login.has_cookie(&headers));
+    headers.insert("cookie", cookie.parse().unwrap());
+    assert!(login.has_cookie(&headers));
+    assert!(!Login::new(start).unwrap().has_cookie(&headers));
+}
+
+#[test]
+fn other_hosts_and_origins_are_refused() {
+    let login = Login::new(Instant::now()).unwrap();
+    let own = format!("{}:80", login.host);
+    let is_own = |method, host: &str, origin: Option<&str>| {
+        let mut headers = HeaderMap::new();
+        headers.insert("host", host.parse().unwrap());
+        if let Some(origin) = origin {
+            headers.insert("origin", format!("http://{origin}").parse().unwrap());
+        }
+        login.is_own(&method, &headers)
+    };
+    assert!(is_own(Method::GET, &own, None) && is_own(Method::POST, &own, Some(&own)));
+    assert!(!is_own(Method::GET, "localhost:80", None));
+    assert!(!is_own(Method::POST, &own, None));
+    assert!(!is_own(Method::POST, &own, Some(&format!("{own}80"))));
+}
