@@ -2,7 +2,7 @@
 //!
 //! A form carries the version of its object. The leader refuses it if that has changed.
 
-use docker_cli::spec::mode;
+use docker_cli::spec::{mode, options};
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use wire::api::{self, node_spec::Availability, update_service_request::Rollback};
@@ -188,6 +188,10 @@ impl Action {
         let index = number(form, "version")?;
         let service = manager_client::resolve::service(client, form.get("id")).await?;
         let (mut spec, mut rollback) = (service.spec.unwrap_or_default(), Rollback::None);
+        if self == Self::Scale && options::read(&spec).0.autoscale.is_some() {
+            let why = "this service is autoscaled; change its minimum and maximum instead";
+            return Err(CliError::Failed(why.into()));
+        }
         match (self, &mut spec.mode) {
             (Self::Scale, Some(present)) => mode::scale(present, number(form, "replicas")?)?,
             (Self::Restart, _) => spec.task.get_or_insert_default().force_update += 1,
