@@ -41,8 +41,8 @@ pub(crate) struct Cli {
     )]
     #[arg(value_name = "PATH", default_value = SOCKET_DEFAULT, display_order = 998)]
     pub socket: PathBuf,
-    /// Remote manager to connect to: ssh://[USER@]HOST[:PORT][/SOCKET]; must precede the command
-    /// (default: SWARMCTL_HOST)
+    /// Remote manager to connect to: ssh://[USER@]HOST[:PORT][/SOCKET], or https://HOST[:PORT] with
+    /// a token in SWARMCTL_TOKEN; must precede the command (default: SWARMCTL_HOST)
     #[arg(short = 'H', long, value_name = "URL")]
     pub host: Option<ssh::Remote>,
     /// Context to use; must precede the command (default: SWARMCTL_CONTEXT, or the current one)
@@ -126,6 +126,12 @@ pub(crate) enum Command {
     /// Manage backup targets, and list backups of volumes and the cluster state
     #[command(subcommand)]
     Backup(crate::backup::Command),
+    /// Manage users, their roles and their credentials
+    #[command(subcommand)]
+    User(crate::user::Command),
+    /// List the problems of the cluster, and manage webhooks
+    #[command(subcommand)]
+    Alert(crate::alert::Command),
     /// Import services, networks, secrets, configs and node labels from a running Docker swarm
     Import(swarm_import::ImportArgs),
     /// Show the versions of swarmctl and the manager
@@ -303,6 +309,8 @@ impl Cli {
             Command::Route(command) => Box::pin(crate::ingress::run_route(&client, command)).await,
             Command::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
             Command::Backup(command) => Box::pin(crate::backup::run(&client, command)).await,
+            Command::User(command) => Box::pin(crate::user::run(&client, command)).await,
+            Command::Alert(command) => Box::pin(crate::alert::run(&client, command)).await,
             Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
             Command::Version(_)
             | Command::Completion { .. }

@@ -1,5 +1,6 @@
 //! The command line of a cluster: talks to a manager over its control socket.
 
+mod alert;
 mod backup;
 mod ca;
 mod cli;
@@ -23,6 +24,7 @@ mod service;
 mod stack;
 mod task;
 mod top;
+mod user;
 mod version;
 mod volume;
 mod web;

@@ -27,6 +27,8 @@ pub(crate) enum Command {
     /// Make the cluster hold what compose files declare, and wait until it runs
     #[command(alias = "up")]
     Deploy(deploy::DeployArgs),
+    /// Show or change the hosts, ports and objects that the deployers of a stack may use
+    Grant(crate::user::GrantArgs),
     /// List stacks
     #[command(alias = "list")]
     Ls(LsArgs),
@@ -80,6 +82,7 @@ fn name(text: &str) -> Result<String, &'static str> {
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Deploy(args) => deploy::run(client, &args).await,
+        Command::Grant(args) => crate::user::grant(client, args).await,
         Command::Ls(args) => stacks(client, &args.list).await,
         Command::Services { stack, mut list } => {
             known(client, &stack).await?;

@@ -35,13 +35,20 @@ pub(crate) fn default_socket(control_socket: &Path) -> PathBuf {
 
 /// The sockets that were asked for, or the default one.
 pub(crate) fn sockets(args: &NodeArgs) -> Vec<Socket> {
-    if args.api.is_empty() {
-        return vec![Socket {
+    let mut all: Vec<_> = args.api.iter().filter_map(|arg| arg.0.clone()).collect();
+    if has_default(args) {
+        all.push(Socket {
             path: Some(default_socket(&args.control_socket)),
             ..Socket::default()
-        }];
+        });
     }
-    args.api.iter().filter_map(|arg| arg.0.clone()).collect()
+    all
+}
+
+/// A port for users does not take the place of the default socket.
+fn has_default(args: &NodeArgs) -> bool {
+    let is_port = |arg: &ApiArg| arg.0.as_ref().is_some_and(|socket| socket.tcp.is_some());
+    args.api.iter().all(is_port)
 }
 
 /// Refuses an engine that is this daemon itself, as it is in a shell that was set up for `docker`.
@@ -83,7 +90,7 @@ pub(crate) async fn begin(
 ) -> anyhow::Result<(Node, Reporter, Server)> {
     let chosen = executors::choose(&args, &entry.start).await?;
     let mut asked = sockets(&args);
-    let mut default = asked.pop_if(|_| args.api.is_empty());
+    let mut default = asked.pop_if(|_| has_default(&args));
     let mut server = serve(&asked, &chosen.runner).await?;
     if let Some(locked) = unlock::find(&args, &entry).await? {
         listen_if_possible(&mut server, default.take()).await;

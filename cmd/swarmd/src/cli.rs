@@ -133,9 +133,9 @@ pub(crate) struct NodeArgs {
     /// Unix socket for swarmctl
     #[arg(long, default_value = CONTROL_SOCKET, env = "SWARM_SOCKET", value_name = "PATH")]
     pub control_socket: PathBuf,
-    /// Docker API socket: `unix:///PATH[,cluster|,read-only][,group=NAME]`, `stdin` or `none`;
-    /// repeatable [default: /run/swarmd/docker.sock, or NAME.docker.sock next to the control socket
-    /// NAME.sock]
+    /// Docker API socket: `unix:///PATH[,cluster|,read-only][,group=NAME]`, `stdin`, `none`, or
+    /// the TLS port for users, `tcp://IP:PORT[,cluster][,name=HOST]`; repeatable [default:
+    /// /run/swarmd/docker.sock, or NAME.docker.sock next to the control socket NAME.sock]
     #[arg(long, env = "SWARMD_API", value_name = "ADDRESS")]
     pub api: Vec<crate::api::ApiArg>,
     /// How to run tasks. `auto` chooses when the node creates or joins a cluster, and saves the

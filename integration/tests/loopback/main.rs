@@ -3,6 +3,7 @@
 mod absence;
 mod admission;
 mod advice;
+mod alerts;
 mod audit;
 mod backups;
 mod clocks;
@@ -47,3 +48,5 @@ mod stored_state;
 mod support;
 mod unlock_keys;
 mod upgrades;
+mod users;
+mod users_walk;

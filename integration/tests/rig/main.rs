@@ -36,5 +36,6 @@ mod stack;
 mod stock_engine;
 mod support;
 mod tutorial;
+mod users;
 mod volumes;
 mod writers;

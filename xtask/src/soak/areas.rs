@@ -51,12 +51,13 @@ const DOCKER_MODULES: [&str; 7] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-compose`.
-const COMPOSE_MODULES: [&str; 5] = [
+const COMPOSE_MODULES: [&str; 6] = [
     "applications",
     "compose",
     "images",
     "rollout",
     "run_options",
+    "users",
 ];
 
 /// How the names of the tests in the area `requests` begin.

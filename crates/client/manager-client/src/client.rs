@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 use wire::Refusal;
 use wire::api::ca_client::CaClient;
 use wire::api::control_client::ControlClient;
 use wire::api::logs_client::LogsClient;
+use wire::swarm::v1::alerts_client::AlertsClient;
 use wire::swarm::v1::authority_client::AuthorityClient;
 use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::cluster_client::ClusterClient;
@@ -27,9 +29,11 @@ use wire::swarm::v1::networks_client::NetworksClient;
 use wire::swarm::v1::overview_client::OverviewClient;
 use wire::swarm::v1::scaling_client::ScalingClient;
 use wire::swarm::v1::usage_client::UsageClient;
+use wire::swarm::v1::users_client::UsersClient;
 use wire::swarm::v1::volumes_client::VolumesClient;
 
 use crate::error::{CliError, Result};
+use crate::https::{self, Bearer};
 use crate::ssh::Remote;
 
 /// Longest wait for the answer to a call. Managers answer within 5 s when nobody leads.
@@ -43,6 +47,9 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Never looked up: the connectors know where to go.
 const AUTHORITY: &str = "http://swarmd";
+
+/// A connection whose calls carry the user's token, if there is one.
+pub type Channel = InterceptedService<tonic::transport::Channel, Bearer>;
 
 /// A connected manager.
 #[derive(Clone)]
@@ -68,7 +75,7 @@ impl Client {
         let endpoint = Endpoint::from_static(AUTHORITY).connect_timeout(CALL_TIMEOUT);
         let channel = endpoint.connect_with_connector_lazy(connector);
         Ok(Self {
-            channel,
+            channel: Channel::new(channel, Bearer::default()),
             socket: Some(socket.to_owned()),
         })
     }
@@ -79,6 +86,9 @@ impl Client {
     /// If the login fails, or nothing answers there.
     pub async fn connect_over_ssh(remote: Remote) -> Result<Self> {
         let url = remote.url.clone();
+        if let Some(address) = https::address(&url) {
+            return Box::pin(Self::connect_as_user(&url, address)).await;
+        }
         let connector = tower::service_fn(move |_| {
             let dialled = remote.clone().dial();
             async move { dialled.await.map(TokioIo::new) }
@@ -91,7 +101,27 @@ impl Client {
             CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
         })?;
         Ok(Self {
-            channel,
+            channel: Channel::new(channel, Bearer::default()),
+            socket: None,
+        })
+    }
+
+    async fn connect_as_user(url: &str, address: (String, u16)) -> Result<Self> {
+        let (bearer, pinned) = https::token()?;
+        let connector = tower::service_fn(move |_| {
+            let dialled = Box::pin(https::dial(address.clone(), pinned));
+            async move { dialled.await.map(TokioIo::new) }
+        });
+        let endpoint = Endpoint::from_static(AUTHORITY).connect_timeout(CALL_TIMEOUT);
+        let channel = endpoint
+            .connect_with_connector(connector)
+            .await
+            .map_err(|error| {
+                let why = std::error::Error::source(&error).unwrap_or(&error);
+                CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
+            })?;
+        Ok(Self {
+            channel: Channel::new(channel, bearer),
             socket: None,
         })
     }
@@ -131,6 +161,16 @@ impl Client {
     /// CPU and memory in use.
     pub fn usage(&self) -> UsageClient<Channel> {
         UsageClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Users, and what stacks are granted.
+    pub fn users(&self) -> UsersClient<Channel> {
+        UsersClient::new(self.channel.clone())
+    }
+
+    /// Problems and webhooks.
+    pub fn alerts(&self) -> AlertsClient<Channel> {
+        AlertsClient::new(self.channel.clone())
     }
 
     /// Local volumes and their claims.

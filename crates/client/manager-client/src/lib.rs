@@ -12,6 +12,7 @@
 pub mod check;
 pub mod client;
 pub mod error;
+pub mod https;
 pub mod input;
 pub mod leave;
 mod level;

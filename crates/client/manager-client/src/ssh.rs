@@ -17,7 +17,7 @@ const GREETING: &str = "swarmctl: connected\n";
 /// Most that they may write.
 const NOISE_BYTES_MAX: u64 = 64 << 10;
 
-/// `ssh://[USER@]HOST[:PORT][/SOCKET]`.
+/// `ssh://[USER@]HOST[:PORT][/SOCKET]`, or a port for users: `https://HOST[:PORT]`.
 #[derive(Debug, Clone)]
 pub struct Remote {
     /// Without the socket, as `ssh` takes it.
@@ -30,7 +30,14 @@ impl FromStr for Remote {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "expected ssh://[USER@]HOST[:PORT][/SOCKET]";
+        const EXPECTED: &str = "expected ssh://[USER@]HOST[:PORT][/SOCKET] or https://HOST[:PORT]";
+        if crate::https::address(text).is_some() {
+            return Ok(Self {
+                url: text.to_owned(),
+                socket: None,
+                sudo: false,
+            });
+        }
         let rest = text.strip_prefix("ssh://").ok_or(EXPECTED)?;
         let (host, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         // The path is read by a shell over there.

@@ -10,6 +10,7 @@ use types::{ConfigSpec, NetworkSpec, SecretSpec, Timestamp};
 use wire::swarm::v1::proposed_change::Change;
 use wire::{api, swarm::v1 as pb};
 
+use crate::access::{self, Principal};
 use crate::error::ControlError;
 use crate::{crud, objects, service};
 
@@ -31,6 +32,7 @@ pub struct Checker {
     bytes: usize,
     /// A network, secret or config was refused: services would only be told that it is missing.
     lacks_part: bool,
+    principal: Principal,
     answer: pb::CheckChangesResponse,
 }
 
@@ -43,8 +45,15 @@ impl Checker {
             changes: 0,
             bytes: 0,
             lacks_part: false,
+            principal: Principal::Unrestricted,
             answer: <_>::default(),
         }
+    }
+
+    /// Holds the changes to what a principal may do.
+    #[must_use]
+    pub fn on_behalf_of(self, principal: Principal) -> Self {
+        Self { principal, ..self }
     }
 
     /// Begins with what a client could list, where no manager does the check. Objects that this
@@ -84,6 +93,7 @@ impl Checker {
         let change = proposed.change.ok_or_else(unknown)?;
         let subject = subject(&change);
         let is_service = matches!(change, Change::Service(_));
+        let (before, from) = (self.draft.state().clone(), self.draft.changes().len());
         let tried = match change {
             Change::Network(spec) => self.network(spec),
             Change::Secret(spec) => self.secret(spec),
@@ -92,6 +102,8 @@ impl Checker {
             Change::Service(spec) => self.service(spec, &subject),
             Change::RemoveServiceId(id) => service::remove(&mut self.draft, &id),
         };
+        let tried =
+            tried.and_then(|()| access::settle(&mut self.draft, &before, from, &self.principal));
         if let Err(refusal) = tried {
             self.lacks_part |= !is_service;
             tell(&mut self.answer.refusals, &subject, &refusal.to_string());

@@ -10,6 +10,8 @@
 //! - [`backup`]: backup targets, and the operations that back up and restore.
 //! - [`ingress`]: routes, the tables of proxies, and certificates.
 //! - [`scaling`]: canary updates and autoscaling.
+//! - [`access`]: what viewers and deployers may see and change.
+//! - [`problems`]: what is wrong with the cluster; [`webhook`] and [`counters`]: who hears of it.
 //! - [`certificate`]: who gets which certificate; [`rotation`]: of which root.
 //! - [`check`], [`plan`], [`rebalance`]: what a change would do, before it is made.
 //! - [`progress`], [`removal`], [`explain`]: how far something is and why it is not further.
@@ -19,12 +21,14 @@
 //! Nothing here reads a clock, draws a random number or waits; who serves the calls does that,
 //! and commits what was drafted.
 
+pub mod access;
 mod advice;
 pub mod attachment;
 pub mod backup;
 pub mod certificate;
 pub mod check;
 pub mod cluster;
+pub mod counters;
 pub mod crud;
 pub mod data_path;
 pub mod error;
@@ -40,6 +44,7 @@ pub mod objects;
 pub mod overview;
 pub mod pages;
 pub mod plan;
+pub mod problems;
 pub mod progress;
 pub mod rebalance;
 pub mod recovery;
@@ -54,6 +59,7 @@ mod testing;
 pub mod usage;
 pub mod volume;
 pub mod watch;
+pub mod webhook;
 
 pub use error::ControlError;
 pub use leadership::member::{self, Member};

@@ -86,6 +86,10 @@ pub fn restored(
     }
     if drill.is_some() {
         crate::ingress::stop_orders(&mut draft)?;
+        // All its nodes are down, which must not wake anybody.
+        for webhook in backup.webhooks().iter() {
+            crud::remove(&mut draft, Key::Webhook(webhook.id))?;
+        }
     }
     if let Some((old, (id, root_ca))) = backup.cluster().zip(drill) {
         let cluster = Cluster {

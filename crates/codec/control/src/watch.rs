@@ -152,6 +152,9 @@ fn shown(change: &Change) -> (Option<Shown>, Option<Shown>) {
         Change::Volume(d) => both(d, |v| Shown::Volume(v.into())),
         // SwarmKit's messages have no form for these.
         Change::Claim(_) | Change::Inventory(_) | Change::StoredImage(_) => (None, None),
+        Change::User(_) | Change::Stack(_) | Change::UserAuthority(_) | Change::Webhook(_) => {
+            (None, None)
+        }
         Change::Target(_) | Change::Operation(_) => (None, None),
         Change::Ingress(_) | Change::Proxy(_) | Change::HostCertificate(_) => (None, None),
     }
@@ -185,6 +188,10 @@ fn id_and_name(change: &Change) -> (String, String) {
         Change::Volume(d) => of(d),
         Change::Extension(d) => of(d),
         Change::Resource(d) => of(d),
+        Change::User(d) => of(d),
+        Change::Stack(d) => of(d),
+        Change::UserAuthority(d) => of(d),
+        Change::Webhook(d) => of(d),
         Change::Claim(d) => of(d),
         Change::Inventory(d) => of(d),
         Change::Ingress(d) => of(d),

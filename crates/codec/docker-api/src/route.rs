@@ -237,6 +237,30 @@ impl Route {
         }))
     }
 
+    /// The name of its row in the policy table. A route without a row is for admins.
+    pub fn name(&self) -> &'static str {
+        use Change::{CreateConfig, RemoveConfig, UpdateConfig};
+        use Change::{CreateSecret, RemoveSecret, UpdateSecret};
+        use Change::{CreateService, RemoveService, UpdateService};
+        match self {
+            Self::Ping => "Ping",
+            Self::Version => "Version",
+            Self::Info => "Info",
+            Self::Events => "Events",
+            Self::List(_) => "List",
+            Self::Inspect(..) => "Inspect",
+            Self::Logs(..) => "Logs",
+            Self::ListNetworks => "ListNetworks",
+            Self::InspectNetwork(_) => "InspectNetwork",
+            Self::CreateNetwork => "CreateNetwork",
+            Self::RemoveNetwork(_) => "RemoveNetwork",
+            Self::Change(CreateService | UpdateService(_) | RemoveService(_)) => "ChangeService",
+            Self::Change(CreateSecret | UpdateSecret(_) | RemoveSecret(_)) => "ChangeSecret",
+            Self::Change(CreateConfig | UpdateConfig(_) | RemoveConfig(_)) => "ChangeConfig",
+            _ => "",
+        }
+    }
+
     /// Whether a read-only socket serves it: what service discovery needs, and no more.
     pub fn is_for_readers(&self) -> bool {
         match self {

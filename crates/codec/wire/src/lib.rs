@@ -5,6 +5,7 @@
 //!
 //! Generated types stop here: nothing but this crate and the code at an RPC boundary uses them.
 
+mod access;
 pub mod backup;
 mod claim;
 pub mod convert;

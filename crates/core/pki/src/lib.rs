@@ -35,6 +35,7 @@ pub mod root;
 pub mod rotation;
 pub mod successor;
 pub mod token;
+pub mod users;
 
 mod base36;
 mod pem;

@@ -1,5 +1,6 @@
 //! The decision for one call.
 
+use types::access::{Login, Role};
 use types::{ClusterId, NodeId, NodeRole};
 
 use crate::table::{CallerKind, Row, Serve, row};
@@ -24,6 +25,8 @@ pub enum Peer {
     Node(Subject),
     /// Came in through the local socket; carries this node's own identity.
     LocalSocket(Subject),
+    /// Presented a token or a certificate on the port for users.
+    User(Login),
 }
 
 /// Whom the peer says it calls for.
@@ -33,6 +36,8 @@ pub enum Forwarded {
     Anonymous,
     /// A node whose certificate the peer has verified.
     Node(Subject),
+    /// A user who presented this to the peer.
+    User(Login),
 }
 
 /// One call.
@@ -70,6 +75,11 @@ pub trait ClusterFacts {
 
     /// Whether this manager is the leader.
     fn is_leader(&self) -> bool;
+
+    /// The role of the user whose valid credential this is.
+    fn role(&self, _login: Login) -> Option<Role> {
+        None
+    }
 }
 
 /// On whose behalf a call is answered.
@@ -165,6 +175,9 @@ pub enum Denied {
         /// Path of the method.
         method: &'static str,
     },
+    /// The credential belongs to no user.
+    #[error("the token or certificate is not valid: it has expired, or it or its user was removed")]
+    UnknownUser,
     /// The row says no.
     #[error("{kind} may not call {method}")]
     Role {
@@ -208,7 +221,7 @@ impl Denied {
     pub fn kind(&self) -> DeniedKind {
         match self {
             Self::UnknownMethod { .. } => DeniedKind::Unimplemented,
-            Self::NoCertificate { .. } => DeniedKind::Unauthenticated,
+            Self::NoCertificate { .. } | Self::UnknownUser => DeniedKind::Unauthenticated,
             // Whoever called it is not to blame, and finds another.
             Self::Loop | Self::Messenger { .. } | Self::Stranger { .. } => DeniedKind::Unavailable,
             Self::OtherCluster { .. }
@@ -220,6 +233,20 @@ impl Denied {
     }
 }
 
+// === impl Call ===
+
+impl Call<'_> {
+    /// The credential of the user on whose behalf the call is made, if it is a user's.
+    #[must_use]
+    pub fn login(&self) -> Option<Login> {
+        match (self.peer, self.forwarded) {
+            (Peer::User(login), _) => Some(login),
+            (peer, Some(Forwarded::User(login))) if peer.may_forward() => Some(login),
+            _ => None,
+        }
+    }
+}
+
 // === impl Peer ===
 
 impl Peer {
@@ -227,7 +254,7 @@ impl Peer {
     #[must_use]
     pub fn subject(&self) -> Option<&Subject> {
         match self {
-            Self::Anonymous => None,
+            Self::Anonymous | Self::User(_) => None,
             Self::Node(subject) | Self::LocalSocket(subject) => Some(subject),
         }
     }
@@ -302,10 +329,11 @@ fn caller(
     }
     let forwarded_by = match &call.peer {
         Peer::Node(messenger) => Some(check_messenger(messenger, route, facts)?),
-        Peer::Anonymous | Peer::LocalSocket(_) => None,
+        Peer::Anonymous | Peer::LocalSocket(_) | Peer::User(_) => None,
     };
     let (kind, subject) = match forwarded {
         Forwarded::Anonymous => (CallerKind::Anonymous, None),
+        Forwarded::User(login) => (user(login, facts)?, None),
         Forwarded::Node(subject) => (kind_of(&subject, row, route, facts)?, Some(subject)),
     };
     Ok(Caller {
@@ -325,12 +353,19 @@ fn direct(
         Peer::Anonymous => CallerKind::Anonymous,
         Peer::Node(subject) => kind_of(subject, row, route, facts)?,
         Peer::LocalSocket(_) => CallerKind::LocalSocket,
+        Peer::User(login) => user(*login, facts)?,
     };
     Ok(Caller {
         kind,
         subject: peer.subject().copied(),
         forwarded_by: None,
     })
+}
+
+/// Both the manager that forwards a call and the leader look the user up.
+fn user(login: Login, facts: &dyn ClusterFacts) -> Result<CallerKind, Denied> {
+    let role = facts.role(login).ok_or(Denied::UnknownUser)?;
+    Ok(CallerKind::User(role))
 }
 
 /// A manager whose word about another caller counts.

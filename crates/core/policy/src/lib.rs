@@ -11,10 +11,12 @@
 //! own tasks) is the service's.
 
 mod decide;
+mod engine;
 mod table;
 
 pub use decide::{
     Call, Caller, ClusterFacts, Decision, Denied, DeniedKind, Forwarded, Peer, Route, Standing,
     Subject, decide,
 };
+pub use engine::{ENGINE_TABLE, engine_role};
 pub use table::{CallerKind, Row, Serve, TABLE, row};

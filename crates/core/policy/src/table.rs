@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+use types::access::Role;
+
 /// How a caller is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CallerKind {
@@ -15,6 +17,8 @@ pub enum CallerKind {
     Manager,
     /// The local socket of a manager, protected by file permissions.
     LocalSocket,
+    /// A token or a certificate of a user with this role.
+    User(Role),
 }
 
 /// Which manager answers.
@@ -59,6 +63,19 @@ const MEMBERS: &[CallerKind] = &[CallerKind::Worker, CallerKind::Manager];
 const OPERATORS: &[CallerKind] = &[CallerKind::Manager, CallerKind::LocalSocket];
 const MANAGERS: &[CallerKind] = &[CallerKind::Manager];
 const MACHINE: &[CallerKind] = &[CallerKind::LocalSocket];
+// Admins have every row of operators. The other roles have only the rows that name them.
+const VIEWERS: &[CallerKind] = &[
+    CallerKind::Manager,
+    CallerKind::LocalSocket,
+    CallerKind::User(Role::Viewer),
+];
+const DEPLOYERS: &[CallerKind] = &[
+    CallerKind::Manager,
+    CallerKind::LocalSocket,
+    CallerKind::User(Role::Deployer),
+];
+const MACHINE_AND_DEPLOYERS: &[CallerKind] =
+    &[CallerKind::LocalSocket, CallerKind::User(Role::Deployer)];
 
 macro_rules! rows {
     ($($service:literal { $($callers:ident $serve:ident: $($method:ident)+;)+ })+) => {
@@ -90,7 +107,7 @@ pub const TABLE: &[Row] = rows! {
         NODES Leader: ListenSubscriptions PublishLogs;
     }
     "docker.swarmkit.v1.Logs" {
-        OPERATORS Leader: SubscribeLogs;
+        DEPLOYERS Leader: SubscribeLogs;
     }
     "docker.swarmkit.v1.ResourceAllocator" {
         NODES Leader: AttachNetwork DetachNetwork;
@@ -105,25 +122,29 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Local: Watch;
     }
     "docker.swarmkit.v1.Control" {
+        // `control::access` keeps a deployer's changes within their stacks.
+        DEPLOYERS Leader:
+            CreateService UpdateService RemoveService
+            CreateNetwork RemoveNetwork
+            UpdateSecret CreateSecret RemoveSecret
+            UpdateConfig CreateConfig RemoveConfig;
         OPERATORS Leader:
             UpdateNode RemoveNode
             RemoveTask
-            CreateService UpdateService RemoveService
-            CreateNetwork RemoveNetwork
             UpdateCluster
-            UpdateSecret CreateSecret RemoveSecret
-            UpdateConfig CreateConfig RemoveConfig
             CreateExtension RemoveExtension
             UpdateResource CreateResource RemoveResource
             CreateVolume UpdateVolume RemoveVolume;
-        OPERATORS Read:
+        // Viewers and deployers read a state from which what may be secret is removed.
+        VIEWERS Read:
             GetNode ListNodes
             GetTask ListTasks
             GetService ListServices ListServiceStatuses
             GetNetwork ListNetworks
-            GetCluster ListClusters
             GetSecret ListSecrets
-            GetConfig ListConfigs
+            GetConfig ListConfigs;
+        OPERATORS Read:
+            GetCluster ListClusters
             GetExtension
             GetResource ListResources
             GetVolume ListVolumes;
@@ -133,15 +154,16 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.Cluster" {
         // Answered without a leader: it is asked for when there is none.
-        OPERATORS Local: Status;
+        VIEWERS Local: Status;
         // It holds the root's key and all secrets, as the disk of every manager does.
         OPERATORS Read: Backup;
         OPERATORS Leader: TransferLeadership RotateCertificate Rebalance;
         OPERATORS Leader: PlaceContainer RenameContainer;
         // Changes nothing, but a stream of requests cannot be repeated to the next leader.
-        OPERATORS Leader: CheckChanges;
-        OPERATORS Read: StreamTasks StreamConfigs Explain WatchService PlanService;
-        OPERATORS Read: StreamServices WatchRemoval;
+        DEPLOYERS Leader: CheckChanges;
+        VIEWERS Read: StreamTasks StreamConfigs Explain;
+        DEPLOYERS Read: WatchService PlanService;
+        VIEWERS Read: StreamServices WatchRemoval;
     }
     "swarm.v1.Authority" {
         // The service itself demands proof of an expired certificate's key.
@@ -150,18 +172,18 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.Events" {
         // Every manager has the same events, so a leader change does not end the stream.
-        OPERATORS Local: Watch;
+        VIEWERS Local: Watch;
     }
     "swarm.v1.Overview" {
-        OPERATORS Local: Get;
+        VIEWERS Local: Get;
     }
     "swarm.v1.Usage" {
-        OPERATORS Read: Get;
+        VIEWERS Read: Get;
         // The service takes the node from the certificate, and ignores the tasks of others.
         MEMBERS Leader: Report;
     }
     "swarm.v1.Exec" {
-        OPERATORS Leader: Run;
+        DEPLOYERS Leader: Run;
         MEMBERS Leader: Listen Serve;
     }
     "swarm.v1.Networks" {
@@ -174,22 +196,26 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Leader: SetEncryption RotateTrafficKeys;
     }
     "swarm.v1.Volumes" {
-        OPERATORS Read: List;
-        OPERATORS Leader: Pin Release SetPolicy;
+        VIEWERS Read: List;
+        DEPLOYERS Leader: Release;
+        OPERATORS Leader: Pin SetPolicy;
         // A node reports only its own volumes: the service takes the node from the certificate.
         MEMBERS Leader: Report;
     }
     "swarm.v1.ImageStore" {
-        OPERATORS Leader: Prepare Upload Commit Remove Prune SetPolicy;
-        OPERATORS Read: List Find;
+        DEPLOYERS Leader: Prepare Upload Commit Remove;
+        OPERATORS Leader: Prune SetPolicy;
+        VIEWERS Read: List Find;
         // The service itself keeps a worker to the images of its own tasks.
         MEMBERS Local: Describe Read;
         MANAGERS Local: Replicate Holdings;
         MANAGERS Read: Unused;
     }
     "swarm.v1.Backups" {
-        OPERATORS Read: ListTargets ListOperations ListHealth;
-        OPERATORS Leader: AddTarget UpdateTarget RemoveTarget Start Cancel;
+        VIEWERS Read: ListOperations ListHealth;
+        OPERATORS Read: ListTargets;
+        DEPLOYERS Leader: Start Cancel;
+        OPERATORS Leader: AddTarget UpdateTarget RemoveTarget;
         // It changes nothing, but hands out a password, so the audit log records it.
         OPERATORS Leader: GetRepository;
         // A node sees and advances only its own operations, with the keys for those alone.
@@ -202,20 +228,31 @@ pub const TABLE: &[Row] = rows! {
         MACHINE Local: Survey Examine;
     }
     "swarm.v1.Ingress" {
-        OPERATORS Read: Get ListRoutes;
+        VIEWERS Read: Get ListRoutes;
         OPERATORS Leader: Enable Disable;
         // A node gets its own table, which has private keys only if it is an entry node.
         MEMBERS Leader: Watch Report;
     }
     "swarm.v1.Scaling" {
-        OPERATORS Read: ListAutoscalers;
-        OPERATORS Leader: Promote;
+        VIEWERS Read: ListAutoscalers;
+        DEPLOYERS Leader: Promote;
         // Only the figures of entry nodes count.
         MEMBERS Leader: ReportTraffic;
     }
+    "swarm.v1.Users" {
+        OPERATORS Leader: Add Remove Issue Revoke Grant;
+        OPERATORS Read: List;
+        VIEWERS Read: WhoAmI;
+    }
+    "swarm.v1.Alerts" {
+        // Answered without a leader, whose absence is one of the problems.
+        VIEWERS Local: ListProblems;
+        OPERATORS Leader: AddWebhook RemoveWebhook TestWebhook;
+        OPERATORS Read: ListWebhooks;
+    }
     "swarm.v1.Images" {
         // It makes the engine of this machine speak to a registry.
-        MACHINE Local: Resolve;
+        MACHINE_AND_DEPLOYERS Local: Resolve;
     }
     "swarm.v1.Lock" {
         // A locked manager has no key to speak TLS with.
@@ -253,7 +290,7 @@ impl fmt::Display for Serve {
 // === impl CallerKind ===
 
 impl CallerKind {
-    /// All kinds, in the order of the rendered table.
+    /// All kinds but users, in the order of the rendered table.
     pub const ALL: [Self; 4] = [
         Self::Anonymous,
         Self::Worker,
@@ -269,6 +306,9 @@ impl fmt::Display for CallerKind {
             Self::Worker => "a worker",
             Self::Manager => "a manager",
             Self::LocalSocket => "the local socket",
+            Self::User(Role::Viewer) => "a viewer",
+            Self::User(Role::Deployer) => "a deployer",
+            Self::User(Role::Admin) => "an admin",
         })
     }
 }
@@ -279,7 +319,19 @@ impl Row {
     /// Whether this kind of caller may call.
     #[must_use]
     pub fn allows(&self, kind: CallerKind) -> bool {
-        self.callers.contains(&kind)
+        match kind {
+            CallerKind::User(role) => self.least_role().is_some_and(|least| least <= role),
+            _ => self.callers.contains(&kind),
+        }
+    }
+
+    /// The weakest role that may call. `None` for the calls of nodes, which no user may make.
+    #[must_use]
+    pub fn least_role(&self) -> Option<Role> {
+        let has = |kind| self.callers.contains(&kind);
+        let named = Role::ALL.into_iter().find(|r| has(CallerKind::User(*r)));
+        let is_for_operators = has(CallerKind::LocalSocket) && !has(CallerKind::Worker);
+        named.or(is_for_operators.then_some(Role::Admin))
     }
 
     /// Whether a manager may pass such a call on with another caller's identity.

@@ -9,6 +9,8 @@ use policy::{
     Call, CallerKind, ClusterFacts, Decision, Denied, DeniedKind, Forwarded, Peer, Route, Serve,
     Standing, Subject, TABLE, decide,
 };
+use types::access::{Login, Role};
+use types::image::Sha256;
 use types::{ClusterId, NodeId, NodeRole};
 
 const OURS: u128 = 7;
@@ -33,6 +35,10 @@ impl ClusterFacts for Facts {
             _ => Standing::Known(NodeRole::Manager),
         }
     }
+    fn role(&self, given: Login) -> Option<Role> {
+        Role::ALL.into_iter().find(|role| login(*role) == given)
+    }
+
     fn is_leader(&self) -> bool {
         self.leader
     }
@@ -47,6 +53,10 @@ fn subject(node: u128, role: NodeRole) -> Subject {
         role,
         cluster_id: ClusterId::from_u128(OURS).expect("not zero"),
     }
+}
+
+fn login(role: Role) -> Login {
+    Login(Sha256([role as u8; 32]))
 }
 
 fn worker() -> Subject {
@@ -74,6 +84,7 @@ fn peer(kind: CallerKind) -> Peer {
         CallerKind::Worker => Peer::Node(worker()),
         CallerKind::Manager => Peer::Node(manager()),
         CallerKind::LocalSocket => Peer::LocalSocket(manager()),
+        CallerKind::User(role) => Peer::User(login(role)),
     }
 }
 
@@ -120,6 +131,9 @@ fn rendered() -> String {
         "manager",
         "demoted",
         "socket",
+        "viewer",
+        "deployer",
+        "admin",
         "served",
         "passed on",
     ];
@@ -136,6 +150,9 @@ fn rendered() -> String {
             Peer::Node(manager()),
             Peer::Node(demoted()),
             Peer::LocalSocket(manager()),
+            Peer::User(login(Role::Viewer)),
+            Peer::User(login(Role::Deployer)),
+            Peer::User(login(Role::Admin)),
         ];
         for caller in callers {
             let _ = write!(text, " {:<9}", word(&direct(row.method, caller, LEADER)));
@@ -143,6 +160,10 @@ fn rendered() -> String {
         let passed = if row.accepts_forwarded() { "yes" } else { "-" };
         let _ = write!(text, " {:<9} {passed}", row.serve);
         trim_line(&mut text);
+    }
+    text.push_str("\n# The least role for routes of the Engine API. All others are for admins.\n");
+    for (route, role) in policy::ENGINE_TABLE {
+        let _ = writeln!(text, "{route:<60} {role}");
     }
     text
 }
@@ -456,4 +477,58 @@ fn refusals_are_one_sentence_that_names_what_is_refused() {
         format!("a worker may not call {method}")
     );
     assert!(text(Peer::Anonymous).contains("needs a node certificate"));
+}
+
+#[test]
+fn every_role_is_held_to_every_row_whether_it_calls_directly_or_is_forwarded() {
+    for row in TABLE {
+        for role in Role::ALL {
+            let is_named =
+                |least: &Role| *least <= role && row.callers.contains(&CallerKind::User(*least));
+            let is_for_operators =
+                row.allows(CallerKind::LocalSocket) && !row.allows(CallerKind::Worker);
+            let expected =
+                Role::ALL.iter().any(is_named) || (role == Role::Admin && is_for_operators);
+            for facts in [LEADER, FOLLOWER] {
+                let answer = direct(row.method, Peer::User(login(role)), facts);
+                assert_eq!(answer.is_ok(), expected, "{} {role}", row.method);
+            }
+            let forwarded = passed_on(row.method, Forwarded::User(login(role)), LEADER);
+            let expected = (expected && row.accepts_forwarded()).then_some(CallerKind::User(role));
+            assert_eq!(
+                forwarded.ok().map(|d| d.caller.kind),
+                expected,
+                "{}",
+                row.method
+            );
+        }
+        let removed = direct(row.method, Peer::User(Login(Sha256([9; 32]))), LEADER);
+        assert_eq!(removed, Err(Denied::UnknownUser), "{}", row.method);
+        let is_a_write = row.serve == Serve::Leader;
+        assert!(
+            !is_a_write || !row.allows(CallerKind::User(Role::Viewer)),
+            "{}",
+            row.method
+        );
+    }
+}
+
+#[test]
+fn a_user_cannot_speak_for_anybody_else() {
+    let peer = Peer::User(login(Role::Viewer));
+    for forwarded in [
+        Forwarded::User(login(Role::Admin)),
+        Forwarded::Node(manager()),
+    ] {
+        for row in TABLE {
+            let call = Call {
+                method: row.method,
+                peer,
+                forwarded: Some(forwarded),
+                hops: 1,
+            };
+            assert_eq!(decide(&call, &LEADER), direct(row.method, peer, LEADER));
+            assert_eq!(call.login(), Some(login(Role::Viewer)));
+        }
+    }
 }

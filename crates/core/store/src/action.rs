@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use types::access::{Stack, User, UserAuthority};
+use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::ingress::{HostCertificate, Ingress, Proxy};
 use types::task::VolumeAttachment;
+use types::webhook::Webhook;
 use types::{CertificateId, IngressId};
 use types::{
     Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId, GenericResource,
@@ -206,6 +209,10 @@ objects! {
     Volume(VolumeId),
     Extension(ExtensionId),
     Resource(ResourceId),
+    User(UserId),
+    Stack(StackId),
+    UserAuthority(AuthorityId),
+    Webhook(WebhookId),
     Claim(ClaimId),
     Inventory(NodeId),
     Ingress(IngressId),

@@ -188,6 +188,10 @@ impl<'a> Applying<'a> {
                 created(&mut state.claims, row, stamp)?
             }
             Object::Inventory(row) => created(&mut state.inventories, row, stamp)?,
+            Object::User(row) => created(&mut state.users, row, stamp)?,
+            Object::Stack(row) => created(&mut state.stacks, row, stamp)?,
+            Object::UserAuthority(row) => created(&mut state.user_authorities, row, stamp)?,
+            Object::Webhook(row) => created(&mut state.webhooks, row, stamp)?,
             Object::Ingress(row) => created(&mut state.ingresses, row, stamp)?,
             Object::Proxy(row) => created(&mut state.proxies, row, stamp)?,
             Object::HostCertificate(row) => created(&mut state.host_certificates, row, stamp)?,
@@ -221,6 +225,10 @@ impl<'a> Applying<'a> {
             Object::Volume(row) => updated(&mut state.volumes, row, stamp)?,
             Object::Extension(row) => updated(&mut state.extensions, row, stamp)?,
             Object::Resource(row) => updated(&mut state.resources, row, stamp)?,
+            Object::User(row) => updated(&mut state.users, row, stamp)?,
+            Object::Stack(row) => updated(&mut state.stacks, row, stamp)?,
+            Object::UserAuthority(row) => updated(&mut state.user_authorities, row, stamp)?,
+            Object::Webhook(row) => updated(&mut state.webhooks, row, stamp)?,
             Object::Claim(row) => {
                 state.claim_index.check(row)?;
                 updated(&mut state.claims, row, stamp)?
@@ -261,6 +269,10 @@ impl<'a> Applying<'a> {
             Key::Volume(id) => removed(&mut state.volumes, id)?,
             Key::Extension(id) => removed(&mut state.extensions, id)?,
             Key::Resource(id) => removed(&mut state.resources, id)?,
+            Key::User(id) => removed(&mut state.users, id)?,
+            Key::Stack(id) => removed(&mut state.stacks, id)?,
+            Key::UserAuthority(id) => removed(&mut state.user_authorities, id)?,
+            Key::Webhook(id) => removed(&mut state.webhooks, id)?,
             Key::Claim(id) => removed(&mut state.claims, id)?,
             Key::Inventory(id) => removed(&mut state.inventories, id)?,
             Key::Ingress(id) => removed(&mut state.ingresses, id)?,

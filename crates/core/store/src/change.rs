@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use types::access::{Stack, User, UserAuthority};
 use types::ingress::{HostCertificate, Ingress, Proxy};
+use types::webhook::Webhook;
 use types::{
     Claim, Cluster, Config, Extension, Inventory, Network, Node, Resource, Secret, Service,
     StoredImage, Task, Timestamp, Volume,
@@ -103,6 +105,10 @@ changes! {
     Volume,
     Extension,
     Resource,
+    User,
+    Stack,
+    UserAuthority,
+    Webhook,
     Claim,
     Inventory,
     Ingress,

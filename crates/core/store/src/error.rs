@@ -43,6 +43,14 @@ pub enum Kind {
     Target,
     /// An operation on a volume.
     Operation,
+    /// A user.
+    User,
+    /// A stack.
+    Stack,
+    /// A user CA.
+    UserAuthority,
+    /// A webhook.
+    Webhook,
 }
 
 impl Kind {
@@ -59,6 +67,10 @@ impl Kind {
             Self::Volume => "volume",
             Self::Extension => "extension",
             Self::Resource => "resource",
+            Self::User => "user",
+            Self::Stack => "stack",
+            Self::UserAuthority => "user CA",
+            Self::Webhook => "webhook",
             Self::Claim => "volume claim",
             Self::Inventory => "volume inventory",
             Self::Ingress => "ingress",

@@ -58,6 +58,15 @@ impl State {
             .chain(self.volumes.iter().cloned().map(Object::Volume))
             .chain(self.extensions.iter().cloned().map(Object::Extension))
             .chain(self.resources.iter().cloned().map(Object::Resource))
+            .chain(self.users.iter().cloned().map(Object::User))
+            .chain(self.stacks.iter().cloned().map(Object::Stack))
+            .chain(
+                self.user_authorities
+                    .iter()
+                    .cloned()
+                    .map(Object::UserAuthority),
+            )
+            .chain(self.webhooks.iter().cloned().map(Object::Webhook))
             .chain(self.claims.iter().cloned().map(Object::Claim))
             .chain(self.inventories.iter().cloned().map(Object::Inventory))
             .chain(self.ingresses.iter().cloned().map(Object::Ingress))
@@ -134,6 +143,10 @@ impl Image {
             Object::Volume(row) => load!(volumes, row),
             Object::Extension(row) => load!(extensions, row),
             Object::Resource(row) => load!(resources, row),
+            Object::User(row) => load!(users, row),
+            Object::Stack(row) => load!(stacks, row),
+            Object::UserAuthority(row) => load!(user_authorities, row),
+            Object::Webhook(row) => load!(webhooks, row),
             Object::Claim(row) => {
                 state.claim_index.insert(&row);
                 load!(claims, row);

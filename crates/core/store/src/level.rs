@@ -94,6 +94,10 @@ impl State {
             Action::Update(Object::Cluster(new)) if new.volume_policy != VolumePolicy::Warn => {
                 VOLUME_CLAIMS..=NEWEST
             }
+            Action::Create(Object::User(_) | Object::Stack(_) | Object::UserAuthority(_)) => {
+                types::level::USERS..=NEWEST
+            }
+            Action::Create(Object::Webhook(_)) => types::level::WEBHOOKS..=NEWEST,
             Action::Create(Object::StoredImage(_)) => STORED_IMAGES..=NEWEST,
             Action::Update(Object::Cluster(new)) if new.keep_images => STORED_IMAGES..=NEWEST,
             // No wildcard: a new action does not compile before it has a level.

@@ -11,6 +11,7 @@
 //! - [`Commit`], [`Change`], [`History`]: what did change, in order, with resume.
 //! - [`Speculative`]: the leader's view of committed state plus everything in flight.
 
+mod access;
 mod action;
 mod apply;
 mod change;

@@ -228,6 +228,11 @@ impl Draft {
         &self.state
     }
 
+    /// What the actions so far have changed.
+    pub fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
     /// How many actions it holds.
     pub fn len(&self) -> usize {
         self.actions.len()

@@ -2,7 +2,10 @@
 
 use std::fmt::Display;
 
+use types::access::{Stack, User, UserAuthority};
+use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::ingress::{HostCertificate, Ingress, Proxy};
+use types::webhook::Webhook;
 use types::{
     Annotations, Claim, ClaimId, Cluster, ClusterId, Config, ConfigId, Extension, ExtensionId,
     ImageId, Inventory, Meta, Network, NetworkId, Node, NodeId, Resource, ResourceId, Secret,
@@ -97,6 +100,10 @@ record!(Config, ConfigId, Config, true, spec.annotations);
 record!(Volume, VolumeId, Volume, true, spec.annotations);
 record!(Extension, ExtensionId, Extension, true, annotations);
 record!(Resource, ResourceId, Resource, true, annotations);
+record!(User, UserId, User, true, annotations);
+record!(Stack, StackId, Stack, true, annotations);
+record!(UserAuthority, AuthorityId, UserAuthority, false);
+record!(Webhook, WebhookId, Webhook, true, annotations);
 record!(Claim, ClaimId, Claim, false);
 record!(Inventory, NodeId, Inventory, false);
 record!(Ingress, IngressId, Ingress, false);

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use types::access::{Stack, User, UserAuthority};
+use types::webhook::Webhook;
 use types::{
     Claim, Cluster, Config, ConfigId, Extension, Inventory, Network, NetworkId, Node, NodeId,
     Resource, Secret, SecretId, Service, ServiceId, ServiceSpec, StoredImage, Timestamp, Volume,
@@ -40,6 +42,10 @@ pub struct State {
     pub(crate) volumes: Table<Volume>,
     pub(crate) extensions: Table<Extension>,
     pub(crate) resources: Table<Resource>,
+    pub(crate) users: Table<User>,
+    pub(crate) stacks: Table<Stack>,
+    pub(crate) user_authorities: Table<UserAuthority>,
+    pub(crate) webhooks: Table<Webhook>,
     pub(crate) claims: Table<Claim>,
     pub(crate) inventories: Table<Inventory>,
     pub(crate) ingresses: Table<types::ingress::Ingress>,

@@ -171,6 +171,14 @@ ids! {
     ExtensionId,
     /// Names a resource.
     ResourceId,
+    /// Names a user.
+    UserId,
+    /// Names a stack that deployers may work in.
+    StackId,
+    /// Names the CA of users.
+    AuthorityId,
+    /// Names a webhook.
+    WebhookId,
     /// Names a volume claim.
     ClaimId,
     /// Names the ingress of a cluster.

@@ -74,6 +74,12 @@ pub const DATA_PATHS: u32 = 3;
 /// The managers store images.
 pub const STORED_IMAGES: u32 = 3;
 
+/// The cluster stores users, their CA, and what stacks own.
+pub const USERS: u32 = 3;
+
+/// The cluster stores webhooks.
+pub const WEBHOOKS: u32 = 3;
+
 /// An update prepares a task with a new image while the old task still runs.
 pub const STANDBY_TASKS: u32 = 3;
 

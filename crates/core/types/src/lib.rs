@@ -4,6 +4,7 @@
 //! written, which task state may follow which, what a missing field defaults to. Nothing here
 //! reads a clock, draws a random number, does I/O or knows how a value travels on the wire.
 
+pub mod access;
 pub mod attachment;
 pub mod autoscale;
 pub mod backup;
@@ -40,6 +41,7 @@ pub mod time;
 pub mod timers;
 pub mod volume;
 pub mod waiting_labels;
+pub mod webhook;
 
 pub use attachment::Attachment;
 pub use backup::Target;

@@ -8,8 +8,10 @@ use docker_api::{ApiError, Query, Result};
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use node::{Handle, LocalChannel, LocalManager};
+use store::State;
 use transport::PeerInfo;
 use types::NodeId;
+use types::access::Role;
 use wire::api::control_client::ControlClient;
 
 use crate::body::{self, Request, Response};
@@ -18,8 +20,8 @@ use crate::engines::Engines;
 use crate::server::{Phase, Shared};
 use crate::socket::Access;
 use crate::{
-    changes, containers, events, images, lock, logs, membership, networks, objects, standalone,
-    system, volumes,
+    changes, containers, events, images, lock, logs, membership, networks, objects, rights,
+    standalone, system, volumes,
 };
 
 const READ_ONLY: &str =
@@ -58,12 +60,15 @@ pub(crate) async fn answer(
         }
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let phase = shared.phase.borrow().clone();
+        // Below admins, nobody has a way to an engine, as on a read-only socket.
+        let is_admin = rights::admit(&phase, &peer, &route, &request)? == Role::Admin;
+        let read_only = read_only || !is_admin;
         let (given, _) = route::split(request.uri().path());
         let mut cx = Context {
             shared,
             phase,
             read_only,
-            is_cluster_view: access == Access::Cluster,
+            is_cluster_view: access == Access::Cluster && is_admin,
             peer,
             version,
             version_prefix: given.map(|_| format!("/v{version}")).unwrap_or_default(),
@@ -171,9 +176,17 @@ impl Context {
         self.channel().map(ControlClient::new)
     }
 
-    /// The cluster with every change that was acknowledged before this call.
+    /// The cluster as the peer may see it, with every change acknowledged before this call.
     pub(crate) async fn view(&self) -> Result<View> {
-        self.shared.barrier.view(self.manager()?).await
+        let view = self.shared.barrier.view(self.manager()?).await?;
+        let state = self.visible(view.state)?;
+        Ok(View { state, ..view })
+    }
+
+    /// A state as the peer may see it.
+    pub(crate) fn visible(&self, state: Arc<State>) -> Result<Arc<State>> {
+        let principal = rights::principal(&state, &self.peer)?;
+        Ok(self.shared.masks.visible(state, principal))
     }
 
     /// The only way to the engine: a read-only socket has none.

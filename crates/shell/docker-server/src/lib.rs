@@ -21,10 +21,13 @@ mod membership;
 mod networks;
 mod objects;
 mod remote;
+mod rights;
 mod server;
 mod socket;
 mod standalone;
 mod system;
+mod tls;
+mod users;
 mod volumes;
 
 pub use membership::Order;

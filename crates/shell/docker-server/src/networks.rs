@@ -36,7 +36,7 @@ pub(crate) async fn tables(cx: &Context) -> Option<Arc<State>> {
     {
         return Some(view.state);
     }
-    Some(manager.ledger.state())
+    cx.visible(manager.ledger.state()).ok()
 }
 
 pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {

@@ -9,17 +9,21 @@ use futures_util::StreamExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use manager::control_api::access::Masks;
 use node::{Handle, Unlocker};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
-use transport::{Closer, Connection, Incoming};
+use transport::{BindError, Closer, Incoming, PeerInfo};
 
 use crate::barrier::Barrier;
 use crate::engine::Engine;
 use crate::objects::NodeList;
 use crate::remote::CutExecs;
 use crate::socket::Access;
-use crate::{Order, Socket, SocketError, handler};
+use crate::tls::Configs;
+use crate::{Order, Socket, SocketError, handler, users};
 
 /// How long a connection may be without a request. Longer than Go's clients keep one (90 s), so
 /// that none is closed under a request.
@@ -48,6 +52,7 @@ pub(crate) struct Shared {
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) engine: Option<Engine>,
     pub(crate) barrier: Barrier,
+    pub(crate) masks: Masks,
     pub(crate) nodes: NodeList,
     pub(crate) cut: CutExecs,
     /// Held while a container is placed that may be the first of a volume.
@@ -72,6 +77,7 @@ impl Server {
             engine: engine.map(|address| Engine::new(address, phase.subscribe())),
             phase,
             barrier: Barrier::start(),
+            masks: Masks::default(),
             nodes: NodeList::default(),
             cut: CutExecs::default(),
             new_volumes: Mutex::default(),
@@ -90,6 +96,18 @@ impl Server {
     /// # Errors
     /// If it cannot be made.
     pub async fn listen(&mut self, socket: &Socket) -> Result<(), SocketError> {
+        if let Some(addr) = socket.tcp {
+            let listener = TcpListener::bind(addr).await;
+            let listener = listener.map_err(|error| BindError::new(addr.to_string(), error))?;
+            let port = users::Port {
+                shared: self.shared.clone(),
+                access: socket.access(),
+                configs: Configs::new(socket.names.clone()),
+            };
+            self.listeners.spawn(users::accept(listener, port));
+            tracing::info!(%addr, "serving users");
+            return Ok(());
+        }
         let incoming = socket.bind().await?;
         self.closers.push(incoming.closer());
         let path = socket.path.as_deref().unwrap_or("stdin".as_ref()).display();
@@ -124,13 +142,18 @@ async fn accept(mut incoming: Incoming, shared: Arc<Shared>, access: Access) {
     while let Some(Ok(connection)) = incoming.next().await {
         while open.try_join_next().is_some() {}
         if access != Access::ReadOnly || open.len() < READERS_MAX {
-            open.spawn(serve(connection, shared.clone(), access));
+            let peer = connection.peer().clone();
+            open.spawn(serve_http(connection, peer, shared.clone(), access));
         }
     }
 }
 
-async fn serve(connection: Connection, shared: Arc<Shared>, access: Access) {
-    let peer = connection.peer().clone();
+pub(crate) async fn serve_http(
+    connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    peer: PeerInfo,
+    shared: Arc<Shared>,
+    access: Access,
+) {
     let service = service_fn(|request| {
         let answer = Box::pin(handler::answer(
             shared.clone(),

@@ -2,6 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -25,6 +26,10 @@ pub struct Socket {
     pub cluster: bool,
     /// Who may open it beside the daemon's user.
     pub group: Option<String>,
+    /// The address of a port for users, which is served instead of a file.
+    pub tcp: Option<SocketAddr>,
+    /// More names and addresses under which clients reach that port.
+    pub names: Vec<String>,
 }
 
 /// Why a socket cannot be served.
@@ -99,6 +104,23 @@ fn take_stdin() -> io::Result<tokio::net::UnixListener> {
     tokio::net::UnixListener::from_std(std::os::fd::OwnedFd::from(socket).into())
 }
 
+fn for_users<'a>(addr: &str, options: impl Iterator<Item = &'a str>) -> Result<Socket, String> {
+    let expected = |_| "expected tcp://IP:PORT, such as tcp://0.0.0.0:2376".to_owned();
+    let mut socket = Socket {
+        tcp: Some(addr.parse().map_err(expected)?),
+        ..Socket::default()
+    };
+    for option in options {
+        let name = option.strip_prefix("name=");
+        match name.filter(|name| rustls::pki_types::ServerName::try_from(*name).is_ok()) {
+            Some(name) => socket.names.push(name.to_owned()),
+            None if option == "cluster" => socket.cluster = true,
+            None => return Err(format!("{option:?} is not one of cluster, name=HOST")),
+        }
+    }
+    Ok(socket)
+}
+
 impl FromStr for Socket {
     type Err = String;
 
@@ -106,8 +128,8 @@ impl FromStr for Socket {
         let mut parts = text.split(',').map(str::trim);
         let address = parts.next().unwrap_or_default();
         let path = address.strip_prefix("unix://").unwrap_or(address);
-        if address.starts_with("tcp://") {
-            return Err("TCP is not offered by this version; forward the socket over SSH".into());
+        if let Some(addr) = address.strip_prefix("tcp://") {
+            return for_users(addr, parts);
         }
         let is_file = address != "stdin";
         if is_file && !path.starts_with('/') {
@@ -145,7 +167,8 @@ mod tests {
             "unix:///a.sock,readonly",
             "unix:///a.sock,cluster,read-only",
             "unix://a.sock",
-            "tcp://[::1]:2375",
+            "tcp://[::1]:2376,read-only",
+            "tcp://[::1]",
             "",
         ] {
             assert!(wrong.parse::<Socket>().is_err(), "{wrong}");

@@ -53,7 +53,9 @@ pub(crate) async fn info(cx: &Context) -> Response {
     }
     info["Swarm"] = match &cx.phase {
         Phase::Active(node) => {
-            let tables = node.manager().map(|manager| manager.ledger.state());
+            let tables = node
+                .manager()
+                .and_then(|manager| cx.visible(manager.ledger.state()).ok());
             system::info(&member(node), tables.as_deref())
         }
         Phase::Failed(why) => system::info_without_cluster(node_state(&cx.phase), why),

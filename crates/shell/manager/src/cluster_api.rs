@@ -331,9 +331,11 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<Self::WatchServiceStream>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let id = crud::find(state.services(), &request.service_id)
-            .or_refuse()?
-            .id;
+        let service = crud::find(state.services(), &request.service_id).or_refuse()?;
+        // Progress quotes the output of health checks.
+        let principal = crate::control_api::access::principal(&self.ledger.state())?;
+        principal.require_service(&state, service).or_refuse()?;
+        let id = service.id;
         let (out, stream) = mpsc::channel(QUEUE);
         let what = (id, request.tasks_max as usize, request.until_settled);
         tokio::spawn(watch_service(self.ledger.subscribe(), what, out));

@@ -69,12 +69,19 @@ fn oldest_kept(feed: &store::History, seen: u64) -> u64 {
 
 async fn relay(
     mut request: pb::WatchEventsRequest,
+    is_confined: bool,
     mut log: watch::Receiver<EventLog>,
     out: mpsc::Sender<Result<pb::EventBatch, Status>>,
 ) {
     let mut is_first = true;
     loop {
-        let batch = log.borrow_and_update().read(&request);
+        let mut batch = log.borrow_and_update().read(&request);
+        if is_confined {
+            batch
+                .events
+                .iter_mut()
+                .for_each(control::access::mask_event);
+        }
         (request.after, request.tail) = (batch.position, None);
         let has_news = std::mem::take(&mut is_first) || batch.missed || !batch.events.is_empty();
         if (has_news && out.send(Ok(batch)).await.is_err()) || !request.follow {
@@ -95,6 +102,7 @@ impl pb::events_server::Events for EventsApi {
         &self,
         request: Request<pb::WatchEventsRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        let is_confined = transport::Caller::of(&request)?.is_confined();
         let request = request.into_inner();
         let lists = request.filter.iter().flat_map(|f| {
             [
@@ -111,7 +119,7 @@ impl pb::events_server::Events for EventsApi {
             return Err(Status::invalid_argument(why));
         }
         let (out, stream) = mpsc::channel(1);
-        tokio::spawn(relay(request, self.0.subscribe(), out));
+        tokio::spawn(relay(request, is_confined, self.0.subscribe(), out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }

@@ -19,6 +19,7 @@ use wire::swarm::v1 as pb;
 use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 
+use crate::control_api::access::principal;
 use crate::control_api::status::OrRefuse;
 use crate::entropy::fresh_id;
 use crate::ledger::Ledger;
@@ -200,7 +201,9 @@ impl pb::exec_server::Exec for ExecBroker {
     ) -> Result<Response<Self::RunStream>, Status> {
         let mut said = request.into_inner();
         let first = said.message().await?.unwrap_or_default();
-        let node = node_of(&self.ledger.state(), &first)?;
+        let state = self.ledger.state();
+        principal(&state)?.may_run(&state, &first).or_refuse()?;
+        let node = node_of(&state, &first)?;
         let (sender, inputs) = mpsc::channel(QUEUE);
         let (outputs, reader) = mpsc::channel(QUEUE);
         let over = CancellationToken::new();

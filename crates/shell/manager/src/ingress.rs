@@ -136,7 +136,7 @@ impl pb::ingress_server::Ingress for IngressApi {
         &self,
         _: Request<pb::ListRoutesRequest>,
     ) -> Reply<Self::ListRoutesStream> {
-        let state = self.control.read().await?;
+        let state = self.control.read_unmasked().await?;
         let traffic = |service, route: &str| self.scaling.of_route(service, route);
         let all = aside(state.tasks().len(), || {
             status::routes(&state, clock::now(), traffic)

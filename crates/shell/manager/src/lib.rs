@@ -12,6 +12,7 @@
 //!   [`networks`]: the services.
 
 mod addresses;
+pub mod alerts;
 pub mod backup;
 mod backups;
 pub mod ca;
@@ -50,6 +51,7 @@ mod settings;
 pub mod survey;
 mod transfers;
 pub mod usage;
+mod users;
 pub mod view;
 mod volumes;
 pub mod voter_progress;

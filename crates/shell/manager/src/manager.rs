@@ -19,6 +19,7 @@ use transport::{Caller, Credentials, Dialer, Leader as LeaderAt, Routes};
 use types::{ClusterId, Entropy, NodeId};
 use wire::{api, swarm::v1 as pb};
 
+use crate::alerts::Alerts;
 use crate::ca::CaApi;
 use crate::clock::{self, Wall};
 use crate::cluster_api::ClusterApi;
@@ -182,6 +183,7 @@ pub struct Manager {
 
 #[derive(Clone)]
 struct Services {
+    alerts: Alerts,
     ca: CaApi,
     control: ControlApi,
     cluster: ClusterApi,
@@ -385,6 +387,8 @@ impl Manager {
         manager.spawn(crate::load::shed_removals(ledger, move || replica.shrunk()));
         let events = manager.services.events.clone();
         manager.spawn(events.record(manager.ledger.clone()));
+        manager.spawn(manager.alerts().notify());
+        manager.spawn(manager.alerts().count());
         manager.spawn(manager.images().keep_up());
         manager.spawn(health::log_changes(manager.status()));
         Ok(manager)
@@ -416,6 +420,7 @@ impl Manager {
         let authority = Authority::new(ledger.clone(), config.credentials);
         let root_pem = config.root_pem.into();
         let services = Services {
+            alerts: Alerts::new(ledger.clone(), quorum.clone(), own),
             ca: CaApi::new(authority, root_pem, control.clone(), config.vault),
             networks: NetworksApi::new(registry, ledger.clone(), control.clone()),
             control,
@@ -495,15 +500,15 @@ impl Manager {
         use api::node_ca_server as node_ca;
         use api::raft_membership_server as raft_membership;
         use api::watch_server as watch;
-        use pb::backups_server;
         use pb::cluster_server as cluster;
         use pb::exec_server as exec;
         use pb::image_store_server as images;
-        use pb::ingress_server;
         use pb::networks_server as networks;
         use pb::raft_transport_server as raft_transport;
         use pb::scaling_server;
         use pb::volumes_server as volumes;
+        use pb::{alerts_server, backups_server, ingress_server, users_server};
+        let users = crate::users::UsersApi(s.control.clone());
         let volumes_api = crate::volumes::VolumesApi(s.control.clone());
         let (control, ledger) = (s.control.clone(), self.ledger.clone());
         let backups = crate::backups::BackupsApi {
@@ -533,6 +538,8 @@ impl Manager {
             ))
             .with(server!(health::HealthServer, s.membership, usual))
             .with(server!(watch::WatchServer, s.watch, usual))
+            .with(server!(users_server::UsersServer, users, usual))
+            .with(server!(alerts_server::AlertsServer, s.alerts, usual))
             .with(server!(exec::ExecServer, s.exec, usual))
             .with(server!(images::ImageStoreServer, s.images, usual))
             .with(server!(networks::NetworksServer, s.networks, usual))
@@ -552,7 +559,7 @@ impl Manager {
         let (events, overview) = (self.services.events.clone(), self.ledger.clone());
         Routes::default()
             .with(pb::events_server::EventsServer::new(events))
-            .with(pb::overview_server::OverviewServer::new(OverviewApi(
+            .with(pb::overview_server::OverviewServer::new(OverviewApi::new(
                 overview,
             )))
             .with(pb::usage_server::UsageServer::new(usage))
@@ -566,6 +573,11 @@ impl Manager {
     /// The tables.
     pub fn ledger(&self) -> &Arc<Ledger> {
         &self.ledger
+    }
+
+    /// The problems of the cluster.
+    pub fn alerts(&self) -> Alerts {
+        self.services.alerts.clone()
     }
 
     /// The stored images.

@@ -5,11 +5,18 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 
+use crate::control_api::access::{Masks, principal};
 use crate::ledger::Ledger;
 use crate::load::aside;
 
 /// Serves `swarm.v1.Overview`.
-pub(crate) struct OverviewApi(pub(crate) Arc<Ledger>);
+pub(crate) struct OverviewApi(Arc<Ledger>, Masks);
+
+impl OverviewApi {
+    pub(crate) fn new(ledger: Arc<Ledger>) -> Self {
+        Self(ledger, Masks::default())
+    }
+}
 
 #[tonic::async_trait]
 impl pb::overview_server::Overview for OverviewApi {
@@ -18,6 +25,7 @@ impl pb::overview_server::Overview for OverviewApi {
         request: Request<pb::GetOverviewRequest>,
     ) -> Result<Response<pb::ClusterOverview>, Status> {
         let state = self.0.state();
+        let state = self.1.visible(state.clone(), principal(&state)?);
         let rows = state.tasks().len() + state.services().len();
         let read = || control::overview::get(&state, request.get_ref());
         Ok(Response::new(aside(rows, read)))

@@ -9,6 +9,7 @@ use store::Change;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use transport::{ClusterView, Leader, LeaderAddress, Standing};
+use types::access::Login;
 use types::{ClusterId, NodeId};
 
 use crate::ledger::Ledger;
@@ -53,6 +54,11 @@ impl ClusterView for View {
             self.knocks.note(node_id);
         }
         standing
+    }
+
+    fn role(&self, login: Login) -> Option<types::access::Role> {
+        let state = self.ledger.state();
+        Some(state.user_of(login, crate::clock::now())?.role)
     }
 
     fn standings(&self) -> watch::Receiver<u64> {
@@ -128,7 +134,7 @@ pub async fn follow_standings(
 
 fn changes_standing(change: &Change) -> bool {
     let Change::Node(diff) = change else {
-        return false;
+        return matches!(change, Change::User(_));
     };
     let role = |node: &Option<Arc<types::Node>>| node.as_ref().map(|node| node.role);
     role(&diff.old) != role(&diff.new)

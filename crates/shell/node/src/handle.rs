@@ -7,6 +7,7 @@ use agent::SessionFacts;
 use executor::{EngineProxy, Executor};
 use http::{Request, Response};
 use manager::Manager;
+use manager::alerts::Alerts;
 use manager::ledger::Ledger;
 use tokio::sync::watch;
 use tonic::body::Body;
@@ -15,8 +16,10 @@ use tower::util::{BoxCloneSyncService, MapRequest};
 use transport::{Credentials, GateLayer, Leader, PeerInfo};
 use types::node::NodeDescription;
 use types::{Network, NodeId};
+use wire::swarm::v1::images_server::ImagesServer;
 
 use crate::audit::AuditLayer;
+use crate::images::Images;
 use crate::supervisor::Bearing;
 
 /// What generated clients call a manager over without a socket.
@@ -27,19 +30,24 @@ pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infal
 pub struct LocalManager {
     /// Its tables.
     pub ledger: Arc<Ledger>,
+    /// The problems of the cluster.
+    pub alerts: Alerts,
     services: LocalChannel,
     leader: watch::Receiver<Leader>,
 }
 
 impl LocalManager {
-    pub(crate) fn new(manager: &Manager, credentials: Arc<Credentials>) -> Self {
+    pub(crate) fn new(manager: &Manager, credentials: Arc<Credentials>, images: Images) -> Self {
         let gate = (
             AuditLayer::default(),
             GateLayer::new(credentials, manager.view()),
         );
         Self {
             ledger: manager.ledger().clone(),
-            services: LocalChannel::new(gate.layer(manager.routes())),
+            alerts: manager.alerts(),
+            services: LocalChannel::new(
+                gate.layer(manager.routes().with(ImagesServer::new(images))),
+            ),
             leader: manager.leader(),
         }
     }

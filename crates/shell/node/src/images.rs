@@ -1,7 +1,7 @@
 //! Tells operators what the registry of an image says, as the engine of this machine hears it.
 //! Never pulls anything.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use executor::Executor;
 use tonic::{Request, Response, Status};
@@ -11,13 +11,16 @@ use wire::swarm::v1 as pb;
 
 /// Serves `swarm.v1.Images`.
 pub(crate) struct Images {
-    executor: Arc<dyn Executor>,
+    /// Weak, since the next node of this process needs what the executor holds.
+    executor: Weak<dyn Executor>,
 }
 
 impl Images {
     /// Asks through this executor.
-    pub(crate) fn new(executor: Arc<dyn Executor>) -> Self {
-        Self { executor }
+    pub(crate) fn new(executor: &Arc<dyn Executor>) -> Self {
+        Self {
+            executor: Arc::downgrade(executor),
+        }
     }
 }
 
@@ -32,7 +35,9 @@ impl pb::images_server::Images for Images {
             registry_auth,
         } = request.into_inner();
         let login = PullOptions { registry_auth };
-        let resolved = self.executor.resolve(&image, &login).await;
+        let executor = self.executor.upgrade();
+        let executor = executor.ok_or_else(|| Status::unavailable("this node is stopping"))?;
+        let resolved = executor.resolve(&image, &login).await;
         let resolved = resolved.map_err(|why| Status::failed_precondition(why.to_string()))?;
         let resolved = resolved.unwrap_or_default();
         Ok(Response::new(pb::ResolveImageResponse {

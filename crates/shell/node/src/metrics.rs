@@ -1,5 +1,6 @@
 //! Metrics for Prometheus, with SwarmKit's names where it has them.
 
+mod alerts;
 mod routes;
 
 use std::collections::VecDeque;
@@ -133,6 +134,7 @@ fn respond<B>(
             let mut text = render(subject, ledger.as_deref());
             if let (Some(ledger), Some(bearing)) = (ledger, &*bearing.borrow()) {
                 health(&mut text, &ledger, bearing.voter_progress.problems());
+                alerts::render(&mut text, &ledger.state(), &bearing.local.alerts);
             }
             routes::render(&mut text, traffic);
             (200, text)

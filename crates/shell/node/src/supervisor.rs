@@ -529,7 +529,7 @@ impl Supervisor {
             return Ok(());
         };
         let path = &self.config.control_socket;
-        let images = Images::new(self.config.executor.clone());
+        let images = Images::new(&self.config.executor);
         let (credentials, vault) = (self.credentials.clone(), self.dir.vault().clone());
         let control = serve::control(manager, credentials, path, images, vault, self.doctor());
         self.control = Some(control.await?);
@@ -539,7 +539,11 @@ impl Supervisor {
             leader: manager.leader(),
             voter_progress: manager.voter_progress(),
             other_root: self.discovery.other_root(),
-            local: LocalManager::new(manager, self.credentials.clone()),
+            local: LocalManager::new(
+                manager,
+                self.credentials.clone(),
+                Images::new(&self.config.executor),
+            ),
         }));
         Ok(())
     }

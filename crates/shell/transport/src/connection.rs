@@ -42,6 +42,15 @@ pub enum PeerInfo {
         /// Where it calls from.
         addr: SocketAddr,
     },
+    /// Presented a token or a certificate on the port for users.
+    User {
+        /// Its digest. The gate decides whether it is valid.
+        login: types::access::Login,
+        /// Whose it was when the call arrived, for the audit log.
+        name: Option<Arc<str>>,
+        /// Where it calls from.
+        addr: SocketAddr,
+    },
     /// Came in through the local socket.
     Local {
         /// The user of the process there, by the kernel's word.
@@ -87,7 +96,7 @@ impl PeerInfo {
     #[must_use]
     pub fn addr(&self) -> Option<SocketAddr> {
         let mut addr = match self {
-            Self::Anonymous { addr } | Self::Node { addr, .. } => *addr,
+            Self::Anonymous { addr } | Self::Node { addr, .. } | Self::User { addr, .. } => *addr,
             Self::Local { .. } => return None,
         };
         addr.set_ip(addr.ip().to_canonical());

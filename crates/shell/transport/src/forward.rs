@@ -18,6 +18,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tower::{Service, ServiceExt};
+use types::access::{Login, Role};
 use types::{ClusterId, NodeId};
 
 use crate::credentials::Credentials;
@@ -65,7 +66,12 @@ pub trait ClusterView: Send + Sync + 'static {
     /// What the tables say of a node.
     fn standing(&self, node_id: NodeId) -> Standing;
 
-    /// Changes whenever the standing of any node may have.
+    /// The role of the user whose valid credential this is.
+    fn role(&self, _login: Login) -> Option<Role> {
+        None
+    }
+
+    /// Changes whenever the standing of any node or user may have.
     fn standings(&self) -> watch::Receiver<u64>;
 
     /// The leader as far as this manager knows, and every change of it.
@@ -73,6 +79,10 @@ pub trait ClusterView: Send + Sync + 'static {
 }
 
 impl<V: ClusterView> ClusterView for Arc<V> {
+    fn role(&self, login: Login) -> Option<Role> {
+        (**self).role(login)
+    }
+
     fn cluster_id(&self) -> ClusterId {
         (**self).cluster_id()
     }

@@ -27,6 +27,7 @@ use tokio::time::sleep;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::{Layer, Service};
+use types::access::{Login, Role};
 use types::{ClusterId, NodeId};
 
 use crate::anonymous::AnonymousCalls;
@@ -40,6 +41,21 @@ use crate::until_over::{Over, UntilOver};
 /// A manager that leads no more has this long to lead again, or to end its streams in its own
 /// words: longer than a vote takes.
 const DEPOSED_MS: u64 = 2_000;
+
+/// How often the open calls of a user are decided again, because a credential may have expired.
+const EXPIRY_PERIOD: Duration = Duration::from_secs(5);
+
+tokio::task_local! {
+    static LOGIN: Option<Login>;
+}
+
+/// The credential of the user whose call is being answered. It is not in the request, so that the
+/// code that reads and writes the cluster state finds it whichever service calls that code. A task
+/// that a service spawns does not inherit it.
+#[must_use]
+pub fn current_login() -> Option<Login> {
+    LOGIN.try_with(|login| *login).ok().flatten()
+}
 
 /// On whose behalf a call is answered; in the extensions of every request behind the gate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,6 +130,12 @@ impl Caller {
         self.subject
             .map(|subject| subject.node_id)
             .ok_or_else(missing)
+    }
+
+    /// Whether it is a viewer or a deployer.
+    #[must_use]
+    pub fn is_confined(&self) -> bool {
+        matches!(self.kind, CallerKind::User(role) if role < Role::Admin)
     }
 
     /// The identity to pass along; a local caller is this node itself.
@@ -231,11 +253,11 @@ where
     V: ClusterView,
 {
     let caller = admitted.caller();
-    let is_node = matches!(caller.kind, CallerKind::Worker | CallerKind::Manager);
+    let is_revocable = !matches!(caller.kind, CallerKind::Anonymous | CallerKind::LocalSocket);
     request.extensions_mut().insert(caller);
     let serve = admitted.decision.row.serve;
     let leader = serve.is_by_leader().then(|| shared.view.leader());
-    let answered = inner.call(request);
+    let answered = LOGIN.scope(admitted.asked.call().login(), inner.call(request));
     let answered = async {
         let answer = answered.await?;
         Ok(match leader {
@@ -246,7 +268,7 @@ where
             None => answer,
         })
     };
-    if !is_node {
+    if !is_revocable {
         return answered.await;
     }
     let mut over: Over = Box::pin(refused(shared, admitted));
@@ -291,7 +313,8 @@ where
     let caller = admitted.caller();
     let passed = Passed {
         request,
-        caller: caller.forwarded(),
+        caller: (admitted.asked.call().login())
+            .map_or(caller.forwarded(), |login| Some(Forwarded::User(login))),
         remote_addr: caller.remote_addr,
         repeatable: admitted.decision.row.serve == Serve::Read,
     };
@@ -309,8 +332,13 @@ async fn refused<V: ClusterView>(shared: Arc<Shared<V>>, admitted: Admitted) -> 
         mut standings,
         ..
     } = admitted;
+    let expires = asked.call().login().is_some();
     loop {
-        if standings.changed().await.is_err() {
+        let changed = tokio::select! {
+            changed = standings.changed() => changed,
+            () = async { sleep(EXPIRY_PERIOD).await }, if expires => Ok(()),
+        };
+        if changed.is_err() {
             // This manager is ending, and its answers with it.
             return std::future::pending().await;
         }
@@ -347,6 +375,19 @@ fn turned_away(denied: &Denied) -> Response<Body> {
     let yes = http::HeaderValue::from_static("true");
     answer.headers_mut().insert(metadata::NOT_LEADING, yes);
     answer
+}
+
+// === impl Asked ===
+
+impl Asked {
+    fn call(&self) -> Call<'static> {
+        Call {
+            method: self.method,
+            peer: self.peer,
+            forwarded: self.forwarded,
+            hops: self.hops,
+        }
+    }
 }
 
 // === impl Admitted ===
@@ -407,12 +448,7 @@ impl<V: ClusterView> Shared<V> {
     fn decide(&self, asked: Asked) -> Result<Admitted, Denied> {
         let mut standings = self.view.standings();
         standings.mark_unchanged();
-        let call = Call {
-            method: asked.method,
-            peer: asked.peer,
-            forwarded: asked.forwarded,
-            hops: asked.hops,
-        };
+        let call = asked.call();
         let facts = GateFacts {
             view: &self.view,
             leads: *self.view.leader().borrow() == Leader::Here,
@@ -428,6 +464,7 @@ impl<V: ClusterView> Shared<V> {
     fn peer(&self, info: &PeerInfo) -> Result<Peer, Status> {
         match info {
             PeerInfo::Anonymous { .. } => Ok(Peer::Anonymous),
+            PeerInfo::User { login, .. } => Ok(Peer::User(*login)),
             PeerInfo::Local { .. } => Ok(Peer::LocalSocket(subject(&self.credentials.identity()))),
             PeerInfo::Node { identity, .. } => {
                 // The handshake may have been long ago. Callers reconnect with a newer certificate.
@@ -456,6 +493,10 @@ impl<V: ClusterView> policy::ClusterFacts for GateFacts<'_, V> {
 
     fn standing(&self, node_id: NodeId) -> Standing {
         self.view.standing(node_id)
+    }
+
+    fn role(&self, login: Login) -> Option<Role> {
+        self.view.role(login)
     }
 
     fn is_leader(&self) -> bool {

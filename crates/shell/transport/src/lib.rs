@@ -38,7 +38,7 @@ pub use credentials::{Credentials, ReplaceError, Snapshot};
 pub use dial_error::{ClockOff, DialError, RefusedBecause, explain};
 pub use dialer::{Dialer, STALLING_CALLS_MAX, connect_local};
 pub use forward::{ClusterView, Leader, LeaderAddress};
-pub use gate::{Caller, Gate, GateLayer};
+pub use gate::{Caller, Gate, GateLayer, current_login};
 pub use listener::{BindError, Incoming, Listener};
 pub use local::LocalListener;
 pub use metadata::{KEYS as FORWARDING_METADATA, is_forwarded};

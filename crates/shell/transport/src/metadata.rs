@@ -14,6 +14,7 @@ use std::str::FromStr;
 
 use http::{HeaderMap, HeaderValue};
 use policy::{Forwarded, Subject};
+use types::access::Login;
 
 const CERT: &str = "forwarded_cert";
 const NAME: &str = "forwarded_cert_cn";
@@ -21,6 +22,10 @@ const ORGANISATION: &str = "forwarded_cert_org";
 const UNIT: &str = "forwarded_cert_ou";
 const REMOTE_ADDR: &str = "remote_addr";
 const REDIRECT: &str = "redirect";
+
+/// The unit of a user, whose name is the digest of a credential. A manager that knows no users
+/// cannot read it, and refuses the call.
+const USER_UNIT: &str = "swarm-user";
 
 /// In the answer of a manager that was passed a call and does not lead. Nothing was done.
 pub(crate) const NOT_LEADING: &str = "swarm-not-leading";
@@ -82,6 +87,10 @@ pub(crate) fn add(
     put(REDIRECT, hop);
     let Some(caller) = caller else { return };
     put(CERT, "true");
+    if let Forwarded::User(login) = caller {
+        put(NAME, &login.0.to_string());
+        put(UNIT, USER_UNIT);
+    }
     if let Forwarded::Node(subject) = caller {
         put(NAME, &subject.node_id.to_string());
         put(ORGANISATION, &subject.cluster_id.to_string());
@@ -101,6 +110,9 @@ fn identity(headers: &HeaderMap) -> Result<Forwarded, Unreadable> {
         return Ok(Forwarded::Anonymous);
     }
     let unit = text(headers, UNIT).ok_or(Unreadable(UNIT))?;
+    if unit == USER_UNIT {
+        return Ok(Forwarded::User(Login(parsed(headers, NAME)?)));
+    }
     Ok(Forwarded::Node(Subject {
         node_id: parsed(headers, NAME)?,
         role: pki::role_of(unit).ok_or(Unreadable(UNIT))?,

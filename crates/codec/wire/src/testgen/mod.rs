@@ -1,5 +1,6 @@
 //! Random domain objects with every field in play, for tests. One seed gives one object.
 
+mod access;
 mod ingress;
 mod operation;
 mod workload;

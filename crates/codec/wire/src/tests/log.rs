@@ -16,7 +16,9 @@ use crate::swarm::v1;
 use crate::testgen::Gen;
 
 fn object(g: &mut Gen) -> Object {
-    let kind = g.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45, 55, 56, 75, 76, 77]);
+    let kind = g.pick(&[
+        0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 45, 55, 56, 75, 76, 77, 140, 141, 142, 143,
+    ]);
     match kind {
         0 => {
             let mut cluster = g.cluster();
@@ -42,6 +44,10 @@ fn object(g: &mut Gen) -> Object {
         9 => g.claim().into(),
         10 => g.inventory().into(),
         45 => g.stored_image().into(),
+        140 => g.user().into(),
+        141 => g.stack().into(),
+        142 => g.user_authority().into(),
+        143 => g.webhook().into(),
         55 => g.target().into(),
         56 => g.operation().into(),
         75 => g.ingress().into(),

@@ -41,7 +41,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
             .into(),
         ));
     }
-    let others: [Object; 18] = [
+    let others: [Object; 22] = [
         g.cluster().into(),
         g.node().into(),
         service.into(),
@@ -55,6 +55,10 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
         g.claim().into(),
         g.inventory().into(),
         g.stored_image().into(),
+        g.user().into(),
+        g.stack().into(),
+        g.user_authority().into(),
+        g.webhook().into(),
         g.target().into(),
         g.operation().into(),
         g.ingress().into(),

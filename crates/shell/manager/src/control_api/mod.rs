@@ -4,6 +4,7 @@
 //! hold every write acknowledged before it began. A write is one transaction: it is checked
 //! against everything in flight and answered when it is committed.
 
+pub mod access;
 pub mod status;
 
 mod rpc;
@@ -49,6 +50,7 @@ fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
 pub struct ControlApi {
     ledger: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
+    masks: access::Masks,
     /// What external authorities are shown when they are tried.
     pub(crate) credentials: Option<Arc<transport::Credentials>>,
     /// Knows which managers have which images.
@@ -61,13 +63,21 @@ impl ControlApi {
         Self {
             ledger,
             quorum,
+            masks: access::Masks::default(),
             credentials: None,
             images: None,
         }
     }
 
-    /// The newest state: everything acknowledged before this call is in it.
+    /// The newest state as the caller may see it, with all that was acknowledged before this call.
     pub(crate) async fn read(&self) -> Result<Arc<State>, Status> {
+        let state = self.read_unmasked().await?;
+        let principal = access::principal(&state)?;
+        Ok(self.masks.visible(state, principal))
+    }
+
+    /// The same with all secrets, for an answer that holds nothing that a viewer may not see.
+    pub(crate) async fn read_unmasked(&self) -> Result<Arc<State>, Status> {
         let read = tokio::select! {
             read = self.quorum.read_barrier() => read,
             problems = self.held_up() => Err(problems),
@@ -105,6 +115,7 @@ impl ControlApi {
         &self,
         edit: impl FnOnce(&mut Draft) -> Result<R, ControlError>,
     ) -> Result<Response<R>, Status> {
+        let edit = |draft: &mut Draft| access::judged(draft, edit);
         let written = tokio::select! {
             biased;
             written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,

@@ -19,7 +19,9 @@ impl ControlApi {
         &self,
         mut changes: Streaming<pb::ProposedChange>,
     ) -> Result<Response<pb::CheckChangesResponse>, Status> {
-        let mut checker = Checker::new(&*self.read().await?, crate::clock::now());
+        let state = self.read().await?;
+        let principal = super::access::principal(&self.ledger.state())?;
+        let mut checker = Checker::new(&state, crate::clock::now()).on_behalf_of(principal);
         while let Some(change) = changes.message().await? {
             checker.take(change).or_refuse()?;
             // Thousands may have arrived at once, and heartbeats share this runtime.

@@ -94,7 +94,10 @@ impl ImageStore {
 
     /// Begins a push, and returns the blobs that this manager lacks.
     fn begin(&self, manifest: &Manifest) -> Result<Vec<Blob>, Status> {
-        control::image::check_manifest(&self.ledger.state(), manifest).map_err(refusal)?;
+        let state = self.ledger.state();
+        control::image::check_manifest(&state, manifest).map_err(refusal)?;
+        let principal = crate::control_api::access::principal(&state)?;
+        principal.may_push(&state, manifest).map_err(refusal)?;
         let blobs = manifest.blobs();
         let mut pushes = self.pushes();
         if pushes.len() >= PUSHES_MAX {

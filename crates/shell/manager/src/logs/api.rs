@@ -9,6 +9,8 @@ use wire::api as pb;
 
 use super::subscription::carry;
 use super::{Event, LINES_QUEUE, LogBroker, tell};
+use crate::control_api::access::principal;
+use crate::control_api::status::OrRefuse;
 
 #[tonic::async_trait]
 impl pb::logs_server::Logs for LogBroker {
@@ -36,6 +38,9 @@ fn check(broker: &LogBroker, selector: &pb::LogSelector, follow: bool) -> Result
         return Err(Status::invalid_argument("name a service, a task or a node"));
     }
     let state = broker.ledger.state();
+    principal(&state)?
+        .may_read_logs(&state, selector)
+        .or_refuse()?;
     for id in &selector.service_ids {
         if id
             .parse()

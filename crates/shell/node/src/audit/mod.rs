@@ -171,6 +171,10 @@ impl Call {
             }
             PeerInfo::Local { uid: Some(uid) } => format!("uid:{uid}"),
             PeerInfo::Local { uid: None } => "local".to_owned(),
+            PeerInfo::User {
+                name: Some(name), ..
+            } => format!("user:{name}"),
+            PeerInfo::User { name: None, .. } => "unknown-user".to_owned(),
         }
     }
 }
@@ -185,7 +189,7 @@ impl Drop for Call {
         let may_change = match &self.peer {
             PeerInfo::Anonymous { .. } => false,
             PeerInfo::Node { identity, .. } => identity.role == NodeRole::Manager,
-            PeerInfo::Local { .. } => true,
+            PeerInfo::Local { .. } | PeerInfo::User { .. } => true,
         };
         let request = self.request.as_ref().filter(|_| may_change);
         if !is_refused && !joins && request.is_none() {

@@ -98,6 +98,9 @@ impl FirstMessage {
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,
             name if name.starts_with("Backups/") => ById::decode(bytes).ok()?.id,
+            name if name.starts_with("Users/") || name.starts_with("Alerts/") => {
+                ById::decode(bytes).ok()?.id
+            }
             "Authority/Admit" => pb::AdmitRequest::decode(bytes).ok()?.node_ids.join(","),
             "Cluster/Rebalance" => pb::RebalanceRequest::decode(bytes).ok()?.service_id,
             "Exec/Run" => match pb::ExecInput::decode(bytes).ok()?.input? {

@@ -1,0 +1,188 @@
+//! `alert`: the problems of the cluster, and the webhooks that are told of them.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use wire::swarm::v1 as pb;
+
+use crate::client::{Client, call};
+use crate::error::Result;
+use crate::out;
+use crate::out::listing::{ListArgs, Listing, Row};
+use crate::parse::filter::Filters;
+
+/// Commands about problems.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the current problems of the cluster
+    #[command(alias = "list")]
+    Ls(ListArgs),
+    /// Manage the webhooks that are told when the list of problems changes
+    #[command(subcommand)]
+    Webhook(Webhook),
+}
+
+/// Commands about webhooks.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Webhook {
+    /// Add a webhook
+    Add {
+        /// How long a problem must last, or be gone, before that is reported
+        #[arg(long, value_name = "DURATION", default_value = "1m")]
+        #[arg(value_parser = crate::parse::scalar::duration)]
+        delay: Duration,
+        /// Name of the webhook
+        name: String,
+        /// The URL that the leader posts JSON to, or "-" to read it from standard input
+        url: String,
+    },
+    /// List webhooks, with the error of the last delivery
+    #[command(alias = "list")]
+    Ls(ListArgs),
+    /// Post the current problems now
+    Test {
+        /// Name of the webhook
+        name: String,
+    },
+    /// Remove a webhook
+    #[command(alias = "remove")]
+    Rm {
+        /// Name of the webhook
+        name: String,
+    },
+}
+
+fn row<const N: usize>(fields: [(&str, String); N]) -> Row {
+    Row::from_iter(fields.map(|(key, value)| (key.to_owned(), value.into())))
+}
+
+fn is_wanted(filters: &Filters, key: &str, value: &str) -> bool {
+    let wanted = filters.get(key);
+    wanted.is_empty() || wanted.iter().any(|one| one == value)
+}
+
+/// Runs one of the commands.
+///
+/// # Errors
+/// If it cannot be done.
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
+    let mut alerts = client.alerts();
+    let named = |name: &String| pb::WebhookRequest { name: name.clone() };
+    let name = match command {
+        Command::Ls(args) => return problems(client, &args).await,
+        Command::Webhook(Webhook::Ls(args)) => return webhooks(client, &args).await,
+        Command::Webhook(Webhook::Add { delay, name, url }) => {
+            let url = match url.as_str() {
+                "-" => std::io::read_to_string(std::io::stdin())?.trim().to_owned(),
+                _ => url,
+            };
+            let request = pb::AddWebhookRequest {
+                name: name.clone(),
+                url,
+                delay_secs: delay.as_secs(),
+            };
+            call(&format!("add webhook {name}"), alerts.add_webhook(request)).await?;
+            name
+        }
+        Command::Webhook(Webhook::Test { name }) => {
+            call(
+                &format!("deliver webhook {name}"),
+                alerts.test_webhook(named(&name)),
+            )
+            .await?;
+            name
+        }
+        Command::Webhook(Webhook::Rm { name }) => {
+            call(
+                &format!("remove webhook {name}"),
+                alerts.remove_webhook(named(&name)),
+            )
+            .await?;
+            name
+        }
+    };
+    out::print(&name)
+}
+
+async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["kind"])?;
+    let found = call(
+        "list problems",
+        client.alerts().list_problems(pb::ListProblemsRequest {}),
+    )
+    .await?;
+    let shown = |p: pb::Problem| {
+        row([
+            (
+                "ID",
+                format!("{} {} {}", p.kind, p.object_kind, p.object_name),
+            ),
+            (
+                "Severity",
+                if p.critical { "critical" } else { "warning" }.to_owned(),
+            ),
+            ("Kind", p.kind),
+            ("Object", p.object_name),
+            ("Message", p.message),
+            ("Hint", p.hint),
+        ])
+    };
+    let all = found.problems.into_iter();
+    let listing = Listing {
+        columns: &[
+            ("Severity", "SEVERITY"),
+            ("Kind", "KIND"),
+            ("Message", "MESSAGE"),
+        ],
+        extra: &[("ID", "ID"), ("Object", "OBJECT"), ("Hint", "HINT")],
+        table: None,
+        rows: all
+            .filter(|p| is_wanted(&filters, "kind", &p.kind))
+            .map(shown)
+            .collect(),
+    };
+    if found.omitted > 0 {
+        out::note(&format!(
+            "warning: {} more problems are not listed",
+            found.omitted
+        ));
+    }
+    out::list(&listing, args)
+}
+
+async fn webhooks(client: &Client, args: &ListArgs) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["name"])?;
+    let found = call(
+        "list webhooks",
+        client.alerts().list_webhooks(pb::ListWebhooksRequest {}),
+    )
+    .await?;
+    let shown = |w: pb::WebhookSummary| {
+        row([
+            ("ID", w.name.clone()),
+            ("Name", w.name),
+            ("Origin", w.origin),
+            (
+                "Delay",
+                out::human::go_duration(Duration::from_secs(w.delay_secs)),
+            ),
+            ("Error", w.error),
+        ])
+    };
+    let all = found.webhooks.into_iter();
+    let listing = Listing {
+        columns: &[
+            ("Name", "NAME"),
+            ("Origin", "ORIGIN"),
+            ("Delay", "DELAY"),
+            ("Error", "ERROR"),
+        ],
+        extra: &[("ID", "ID")],
+        table: None,
+        rows: all
+            .filter(|w| is_wanted(&filters, "name", &w.name))
+            .map(shown)
+            .collect(),
+    };
+    out::list(&listing, args)
+}

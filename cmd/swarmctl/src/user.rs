@@ -1,0 +1,268 @@
+//! `user` and `stack grant`.
+
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use types::Timestamp;
+use types::access::Role;
+use wire::swarm::v1 as pb;
+
+use crate::client::{Client, call};
+use crate::error::{CliError, Result};
+use crate::out;
+use crate::out::listing::{ListArgs, Listing, Row};
+use crate::parse::filter::Filters;
+
+/// Commands about users.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Add a user
+    #[command(alias = "create")]
+    Add {
+        /// viewer, deployer or admin
+        #[arg(long)]
+        role: Role,
+        /// A stack that the deployer works in (may be repeated)
+        #[arg(long = "stack", value_name = "STACK")]
+        stacks: Vec<String>,
+        /// Name of the user
+        name: String,
+    },
+    /// List users and their credentials
+    #[command(alias = "list")]
+    Ls(ListArgs),
+    /// Remove a user; their credentials and open connections end at once
+    #[command(alias = "remove")]
+    Rm {
+        /// Name of the user
+        name: String,
+    },
+    /// Create a token for --host https://HOST and print it
+    Token(IssueArgs),
+    /// Create a client certificate and write an archive for docker context import
+    DockerContext {
+        /// A manager's port for users, such as tcp://m1.example.com:2376
+        #[arg(long, value_name = "URL", value_parser = endpoint)]
+        endpoint: String,
+        #[command(flatten)]
+        issue: IssueArgs,
+    },
+    /// Revoke one token or certificate
+    Revoke {
+        /// Name of the user
+        name: String,
+        /// ID of the credential, as the list of users shows it
+        id: String,
+    },
+    /// Show the user and the role that this command runs as
+    Whoami,
+}
+
+/// Flags of a new credential.
+#[derive(Debug, Args)]
+pub(crate) struct IssueArgs {
+    /// How long it is valid, such as 12h or 90d
+    #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
+    expires: Duration,
+    /// Name of the user
+    name: String,
+}
+
+/// Flags of `stack grant`.
+#[derive(Debug, Args)]
+pub(crate) struct GrantArgs {
+    /// Allow routes for a host, or for all hosts below *.DOMAIN (may be repeated)
+    #[arg(long = "host", id = "granted_host", value_name = "HOST")]
+    hosts: Vec<String>,
+    /// Withdraw a host (may be repeated)
+    #[arg(long, value_name = "HOST")]
+    host_rm: Vec<String>,
+    /// Allow a published port (may be repeated)
+    #[arg(long = "port", value_name = "PORT")]
+    ports: Vec<u32>,
+    /// Withdraw a port (may be repeated)
+    #[arg(long, value_name = "PORT")]
+    port_rm: Vec<u32>,
+    /// Hand over what was deployed under the stack's name before it had deployers
+    #[arg(long)]
+    adopt: bool,
+    /// Name of the stack
+    stack: String,
+}
+
+fn lifetime(text: &str) -> Result<Duration, String> {
+    match text.strip_suffix('d').map(str::parse::<u16>) {
+        Some(Ok(days)) => Ok(Duration::from_secs(u64::from(days) * 24 * 3_600)),
+        _ => crate::parse::scalar::duration(text).map_err(|why| why.to_string()),
+    }
+}
+
+fn endpoint(text: &str) -> Result<String, &'static str> {
+    let address = text.strip_prefix("tcp://").and_then(|a| a.rsplit_once(':'));
+    match address.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
+        true => Ok(text.to_owned()),
+        false => Err("expected tcp://HOST:PORT"),
+    }
+}
+
+/// Runs one of the commands.
+///
+/// # Errors
+/// If it cannot be done.
+pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
+    let mut users = client.users();
+    match command {
+        Command::Add { role, stacks, name } => {
+            let (attempt, role) = (format!("add user {name}"), role.to_string());
+            let request = pb::AddUserRequest { name, role, stacks };
+            out::print(&call(&attempt, users.add(request)).await?.name)
+        }
+        Command::Ls(args) => ls(client, &args).await,
+        Command::Rm { name } => {
+            let request = pb::RemoveUserRequest { name: name.clone() };
+            call(&format!("remove user {name}"), users.remove(request)).await?;
+            out::print(&name)
+        }
+        Command::Token(args) => out::print(&issue(client, args, false).await?.token),
+        Command::DockerContext { .. } if std::io::stdout().is_terminal() => Err(CliError::Usage(
+            "the archive holds a private key; redirect the output to a file".to_owned(),
+        )),
+        Command::DockerContext {
+            endpoint,
+            issue: args,
+        } => {
+            let name = args.name.clone();
+            let issued = issue(client, args, true).await?;
+            Ok(write_context(&name, &endpoint, &issued)?)
+        }
+        Command::Revoke { name: user, id } => {
+            let request = pb::RevokeCredentialRequest {
+                user,
+                id: id.clone(),
+            };
+            call("revoke the credential", users.revoke(request)).await?;
+            out::print(&id)
+        }
+        Command::Whoami => {
+            let user = call("look up the user", users.who_am_i(pb::WhoAmIRequest {})).await?;
+            out::print(
+                &match (user.name.as_str(), user.stacks.join(", ").as_str()) {
+                    ("", _) => "control socket (admin)".to_owned(),
+                    (name, "") => format!("{name} ({})", user.role),
+                    (name, stacks) => format!("{name} ({} of {stacks})", user.role),
+                },
+            )
+        }
+    }
+}
+
+fn describe(credential: &pb::CredentialSummary) -> String {
+    let kind = if credential.certificate {
+        "certificate"
+    } else {
+        "token"
+    };
+    let until = Timestamp(credential.expires_at_ns).to_string();
+    format!("{kind} {} until {until:.10}", credential.id)
+}
+
+async fn issue(
+    client: &Client,
+    args: IssueArgs,
+    certificate: bool,
+) -> Result<pb::IssuedCredential> {
+    let attempt = format!("create a credential for user {}", args.name);
+    let request = pb::IssueCredentialRequest {
+        user: args.name,
+        certificate,
+        lifetime_secs: args.expires.as_secs(),
+    };
+    let issued = call(&attempt, client.users().issue(request)).await?;
+    if let Some(summary) = &issued.summary {
+        out::note(&format!(
+            "created {}; it cannot be shown again",
+            describe(summary)
+        ));
+    }
+    Ok(issued)
+}
+
+/// Writes what `docker context export` would.
+fn write_context(name: &str, endpoint: &str, issued: &pb::IssuedCredential) -> std::io::Result<()> {
+    let meta = json!({
+        "Name": name,
+        "Metadata": {"Description": format!("swarmd user {name}")},
+        "Endpoints": {"docker": {"Host": endpoint, "SkipTLSVerify": false}},
+    });
+    let mut archive = tar::Builder::new(std::io::stdout().lock());
+    for (path, text) in [
+        ("meta.json", &meta.to_string()),
+        ("tls/docker/ca.pem", &issued.authority),
+        ("tls/docker/cert.pem", &issued.certificate),
+        ("tls/docker/key.pem", &issued.key),
+    ] {
+        let mut header = tar::Header::new_ustar();
+        header.set_entry_type(tar::EntryType::Regular);
+        header.set_mode(0o600);
+        header.set_size(text.len() as u64);
+        archive.append_data(&mut header, path, text.as_bytes())?;
+    }
+    archive.into_inner()?.flush()
+}
+
+async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["name"])?;
+    let wanted = filters.get("name");
+    let mut users = call("list users", client.users().list(pb::ListUsersRequest {}))
+        .await?
+        .users;
+    users.retain(|user| {
+        wanted.is_empty() || wanted.iter().any(|w| user.name.starts_with(w.as_str()))
+    });
+    let row = |user: pb::UserSummary| {
+        let credentials: Vec<_> = user.credentials.iter().map(describe).collect();
+        let fields = [
+            ("ID", user.name.clone()),
+            ("Name", user.name),
+            ("Role", user.role),
+            ("Stacks", user.stacks.join(", ")),
+            ("Credentials", credentials.join(", ")),
+        ];
+        Row::from_iter(fields.map(|(key, value)| (key.to_owned(), value.into())))
+    };
+    let listing = Listing {
+        columns: &[
+            ("Name", "NAME"),
+            ("Role", "ROLE"),
+            ("Stacks", "STACKS"),
+            ("Credentials", "CREDENTIALS"),
+        ],
+        extra: &[("ID", "ID")],
+        table: None,
+        rows: users.into_iter().map(row).collect(),
+    };
+    out::list(&listing, args)
+}
+
+/// Changes what the deployers of a stack may use, and shows that and what the stack owns.
+///
+/// # Errors
+/// If the cluster refuses.
+pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
+    let attempt = format!("change the grants of stack {}", args.stack);
+    let request = pb::GrantRequest {
+        stack: args.stack,
+        add_hosts: args.hosts,
+        remove_hosts: args.host_rm,
+        add_ports: args.ports,
+        remove_ports: args.port_rm,
+        adopt: args.adopt,
+    };
+    let grants = call(&attempt, client.users().grant(request)).await?;
+    let hosts = grants.hosts.iter().map(|host| format!("host {host}"));
+    let ports = grants.ports.iter().map(|port| format!("port {port}"));
+    let mut lines = hosts.chain(ports).chain(grants.objects);
+    lines.try_for_each(|line| out::print(&out::escape::line(&line)))
+}

@@ -1,0 +1,159 @@
+//! A manager's port for users, reached with a token. The token pins the CA of that port, so it is
+//! sent only to a manager of its own cluster.
+
+use std::io;
+use std::sync::Arc;
+
+use pki::users;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::transport::Uri;
+use tonic::{Request, Status};
+use types::image::Sha256;
+
+use crate::error::{CliError, Result};
+
+/// Docker's port for TLS.
+const PORT_DEFAULT: u16 = 2376;
+
+/// Adds the user's token, if there is one, to every call.
+#[derive(Clone, Default)]
+pub struct Bearer(Option<MetadataValue<Ascii>>);
+
+impl Interceptor for Bearer {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(value) = &self.0 {
+            request
+                .metadata_mut()
+                .insert("authorization", value.clone());
+        }
+        Ok(request)
+    }
+}
+
+/// Host and port of `https://HOST[:PORT]`.
+pub(crate) fn address(url: &str) -> Option<(String, u16)> {
+    let uri: Uri = url.parse().ok()?;
+    let authority = uri.authority().filter(|a| !a.as_str().contains('@'))?;
+    let is_plain = uri.scheme_str() == Some("https") && uri.path() == "/" && uri.query().is_none();
+    let port = match authority.as_str() == authority.host() {
+        true => PORT_DEFAULT,
+        false => authority.port_u16()?,
+    };
+    let host = authority.host().trim_matches(['[', ']']);
+    (is_plain && !host.is_empty()).then(|| (host.to_owned(), port))
+}
+
+/// The token from the environment, and the CA that it pins. It is never a flag, which other users
+/// of the machine could read.
+pub(crate) fn token() -> Result<(Bearer, Sha256)> {
+    let token = match std::env::var_os("SWARMCTL_TOKEN_FILE").filter(|path| !path.is_empty()) {
+        Some(path) => std::fs::read_to_string(&path).map_err(|error| {
+            CliError::Failed(format!("cannot read {}: {error}", path.display()))
+        })?,
+        None => std::env::var("SWARMCTL_TOKEN").unwrap_or_default(),
+    };
+    let value = format!("Bearer {}", token.trim()).parse::<MetadataValue<Ascii>>();
+    let (Some(pinned), Ok(mut value)) = (users::pinned_by(token.trim()), value) else {
+        let text = "an https:// host needs a user token\nhint: set SWARMCTL_TOKEN or \
+                    SWARMCTL_TOKEN_FILE to a token that begins with SWMUSR-1-";
+        return Err(CliError::Usage(text.to_owned()));
+    };
+    value.set_sensitive(true);
+    Ok((Bearer(Some(value)), pinned))
+}
+
+/// Connects to a manager whose certificate is from the CA with this fingerprint.
+///
+/// # Errors
+/// If nothing answers, or something else does.
+pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStream<TcpStream>> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Pinned { pinned, provider }))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let tcp = TcpStream::connect(address).await?;
+    tcp.set_nodelay(true)?;
+    let name = ServerName::try_from(users::SERVER_NAME).map_err(io::Error::other)?;
+    let connected = Box::pin(TlsConnector::from(Arc::new(config)).connect(name, tcp)).await;
+    connected.map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::other(
+            "it closed the connection; it must be a manager of a cluster with users",
+        ),
+        _ => error,
+    })
+}
+
+#[derive(Debug)]
+struct Pinned {
+    pinned: Sha256,
+    provider: Arc<CryptoProvider>,
+}
+
+impl ServerCertVerifier for Pinned {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let root = chain.iter().find(|one| users::digest(one) == self.pinned);
+        let other = || Error::General("it is not a manager of the token's cluster".to_owned());
+        let mut roots = RootCertStore::empty();
+        roots.add(root.ok_or_else(other)?.clone())?;
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(roots.into(), self.provider.clone());
+        let verifier = verifier
+            .build()
+            .map_err(|e| Error::General(e.to_string()))?;
+        verifier.verify_server_cert(leaf, &[], name, ocsp, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(
+            message,
+            cert,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(
+            message,
+            cert,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider
+            .signature_verification_algorithms
+            .supported_schemes()
+    }
+}

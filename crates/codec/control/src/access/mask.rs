@@ -1,0 +1,188 @@
+//! The cluster state without what may be secret.
+//!
+//! Reads of viewers and deployers are answered from this copy, so no answer can hold what it lacks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use store::{Image, ImageItem, Object, State};
+use types::access::Owned;
+use types::{Config, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
+
+use super::Principal;
+
+/// Stands for a value that the reader may not see.
+const HIDDEN: &str = "<hidden>";
+
+/// What follows these words in a status is the output of the health check.
+const HEALTH_OUTPUT: &str = "its health check failed";
+
+/// The state as a principal may read it. It costs a pass over all objects.
+pub fn masked(state: &State, principal: &Principal) -> State {
+    let stacks = state.stacks().iter().filter(|stack| principal.has(stack));
+    let mut mask = Mask {
+        own: stacks.map(|stack| &stack.owned).collect(),
+        specs: BTreeMap::new(),
+    };
+    let mut image = Image::new();
+    for item in state.image() {
+        let item = match item {
+            ImageItem::Revision {
+                service,
+                version,
+                spec,
+            } => {
+                let spec = mask.spec(Some(service), &spec);
+                Some(ImageItem::Revision {
+                    service,
+                    version,
+                    spec,
+                })
+            }
+            ImageItem::Object(object) => mask.object(object).map(ImageItem::Object),
+        };
+        // A state holds no object twice.
+        let _added = item.map(|item| image.add(item));
+    }
+    image.finish(state.version())
+}
+
+struct Mask<'a> {
+    own: Vec<&'a Owned>,
+    /// By the address of the original, which all tasks of one version share.
+    specs: BTreeMap<*const ServiceSpec, Arc<ServiceSpec>>,
+}
+
+impl Mask<'_> {
+    fn is_own(&self, service: Option<ServiceId>) -> bool {
+        service.is_some_and(|id| self.own.iter().any(|owned| owned.services.contains(&id)))
+    }
+
+    fn spec(&mut self, service: Option<ServiceId>, spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
+        if self.is_own(service) {
+            return spec.clone();
+        }
+        let known = self.specs.entry(Arc::as_ptr(spec));
+        known
+            .or_insert_with(|| Arc::new(without_values(spec)))
+            .clone()
+    }
+
+    /// `None` for what is left out, which is every kind that is not named here.
+    fn object(&mut self, object: Object) -> Option<Object> {
+        Some(match object {
+            Object::Service(row) if !self.is_own(Some(row.id)) => {
+                let mut service = Service::clone(&row);
+                service.spec = self.spec(None, &row.spec);
+                service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(None, s));
+                if let Some(status) = &mut service.update_status {
+                    status.message = without_output(&status.message).to_owned();
+                }
+                service.into()
+            }
+            Object::Task(row) if !self.is_own(row.service_id) => {
+                let mut task = Task::clone(&row);
+                (task.service_spec, task.log_driver) = (self.spec(None, &row.service_spec), None);
+                task.status.err = without_output(&row.status.err).into();
+                task.status.message = without_output(&row.status.message).to_owned().into();
+                task.into()
+            }
+            Object::Secret(row) if !self.own.iter().any(|o| o.secrets.contains(&row.id)) => {
+                let mut secret = Secret::clone(&row);
+                (secret.spec.data, secret.spec.driver) = (SecretBytes::default(), None);
+                secret.into()
+            }
+            Object::Config(row) if !self.own.iter().any(|o| o.configs.contains(&row.id)) => {
+                let mut config = Config::clone(&row);
+                config.spec.data = Arc::default();
+                config.into()
+            }
+            Object::Operation(row) if !self.own.iter().any(|o| o.volumes.contains(&row.volume)) => {
+                let mut operation = types::Operation::clone(&row);
+                // It may quote a dump command, or the location of a target.
+                if !operation.outcome.message.is_empty() {
+                    HIDDEN.clone_into(&mut operation.outcome.message);
+                }
+                operation.into()
+            }
+            Object::Cluster(row) => {
+                let mut cluster = types::Cluster::clone(&row);
+                (cluster.root_ca, cluster.spec.ca) = <_>::default();
+                cluster.spec.default_log_driver = None;
+                cluster.unlock_keys.clear();
+                cluster.network_bootstrap_keys.clear();
+                cluster.into()
+            }
+            Object::Target(row) => {
+                let mut target = types::Target::clone(&row);
+                (target.location, target.credentials, target.password) = <_>::default();
+                target.into()
+            }
+            Object::Ingress(row) => {
+                let mut ingress = types::ingress::Ingress::clone(&row);
+                (ingress.account, ingress.local_ca_key) = <_>::default();
+                ingress.into()
+            }
+            Object::Service(_)
+            | Object::Task(_)
+            | Object::Secret(_)
+            | Object::Config(_)
+            | Object::Node(_)
+            | Object::Network(_)
+            | Object::Claim(_)
+            | Object::Inventory(_)
+            | Object::Proxy(_)
+            | Object::StoredImage(_)
+            | Object::Operation(_)
+            | Object::Stack(_) => object,
+            _ => return None,
+        })
+    }
+}
+
+/// Takes out of an event what a health check or a backup has printed.
+pub fn mask_event(event: &mut wire::swarm::v1::Event) {
+    let quotes = event.action == "failed" && event.kind != "task";
+    let end = event.message.find(": ").filter(|_| quotes);
+    event
+        .message
+        .truncate(end.unwrap_or(without_output(&event.message).len()));
+}
+
+fn without_output(text: &str) -> &str {
+    let end = text.find(HEALTH_OUTPUT).map(|at| at + HEALTH_OUTPUT.len());
+    &text[..end.unwrap_or(text.len())]
+}
+
+/// A spec without the places where people put passwords.
+fn without_values(spec: &ServiceSpec) -> ServiceSpec {
+    let hide = |value: &mut String| HIDDEN.clone_into(value);
+    let mut spec = spec.clone();
+    let drivers = spec.task.log_driver.iter_mut();
+    drivers.flat_map(|d| d.options.values_mut()).for_each(hide);
+    let Some(container) = spec.task.container_mut() else {
+        if let types::Runtime::Generic { payload, .. } = &mut spec.task.runtime {
+            payload.clear();
+        }
+        return spec;
+    };
+    container.pull_options = None;
+    for variable in &mut container.env {
+        if let Some((name, _)) = variable.split_once('=') {
+            *variable = format!("{name}={HIDDEN}");
+        }
+    }
+    let checks = container.healthcheck.iter_mut();
+    let checks = checks.flat_map(|check| check.test.iter_mut().skip(1));
+    let words = container.command.iter_mut().chain(&mut container.args);
+    words.chain(checks).for_each(hide);
+    for volume in container.mounts.iter_mut().flat_map(|m| &mut m.volume) {
+        let options = volume
+            .driver
+            .iter_mut()
+            .flat_map(|d| d.options.values_mut());
+        let command = volume.labels.get_mut(types::backup::label::COMMAND);
+        options.chain(command).for_each(hide);
+    }
+    spec
+}

@@ -1,0 +1,136 @@
+//! Users, stacks and webhooks, in the form that the log holds.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use types::access::{Credential, Login, Owned, Stack, User, UserAuthority};
+use types::id::{AuthorityId, StackId, UserId, WebhookId};
+use types::image::Sha256;
+use types::webhook::Webhook;
+use types::{Annotations, ConfigId, NetworkId, SecretBytes, SecretId, ServiceId, Timestamp};
+
+use crate::claim::{meta, read_meta};
+use crate::record::{RecordError, Result, column, id, id_bytes};
+use crate::swarm::v1;
+
+pub(crate) fn user(user: &User) -> v1::UserRecord {
+    let credential = |credential: &Credential| v1::CredentialRecord {
+        digest: Bytes::copy_from_slice(&credential.login.0.0),
+        certificate: credential.is_certificate,
+        expires_at: credential.expires_at.0,
+    };
+    v1::UserRecord {
+        id: id_bytes(user.id.to_bytes()),
+        meta: meta(&user.meta),
+        name: user.annotations.name.clone(),
+        role: user.role.name().to_owned(),
+        stacks: user.stacks.iter().cloned().collect(),
+        credentials: user.credentials.iter().map(credential).collect(),
+    }
+}
+
+fn read_credential(record: v1::CredentialRecord) -> Result<Credential> {
+    let digest = record.digest[..].try_into();
+    Ok(Credential {
+        login: Login(Sha256(digest.map_err(|_| RecordError::Unknown("digest"))?)),
+        is_certificate: record.certificate,
+        expires_at: Timestamp(record.expires_at),
+    })
+}
+
+pub(crate) fn read_user(record: v1::UserRecord) -> Result<User> {
+    let credentials = record.credentials.into_iter().map(read_credential);
+    Ok(User {
+        id: id("id", &record.id, UserId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        annotations: Annotations::named(record.name),
+        role: (record.role.parse()).map_err(|_| RecordError::Unknown("role"))?,
+        stacks: record.stacks.into_iter().collect(),
+        credentials: credentials.collect::<Result<_>>()?,
+    })
+}
+
+pub(crate) fn stack(stack: &Stack) -> v1::StackRecord {
+    let owned = &stack.owned;
+    v1::StackRecord {
+        id: id_bytes(stack.id.to_bytes()),
+        meta: meta(&stack.meta),
+        name: stack.annotations.name.clone(),
+        hosts: stack.hosts.iter().cloned().collect(),
+        ports: stack.ports.iter().copied().collect(),
+        services: column(owned.services.iter().map(|id| id.to_bytes())),
+        networks: column(owned.networks.iter().map(|id| id.to_bytes())),
+        secrets: column(owned.secrets.iter().map(|id| id.to_bytes())),
+        configs: column(owned.configs.iter().map(|id| id.to_bytes())),
+        volumes: owned.volumes.iter().cloned().collect(),
+        images: owned.images.iter().cloned().collect(),
+    }
+}
+
+fn set<T: Ord>(
+    field: &'static str,
+    bytes: &[u8],
+    read: fn(&[u8]) -> Option<T>,
+) -> Result<BTreeSet<T>> {
+    let all = bytes.chunks(size_of::<u128>());
+    all.map(|one| id(field, one, read)).collect()
+}
+
+pub(crate) fn read_stack(record: v1::StackRecord) -> Result<Stack> {
+    Ok(Stack {
+        id: id("id", &record.id, StackId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        annotations: Annotations::named(record.name),
+        hosts: record.hosts.into_iter().collect(),
+        ports: record.ports.into_iter().collect(),
+        owned: Owned {
+            services: set("services", &record.services, ServiceId::from_bytes)?,
+            networks: set("networks", &record.networks, NetworkId::from_bytes)?,
+            secrets: set("secrets", &record.secrets, SecretId::from_bytes)?,
+            configs: set("configs", &record.configs, ConfigId::from_bytes)?,
+            volumes: record.volumes.into_iter().collect(),
+            images: record.images.into_iter().collect(),
+        },
+    })
+}
+
+pub(crate) fn authority(authority: &UserAuthority) -> v1::UserAuthorityRecord {
+    v1::UserAuthorityRecord {
+        id: id_bytes(authority.id.to_bytes()),
+        meta: meta(&authority.meta),
+        certificate: authority.certificate.clone(),
+        key: Bytes::copy_from_slice(authority.key.expose()),
+    }
+}
+
+pub(crate) fn read_authority(record: v1::UserAuthorityRecord) -> Result<UserAuthority> {
+    Ok(UserAuthority {
+        id: id("id", &record.id, AuthorityId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        certificate: record.certificate,
+        key: SecretBytes::new(&record.key[..]),
+    })
+}
+
+pub(crate) fn webhook(webhook: &Webhook) -> v1::WebhookRecord {
+    v1::WebhookRecord {
+        id: id_bytes(webhook.id.to_bytes()),
+        meta: meta(&webhook.meta),
+        name: webhook.annotations.name.clone(),
+        url: Bytes::copy_from_slice(webhook.url.expose()),
+        delay_secs: webhook.delay.as_secs(),
+        reported: webhook.reported.iter().cloned().collect(),
+    }
+}
+
+pub(crate) fn read_webhook(record: v1::WebhookRecord) -> Result<Webhook> {
+    Ok(Webhook {
+        id: id("id", &record.id, WebhookId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        annotations: Annotations::named(record.name),
+        url: SecretBytes::new(&record.url[..]),
+        delay: Duration::from_secs(record.delay_secs),
+        reported: record.reported.into_iter().collect(),
+    })
+}

@@ -1,0 +1,75 @@
+//! Random users, stacks and webhooks.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use types::access::{Credential, Login, Owned, Role, Stack, User, UserAuthority};
+use types::id::{AuthorityId, StackId, UserId, WebhookId};
+use types::image::Sha256;
+use types::webhook::Webhook;
+use types::{Annotations, ConfigId, NetworkId, SecretId, ServiceId};
+
+use super::Gen;
+
+impl Gen {
+    fn ordered<T: Ord>(&mut self, one: fn(&mut Self) -> T) -> BTreeSet<T> {
+        self.list(one).into_iter().collect()
+    }
+
+    /// A user.
+    pub fn user(&mut self) -> User {
+        User {
+            id: UserId::random(self.entropy()),
+            meta: self.meta(),
+            annotations: Annotations::named(self.text()),
+            role: self.pick(&Role::ALL),
+            stacks: self.ordered(|g| g.text()),
+            credentials: self.list(|g| Credential {
+                login: Login(Sha256(std::array::from_fn(|_| g.pick(&[0, 7, 255])))),
+                is_certificate: g.flip(),
+                expires_at: g.moment(),
+            }),
+        }
+    }
+
+    /// A stack.
+    pub fn stack(&mut self) -> Stack {
+        Stack {
+            id: StackId::random(self.entropy()),
+            meta: self.meta(),
+            annotations: Annotations::named(self.text()),
+            hosts: self.ordered(|g| g.text()),
+            ports: self.ordered(|g| g.pick(&[80, 443, 65_535])),
+            owned: Owned {
+                services: self.ordered(|g| ServiceId::random(g.entropy())),
+                networks: self.ordered(|g| NetworkId::random(g.entropy())),
+                secrets: self.ordered(|g| SecretId::random(g.entropy())),
+                configs: self.ordered(|g| ConfigId::random(g.entropy())),
+                volumes: self.ordered(|g| g.text()),
+                images: self.ordered(|g| g.text()),
+            },
+        }
+    }
+
+    /// The CA of users.
+    pub fn user_authority(&mut self) -> UserAuthority {
+        UserAuthority {
+            id: AuthorityId::random(self.entropy()),
+            meta: self.meta(),
+            certificate: self.text(),
+            key: self.secret_bytes(),
+        }
+    }
+
+    /// A webhook.
+    pub fn webhook(&mut self) -> Webhook {
+        Webhook {
+            id: WebhookId::random(self.entropy()),
+            meta: self.meta(),
+            annotations: Annotations::named(self.text()),
+            url: self.secret_bytes(),
+            delay: Duration::from_secs(self.pick(&[0, 30, 3_600])),
+            reported: self.ordered(|g| g.text()),
+        }
+    }
+}

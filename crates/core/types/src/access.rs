@@ -1,0 +1,132 @@
+//! Users, their credentials, and the stacks that deployers work in.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use crate::id::{AuthorityId, ConfigId, NetworkId, SecretId, ServiceId, StackId, UserId};
+use crate::image::Sha256;
+use crate::meta::{Annotations, Meta};
+use crate::secret::SecretBytes;
+use crate::time::Timestamp;
+
+/// What a user may do. Each role includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// Sees the state of the cluster, but nothing that may hold a secret.
+    Viewer,
+    /// Also runs applications in some stacks.
+    Deployer,
+    /// Does everything that the control socket allows.
+    Admin,
+}
+
+impl Role {
+    /// All roles, the weakest first.
+    pub const ALL: [Self; 3] = [Self::Viewer, Self::Deployer, Self::Admin];
+
+    /// Its name as users write it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Deployer => "deployer",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+impl FromStr for Role {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|role| role.name() == text);
+        found.ok_or_else(|| format!("role {text:?} is not viewer, deployer or admin"))
+    }
+}
+
+/// The SHA-256 of the token or the certificate that a caller presented. Its user and role are
+/// looked up for each call, so a removal takes effect at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Login(pub Sha256);
+
+/// A token or a client certificate. The cluster keeps only its digest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Credential {
+    /// Its digest.
+    pub login: Login,
+    /// Whether it is a certificate.
+    pub is_certificate: bool,
+    /// When it stops being valid.
+    pub expires_at: Timestamp,
+}
+
+/// A person or a pipeline.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct User {
+    /// ID.
+    pub id: UserId,
+    /// Version and timestamps.
+    pub meta: Meta,
+    /// Its name.
+    pub annotations: Annotations,
+    /// What it may do.
+    pub role: Role,
+    /// The names of a deployer's stacks.
+    pub stacks: BTreeSet<String>,
+    /// What it logs in with.
+    pub credentials: Vec<Credential>,
+}
+
+/// A stack that deployers may work in: what an admin has granted it, and what it owns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stack {
+    /// ID.
+    pub id: StackId,
+    /// Version and timestamps.
+    pub meta: Meta,
+    /// Its name.
+    pub annotations: Annotations,
+    /// The hosts that its routes may have. `*.example.com` covers all names below that domain.
+    pub hosts: BTreeSet<String>,
+    /// The ports that it may publish.
+    pub ports: BTreeSet<u32>,
+    /// Its objects.
+    pub owned: Owned,
+}
+
+/// The objects of a stack. IDs are never reused, so those of removed objects do no harm.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Owned {
+    /// Services.
+    pub services: BTreeSet<ServiceId>,
+    /// Networks.
+    pub networks: BTreeSet<NetworkId>,
+    /// Secrets.
+    pub secrets: BTreeSet<SecretId>,
+    /// Configs.
+    pub configs: BTreeSet<ConfigId>,
+    /// Names of volumes. A name stays with its stack, because backups outlive a volume.
+    pub volumes: BTreeSet<String>,
+    /// Repositories of stored images, with [`crate::image::PREFIX`].
+    pub images: BTreeSet<String>,
+}
+
+/// The CA of users and of the port that they connect to. It has nothing to do with the CA of the
+/// nodes, so no user can be taken for a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UserAuthority {
+    /// ID.
+    pub id: AuthorityId,
+    /// Version and timestamps.
+    pub meta: Meta,
+    /// Its certificate, in PEM.
+    pub certificate: String,
+    /// Its key, in PEM.
+    pub key: SecretBytes,
+}

@@ -1,0 +1,106 @@
+//! TLS on the port for users. Each manager issues its own certificate from the users' CA.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use manager::clock;
+use node::Handle;
+use pki::users::{self, Holder};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{RootCertStore, ServerConfig};
+use store::State;
+use types::Timestamp;
+use types::access::UserAuthority;
+use types::id::AuthorityId;
+
+/// A client that offers only this speaks gRPC. Docker's clients and curl speak HTTP/1.1.
+pub(crate) const ALPN_GRPC: &[u8] = b"h2";
+
+/// Short, because a former manager may have kept one.
+const CERTIFICATE_LIFE: Duration = Duration::from_secs(7 * 24 * 3_600);
+const RENEW_AFTER: Duration = Duration::from_secs(24 * 3_600);
+
+/// Most local addresses that a configuration is kept for.
+const KEPT_MAX: usize = 64;
+
+type Kept = BTreeMap<(AuthorityId, IpAddr), (Timestamp, Arc<ServerConfig>)>;
+
+/// The configurations of one port. Docker's clients verify the address that they dialled, so there
+/// is one for each local address.
+pub(crate) struct Configs {
+    names: Vec<String>,
+    kept: Mutex<Kept>,
+}
+
+impl Configs {
+    /// For a port that clients also know by these names.
+    pub(crate) fn new(names: Vec<String>) -> Self {
+        Self {
+            names,
+            kept: Mutex::default(),
+        }
+    }
+
+    /// The configuration for a connection to a local address.
+    pub(crate) fn of(
+        &self,
+        state: &State,
+        node: &Handle,
+        local: IpAddr,
+    ) -> io::Result<Arc<ServerConfig>> {
+        let authority = state.user_authority();
+        let authority = authority.ok_or_else(|| io::Error::other("the cluster has no users"))?;
+        let (key, now) = ((authority.id, local.to_canonical()), clock::now());
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.retain(|_, (made, _)| *made <= now && now.since(*made) < RENEW_AFTER);
+        if let Some((_, config)) = kept.get(&key) {
+            return Ok(config.clone());
+        }
+        let advertised = node.advertise_addr().rsplit_once(':').unwrap_or_default().0;
+        let own = [
+            key.1.to_string(),
+            advertised.trim_matches(['[', ']']).to_owned(),
+            state.node_name(node.id()),
+            "localhost".to_owned(),
+        ];
+        let mut names = [&self.names[..], &own].concat();
+        names.retain(|name| !name.is_empty() && name.is_ascii());
+        let config = Arc::new(configure(authority, &names, now).map_err(io::Error::other)?);
+        if kept.len() < KEPT_MAX {
+            kept.insert(key, (now, config.clone()));
+        }
+        Ok(config)
+    }
+}
+
+fn configure(
+    authority: &UserAuthority,
+    names: &[String],
+    now: Timestamp,
+) -> Result<ServerConfig, Box<dyn Error + Send + Sync>> {
+    let own = users::issue(authority, Holder::Server(names), now, CERTIFICATE_LIFE)?;
+    let root = CertificateDer::from_pem_slice(authority.certificate.as_bytes())?;
+    let mut roots = RootCertStore::empty();
+    roots.add(root.clone())?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+    // The CA is part of the chain, because a token holds only its digest.
+    let chain = vec![
+        CertificateDer::from_pem_slice(own.certificate.as_bytes())?,
+        root,
+    ];
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(clients.allow_unauthenticated().build()?)
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(own.key.as_bytes())?)?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec(), ALPN_GRPC.to_vec()];
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}

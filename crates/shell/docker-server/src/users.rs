@@ -1,0 +1,210 @@
+//! The port for users: the Engine API with client certificates, and gRPC with tokens.
+//!
+//! A connection is only as good as its credential, which is looked up for every request. The
+//! connection of a certificate is closed when that is no longer valid, whatever it carries; the
+//! gate does the same for each call of a token.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::AUTHORIZATION;
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use manager::clock;
+use node::LocalManager;
+use store::Change;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt;
+use transport::PeerInfo;
+use types::access::Login;
+use types::image::Sha256;
+
+use crate::server::{self, Phase, Shared};
+use crate::socket::Access;
+use crate::tls::{ALPN_GRPC, Configs};
+
+/// Most connections of users.
+const CONNECTIONS_MAX: usize = 512;
+
+/// Most connections that have shown no valid credential yet, and how long each may take.
+const STRANGERS_MAX: usize = 128;
+const STRANGER_LIFE: Duration = Duration::from_secs(10);
+
+/// How often the credential of an open connection is checked for its expiry.
+const EXPIRY_PERIOD: Duration = Duration::from_secs(5);
+
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const KEEP_ALIVE: Duration = Duration::from_secs(30);
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// What all connections of one port share.
+pub(crate) struct Port {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) access: Access,
+    pub(crate) configs: Configs,
+}
+
+/// Serves users until it is dropped. A node that is no manager closes every connection.
+pub(crate) async fn accept(listener: TcpListener, port: Port) {
+    let (port, strangers) = (Arc::new(port), Arc::new(Semaphore::new(STRANGERS_MAX)));
+    let mut open = JoinSet::new();
+    loop {
+        let Ok((stream, addr)) = listener.accept().await else {
+            sleep(ACCEPT_RETRY).await;
+            continue;
+        };
+        while open.try_join_next().is_some() {}
+        let place = strangers.clone().try_acquire_owned().ok();
+        if let Some(place) = place.filter(|_| open.len() < CONNECTIONS_MAX) {
+            let served = Box::pin(serve(port.clone(), stream, addr, place));
+            open.spawn(async move {
+                if let Err(error) = served.await {
+                    tracing::debug!(%error, peer = %addr, "a connection of a user failed");
+                }
+            });
+        }
+    }
+}
+
+async fn serve(
+    port: Arc<Port>,
+    stream: TcpStream,
+    addr: SocketAddr,
+    place: OwnedSemaphorePermit,
+) -> io::Result<()> {
+    let phase = port.shared.phase.borrow().clone();
+    let no_manager = || io::Error::other("this node is not a manager");
+    let Phase::Active(node) = phase else {
+        return Err(no_manager());
+    };
+    let (stopped, manager) = (
+        node.manager_stopped(),
+        node.manager().ok_or_else(no_manager)?,
+    );
+    let config = port
+        .configs
+        .of(&manager.ledger.state(), &node, stream.local_addr()?.ip())?;
+    stream.set_nodelay(true)?;
+    let handshake = Box::pin(TlsAcceptor::from(config).accept(stream));
+    let stream = timeout(STRANGER_LIFE, handshake).await??;
+    let served = async {
+        match stream.get_ref().1.alpn_protocol() == Some(ALPN_GRPC) {
+            true => Box::pin(grpc(&manager, stream, addr, place)).await,
+            false => Box::pin(engine_api(&port, &manager, stream, addr, place)).await,
+        }
+    };
+    tokio::select! {
+        served = served => served,
+        () = stopped => Ok(()),
+    }
+}
+
+/// The peer that presents a credential, and whether that is valid.
+fn peer(manager: &LocalManager, login: Login, addr: SocketAddr) -> (PeerInfo, bool) {
+    let state = manager.ledger.state();
+    let user = state.user_of(login, clock::now());
+    let name = user.map(|user| user.annotations.name.as_str().into());
+    (PeerInfo::User { login, name, addr }, user.is_some())
+}
+
+async fn grpc(
+    manager: &LocalManager,
+    stream: TlsStream<TcpStream>,
+    addr: SocketAddr,
+    place: OwnedSemaphorePermit,
+) -> io::Result<()> {
+    let known = CancellationToken::new();
+    let service = service_fn(|mut request: http::Request<Incoming>| {
+        let header = request.headers_mut().remove(AUTHORIZATION);
+        let token = header
+            .as_ref()
+            .and_then(|h| h.to_str().ok()?.strip_prefix("Bearer "));
+        // No credential has this digest, so the gate refuses the call and the audit log says so.
+        let login = token
+            .and_then(pki::users::login_of)
+            .unwrap_or(Login(Sha256([0; 32])));
+        let (peer, is_valid) = peer(manager, login, addr);
+        if is_valid {
+            known.cancel();
+        }
+        manager
+            .channel(peer)
+            .oneshot(request.map(tonic::body::Body::new))
+    });
+    let served = http2::Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE)
+        .serve_connection(TokioIo::new(stream), service);
+    let stranger = async {
+        timeout(STRANGER_LIFE, known.cancelled()).await?;
+        drop(place);
+        std::future::pending().await
+    };
+    tokio::select! {
+        served = served => served.map_err(io::Error::other),
+        late = stranger => late,
+    }
+}
+
+async fn engine_api(
+    port: &Port,
+    manager: &LocalManager,
+    mut stream: TlsStream<TcpStream>,
+    addr: SocketAddr,
+    place: OwnedSemaphorePermit,
+) -> io::Result<()> {
+    let leaf = stream
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(<[_]>::first);
+    let login = Login(leaf.map_or(Sha256([0; 32]), |leaf| pki::users::digest(leaf)));
+    let (peer, is_valid) = peer(manager, login, addr);
+    // One that is not valid stays for long enough to be told why.
+    let _place = (!is_valid).then_some(place);
+    let over = async {
+        match is_valid {
+            true => revoked(manager, login).await,
+            false => sleep(STRANGER_LIFE).await,
+        }
+    };
+    // An upgraded connection outlives its HTTP server. Through this pipe it can still be cut.
+    let (mut near, far) = tokio::io::duplex(BUFFER_BYTES);
+    let served = server::serve_http(far, peer, port.shared.clone(), port.access);
+    let carried = async {
+        let copied = tokio::io::copy_bidirectional(&mut stream, &mut near).await;
+        drop(near);
+        copied
+    };
+    tokio::select! {
+        ((), carried) = async { tokio::join!(served, carried) } => carried.map(drop),
+        () = over => Ok(()),
+    }
+}
+
+/// Ends when a credential is no longer valid.
+async fn revoked(manager: &LocalManager, login: Login) {
+    let (_, mut cursor) = manager.ledger.subscribe();
+    while manager
+        .ledger
+        .state()
+        .user_of(login, clock::now())
+        .is_some()
+    {
+        let changed = cursor.next_where(|change| matches!(change, Change::User(_)));
+        if let Ok(None) = timeout(EXPIRY_PERIOD, changed).await {
+            return;
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Problems reach a webhook, and a real Prometheus with the rules that are shipped.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use integration::Cluster;
+use serde_json::Value;
+
+use crate::support::reserve_port;
+
+const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring");
+const LATE: Duration = Duration::from_secs(90);
+
+fn has_prometheus() -> Result<bool> {
+    let found = Command::new("promtool").arg("--version").output().is_ok();
+    if !found {
+        ensure!(std::env::var_os("CI").is_none(), "no promtool");
+        eprintln!("skipped: no promtool");
+    }
+    Ok(found)
+}
+
+#[test]
+fn each_rule_fires_for_its_problem_and_not_before() -> Result<()> {
+    if has_prometheus()? {
+        let mut promtool = Command::new("promtool");
+        let tested = promtool
+            .args(["test", "rules", "alerts-test.yml"])
+            .current_dir(MONITORING)
+            .output()?;
+        ensure!(tested.status.success(), "{tested:?}");
+    }
+    Ok(())
+}
+
+/// Answers requests with these statuses, and hands their bodies over.
+fn receive(listener: &TcpListener, statuses: &[u16], bodies: &mpsc::Sender<Value>) -> Result<()> {
+    for status in statuses {
+        let (mut reader, mut length) = (BufReader::new(listener.accept()?.0), 0);
+        for line in reader.by_ref().lines() {
+            match line?.to_lowercase().as_str() {
+                "" => break,
+                line => {
+                    length = line
+                        .strip_prefix("content-length: ")
+                        .map_or(Ok(length), str::parse)?
+                }
+            }
+        }
+        let mut body = vec![0; length];
+        reader.read_exact(&mut body)?;
+        write!(
+            reader.get_mut(),
+            "HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n"
+        )?;
+        bodies.send(serde_json::from_slice(&body)?)?;
+    }
+    Ok(())
+}
+
+fn break_a_service(cluster: &Cluster) -> Result<String> {
+    let line = "service create -d --name=web --constraint=node.labels.missing==1 busybox";
+    cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())
+}
+
+#[test]
+#[ignore = "soak: waits for several rounds of the leader"]
+fn a_webhook_hears_of_a_problem_until_it_accepts_and_not_again_after_a_restart() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let url = format!("http://{}/canary", listener.local_addr()?);
+    let (sender, bodies) = mpsc::channel();
+    std::thread::spawn(move || receive(&listener, &[500, 200, 200], &sender));
+    cluster.ctl_ok(0, &["alert", "webhook", "add", "--delay=0", "chat", &url])?;
+    break_a_service(&cluster)?;
+    let (refused, accepted) = (bodies.recv_timeout(LATE)?, bodies.recv_timeout(LATE)?);
+    assert_eq!(refused, accepted);
+    assert_eq!(
+        accepted["problems"][0]["key"],
+        "replicas-missing service web"
+    );
+    cluster.wait("the delivery to be noted", LATE, |cluster| {
+        let listed = cluster.ctl_ok(0, &["alert", "webhook", "ls"])?;
+        assert!(!listed.contains("canary"), "{listed}");
+        Ok((!listed.contains("answered")).then_some(()))
+    })?;
+    assert!(
+        cluster
+            .ctl_ok(0, &["alert", "ls"])?
+            .contains("runs 0 of 1 tasks")
+    );
+
+    cluster.stop(0)?;
+    cluster.resume(0)?;
+    assert!(bodies.recv_timeout(Duration::from_secs(7)).is_err());
+    cluster.ctl_ok(0, &["service", "rm", "web"])?;
+    assert_eq!(
+        bodies.recv_timeout(LATE)?["resolved"][0],
+        "replicas-missing service web"
+    );
+    Ok(())
+}
+
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ended = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+#[ignore = "soak: runs Prometheus"]
+fn prometheus_scrapes_a_manager_and_raises_the_shipped_alerts() -> Result<()> {
+    if !has_prometheus()? {
+        return Ok(());
+    }
+    let (metrics, web) = (reserve_port()?, reserve_port()?);
+    let (metrics, web) = (
+        metrics.local_addr()?.to_string(),
+        web.local_addr()?.to_string(),
+    );
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form_with(1, 0, &["--metrics-addr", &metrics])?;
+    let config = cluster.dir().join("prometheus.yml");
+    let text = format!(
+        "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n\
+         rule_files: [{MONITORING}/alerts.yml]\n\
+         scrape_configs: [{{job_name: swarmd, static_configs: [{{targets: ['{metrics}']}}]}}]\n"
+    );
+    std::fs::write(&config, text)?;
+    let mut prometheus = Command::new("prometheus");
+    prometheus
+        .arg("--config.file")
+        .arg(config)
+        .args(["--web.listen-address", &web]);
+    prometheus
+        .arg("--storage.tsdb.path")
+        .arg(cluster.dir().join("series"));
+    let _running = Running(prometheus.stderr(Stdio::null()).spawn()?);
+    break_a_service(&cluster)?;
+    let line = "service create -d --name=crash --restart-delay=1s \
+                --container-label=sim.fail-start=no busybox";
+    cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())?;
+    let curl = |args: &[&str]| -> Result<String> {
+        let answer = Command::new("curl")
+            .args(["-sf", "--noproxy", "*"])
+            .args(args)
+            .output()?;
+        Ok(String::from_utf8(answer.stdout)?)
+    };
+    cluster.wait("the alerts", LATE, |_| {
+        let alerts = curl(&[&format!("http://{web}/api/v1/alerts")])?;
+        let expected = [
+            "Service web runs no task",
+            "Tasks of service crash keep failing",
+        ];
+        Ok(expected
+            .iter()
+            .all(|text| alerts.contains(text))
+            .then_some(()))
+    })?;
+    let dashboard: Value =
+        serde_json::from_slice(&std::fs::read(format!("{MONITORING}/dashboard.json"))?)?;
+    let panels = dashboard["panels"].as_array().into_iter().flatten();
+    for expression in panels.filter_map(|panel| panel["targets"][0]["expr"].as_str()) {
+        let query = format!("query={}", expression.replace("$job", "swarmd"));
+        let answer = curl(&[
+            "--data-urlencode",
+            &query,
+            &format!("http://{web}/api/v1/query"),
+        ])?;
+        assert!(answer.contains("\"success\""), "{expression}: {answer}");
+    }
+    Ok(())
+}

@@ -1,0 +1,174 @@
+//! Users reach a follower over TLS, with `swarmctl` and with `docker`, and get only their role.
+
+use anyhow::Result;
+use integration::{Cluster, Docker, Output, Role};
+
+use crate::support::{SOON, reserve_port};
+
+const SHOP: &str = r#"
+services:
+  web:
+    image: busybox
+    environment: {PASSWORD: canary}
+    ports: ["8080:80"]
+    volumes: ["data:/data"]
+    secrets: [key]
+    configs: [site]
+volumes: {data: {}}
+secrets: {key: {file: ./compose.yaml}}
+configs: {site: {content: canary}}
+"#;
+
+/// Two managers. Users connect to the second, which forwards their calls.
+struct Site {
+    cluster: Cluster,
+    address: String,
+}
+
+impl Site {
+    fn new() -> Result<Self> {
+        let mut cluster = Cluster::loopback("sim")?;
+        cluster.form(1, 0)?;
+        let port = reserve_port()?;
+        let address = port.local_addr()?.to_string();
+        let audit = cluster.dir().join("audit").display().to_string();
+        cluster.join(
+            0,
+            Role::Manager,
+            &["--api", &format!("tcp://{address}"), "--audit-log", &audit],
+        )?;
+        std::fs::write(cluster.dir().join("compose.yaml"), SHOP)?;
+        let site = Self { cluster, address };
+        site.ok(
+            "root user add ci --role deployer --stack shop; root user add eye --role viewer
+            root user add boss --role admin
+            root service create -d --name other --env PASSWORD=canary busybox",
+        )?;
+        Ok(site)
+    }
+
+    /// In a script, `root` is the control socket, and `as USER` is a token.
+    fn script(&self, script: &str) -> String {
+        let command = self.cluster.ctl_command(1, &[]);
+        let (program, dir) = (
+            command.get_program().display(),
+            self.cluster.dir().display(),
+        );
+        let (socket, address) = (self.cluster.node(1).socket.display(), &self.address);
+        format!(
+            "cd {dir}; export DOCKER_CONFIG={dir}/docker; unset DOCKER_HOST
+            root() {{ {program} --socket {socket} \"$@\"; }}
+            as() {{ u=$1; shift; SWARMCTL_TOKEN_FILE=$u.token {program} -H https://{address} \"$@\"; }}
+            {script}"
+        )
+    }
+
+    fn run(&self, script: &str) -> Result<Output> {
+        self.cluster.docker(1).sh(&self.script(script))
+    }
+
+    fn ok(&self, script: &str) -> Result<String> {
+        self.run(script)?.ok()
+    }
+
+    fn refuses(&self, script: &str, words: &str) -> Result<()> {
+        let said = self.run(script)?.refused(1)?;
+        anyhow::ensure!(said.contains(words), "{script}: {said}");
+        Ok(())
+    }
+
+    /// The follower learns of a credential a moment after the leader.
+    fn eventually(&self, script: &str) -> Result<()> {
+        self.cluster
+            .wait(script, SOON, |_| Ok(self.ok(script).ok().map(drop)))
+    }
+}
+
+#[test]
+fn a_deployer_runs_a_project_with_a_token_until_they_are_removed() -> Result<()> {
+    let mut site = Site::new()?;
+    site.ok("for u in ci eye boss; do root user token $u > $u.token; done")?;
+    site.eventually("as boss user ls")?;
+    assert_eq!(
+        site.ok("as ci user whoami")?.trim(),
+        "ci (deployer of shop)"
+    );
+    site.refuses("as ci compose -p shop up -d", "--port 8080")?;
+    site.ok("as boss stack grant shop --port 8080; as ci compose -p shop up -d")?;
+    site.refuses("as ci compose -p blog up -d", "not in any of your stacks")?;
+    assert!(
+        site.ok("as ci compose -p shop up -d")?
+            .contains("unchanged")
+    );
+
+    assert!(
+        site.ok("as ci service inspect shop_web")?
+            .contains("canary")
+    );
+    let seen = site.ok(
+        "as ci service inspect other; as eye service inspect shop_web other
+        as eye config inspect --pretty shop_site; as eye node ls; as eye cluster status
+        as eye service ps other; as eye alert ls; as eye volume ls; as eye route ls",
+    )?;
+    assert!(
+        !seen.contains("canary") && seen.contains("hidden"),
+        "{seen}"
+    );
+    site.refuses("as ci service rm other", "does not belong")?;
+    site.refuses("as ci service logs other", "does not belong")?;
+    site.refuses("as ci exec other true", "does not belong")?;
+    site.refuses("as eye service scale shop_web=2", "a viewer may not")?;
+    site.refuses("as ci join-token worker", "a deployer may not")?;
+    site.refuses("as ci user token boss", "a deployer may not")?;
+
+    site.cluster.stop(1)?;
+    site.cluster.resume(1)?;
+    site.eventually("as ci service scale shop_web=2")?;
+    let ended = site.ok("as ci service logs -f shop_web 2> logs & pid=$!
+        sleep 1; root user rm ci; wait $pid || cat logs")?;
+    assert!(ended.contains("not valid"), "{ended}");
+    site.refuses("as ci service ls", "not valid")?;
+    let audit = site.ok("grep user:ci audit")?;
+    assert!(
+        audit.contains("Control/CreateService") && audit.contains("refusal"),
+        "{audit}"
+    );
+    site.ok("root user add ci --role deployer --stack shop; root user token ci > ci.token")?;
+    site.eventually("as ci user whoami")?;
+    site.ok("as ci compose -p shop down").map(drop)
+}
+
+#[test]
+fn docker_logs_in_with_a_certificate_and_gets_only_its_role() -> Result<()> {
+    if !Docker::is_installed()? {
+        return Ok(());
+    }
+    let site = Site::new()?;
+    site.ok(&format!(
+        "root stack grant shop --port 8080
+        sed -i 's/content: canary/file: compose.yaml/' compose.yaml
+        for u in ci eye boss; do
+            root user docker-context $u --endpoint tcp://{} | docker context import $u -
+        done",
+        site.address
+    ))?;
+    site.eventually("docker -c boss service inspect other | grep canary")?;
+    site.ok("docker -c ci stack deploy --resolve-image never -c compose.yaml shop")?;
+    let seen = site.ok(
+        "docker -c eye service inspect shop_web other; docker -c eye info
+        docker -c ci service inspect other; docker -c eye config inspect --pretty shop_site",
+    )?;
+    assert!(
+        !seen.contains("canary") && !seen.contains("SWMTKN"),
+        "{seen}"
+    );
+    site.refuses("docker -c ci service rm other", "does not belong")?;
+    site.refuses("docker -c ci ps", "a deployer may not")?;
+    site.refuses("docker -c ci swarm join-token worker", "a deployer may not")?;
+    site.refuses("docker -c eye service rm shop_web", "a viewer may not")?;
+    site.ok("docker -c ci stack rm shop")?;
+    site.ok("docker -c eye events & pid=$!; sleep 1; root user rm eye; wait $pid || true")?;
+    site.refuses("docker -c eye service ls", "not valid")?;
+    site.ok("grep user:ci audit | grep Control/CreateService")
+        .map(drop)
+}

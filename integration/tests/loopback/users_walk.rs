@@ -1,0 +1,115 @@
+//! Calls every RPC that is open to viewers, and searches the answers for others' values.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Bytes;
+use hyper::client::conn::http2::{SendRequest, handshake};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use integration::Cluster;
+use policy::CallerKind;
+use types::access::Role;
+
+use crate::support::{SOON, reserve_port};
+
+const MARKER: &[u8] = b"canary";
+
+/// Whether the answer to a request whose first field is `id` holds the marker.
+async fn shows(
+    sender: &mut SendRequest<Full<Bytes>>,
+    token: &str,
+    method: &str,
+    id: &str,
+) -> Result<bool> {
+    let length = u8::try_from(id.len())?;
+    let message = [&[0, 0, 0, 0, length + 2, 0x0a, length], id.as_bytes()].concat();
+    let request = hyper::Request::post(format!("https://swarmd{method}"))
+        .header("content-type", "application/grpc")
+        .header("authorization", format!("Bearer {token}"))
+        .body(Full::new(Bytes::from(message)))?;
+    let answer = sender.send_request(request).await?;
+    let status = answer.headers().get("grpc-status");
+    assert!(
+        status.is_none_or(|code| code != "16"),
+        "{method}: {answer:?}"
+    );
+    let mut seen = format!("{:?}", answer.headers()).into_bytes();
+    let mut body = answer.into_body();
+    // A stream that follows has said what it knows when it falls silent.
+    while let Ok(Some(frame)) = tokio::time::timeout(Duration::from_secs(2), body.frame()).await {
+        seen.extend(frame?.into_data().unwrap_or_default());
+    }
+    Ok(seen.windows(MARKER.len()).any(|part| part == MARKER))
+}
+
+/// The RPCs of a role whose answers hold the marker.
+async fn walk(port: u16, token: &str, role: Role, ids: &[&str]) -> Result<Vec<&'static str>> {
+    let pinned = pki::users::pinned_by(token).context("a token")?;
+    let stream = Box::pin(manager_client::https::dial(
+        ("127.0.0.1".to_owned(), port),
+        pinned,
+    ))
+    .await?;
+    let (mut sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    let mut found = Vec::new();
+    let rows = policy::TABLE
+        .iter()
+        .filter(|row| row.allows(CallerKind::User(role)));
+    for row in rows {
+        for id in ids {
+            if shows(&mut sender, token, row.method, id).await? {
+                found.push(row.method);
+            }
+        }
+    }
+    found.dedup();
+    Ok(found)
+}
+
+#[test]
+fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<()> {
+    let reserved = reserve_port()?;
+    let address = reserved.local_addr()?;
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form_with(1, 0, &["--api", &format!("tcp://{address}")])?;
+    let root = |line: &str| -> Result<String> {
+        Ok(cluster
+            .ctl_ok(0, &line.split(' ').collect::<Vec<_>>())?
+            .trim()
+            .to_owned())
+    };
+    let file = cluster.dir().join("value");
+    std::fs::write(&file, MARKER)?;
+    let config = root(&format!("config create site {}", file.display()))?;
+    let secret = root(&format!("secret create key {}", file.display()))?;
+    let service = root(
+        "service create -d --name=other --env=A=canary --health-cmd=canary --log-driver=splunk \
+         --log-opt=splunk-token=canary --config=site --secret=key busybox echo canary",
+    )?;
+    let task = cluster.wait_running(0, "other", 1, SOON)?.remove(0).id;
+    let ids = ["", &service, &task, &config, &secret];
+    let runtime = tokio::runtime::Runtime::new()?;
+    for (user, rows, is_shown) in [
+        ("eye --role=viewer", Role::Viewer, false),
+        ("ci --role=deployer --stack=shop", Role::Deployer, false),
+        ("boss --role=admin", Role::Viewer, true),
+    ] {
+        let token = root(&format!(
+            "user token {}",
+            root(&format!("user add {user}"))?
+        ))?;
+        let found = runtime.block_on(Box::pin(walk(address.port(), &token, rows, &ids)))?;
+        // The admin proves that these requests do reach the values.
+        assert!(
+            if is_shown {
+                found.len() >= 8
+            } else {
+                found.is_empty()
+            },
+            "{user}: {found:?}"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,96 @@
+//! A deployer's whole day on real engines, with nothing but a token.
+
+use std::fs;
+
+use anyhow::Result;
+use integration::{Role, program_or_skip};
+
+use crate::support::prepared;
+
+const PROJECT: &str = "
+services:
+  web:
+    build: .
+    ports: ['8080:80']
+    stop_signal: SIGKILL
+    cap_drop: [ALL]
+    cap_add: [NET_BIND_SERVICE, DAC_OVERRIDE]
+    tmpfs: [/tmp]
+    logging: {options: {max-size: 1m}}
+    secrets: [key]
+    volumes: ['./site:/home:ro', './seed:/seed', 'data:/data']
+    deploy: {placement: {constraints: [node.role == worker]}}
+volumes:
+  data: {x-backup: {to: disk, how: live}}
+secrets:
+  key: {file: ./site/index.html}
+";
+
+const DOCKERFILE: &str = r#"
+FROM busybox
+CMD ["sh", "-c", "echo started; exec httpd -f -p 80 -h /home"]
+"#;
+
+#[test]
+#[ignore = "soak: builds an image and backs up a volume on hosts"]
+fn a_deployer_builds_deploys_backs_up_and_removes_a_project() -> Result<()> {
+    let (Some(_), Some(mut cluster)) = (program_or_skip("restic")?, prepared(2)?) else {
+        return Ok(());
+    };
+    cluster.form_with(1, 0, &["--api", "tcp://0.0.0.0:2376"])?;
+    cluster.join(0, Role::Worker, &[])?;
+    let (dir, store) = (cluster.dir().join("shop"), cluster.dir().join("store"));
+    for path in [dir.join("site"), dir.join("seed"), store.clone()] {
+        fs::create_dir_all(path)?;
+    }
+    for (name, text) in [
+        ("compose.yaml", PROJECT),
+        ("Dockerfile", DOCKERFILE),
+        ("site/index.html", "hello\n"),
+        ("seed/rows", "seeded\n"),
+    ] {
+        fs::write(dir.join(name), text)?;
+    }
+    let root = |line: &str| cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>());
+    root(&format!(
+        "backup target add disk {} --cron=@yearly",
+        store.display()
+    ))?;
+    root("user add ci --role deployer --stack shop")?;
+    root("stack grant shop --port 8080")?;
+    let token = cluster.dir().join("token");
+    fs::write(&token, root("user token ci")?)?;
+    let (rig, program) = (cluster.rig()?, cluster.ctl_command(0, &[]));
+    // On the manager's host: the addresses of hosts exist only within the rig.
+    let ci = |line: &str| {
+        let script = format!(
+            "cd {}; DOCKER_BUILDKIT=0 SWARMCTL_TOKEN_FILE={} {} --host https://127.0.0.1 {line}",
+            dir.display(),
+            token.display(),
+            program.get_program().display(),
+        );
+        rig.on(1, &["sh", "-ec", &script])
+    };
+
+    ci("compose up -d --wait-timeout=180")?;
+    let files = ci("exec shop_web cat /run/secrets/key /home/index.html /seed/rows")?;
+    assert_eq!(files, "hello\nhello\nseeded\n");
+    assert!(ci("compose logs")?.contains("started"));
+    ci("exec shop_web cp /seed/rows /data/rows")?;
+    ci("volume backup shop_data")?;
+    ci("exec shop_web rm /data/rows")?;
+    ci("volume restore shop_data")?;
+    cluster.wait("the restored data", crate::support::SOON, |_| {
+        Ok(ci("exec shop_web cat /data/rows")
+            .ok()
+            .filter(|rows| rows == "seeded\n"))
+    })?;
+    ci("volume restore shop_data --as other 2>&1 | grep 'does not belong'")?;
+    ci("compose down --volumes")?;
+    assert!(
+        !root("volume ls -q")?
+            .lines()
+            .any(|name| name == "shop_data")
+    );
+    Ok(())
+}
