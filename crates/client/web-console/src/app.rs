@@ -220,7 +220,7 @@ async fn page(client: &Client, seen: &mut Snapshot, path: &str, id: &str) -> Res
     Box::pin(complete(client, seen, path, id)).await?;
     let seen = &*seen;
     Ok(match path {
-        "/" | "/overview" => cluster::overview(seen, Box::pin(problems::list(client, seen)).await),
+        "/" | "/overview" => cluster::overview(seen, Box::pin(problems::list(client, seen)).await?),
         "/nodes" => cluster::nodes(seen),
         "/node" => cluster::node(seen, seen.node(id).ok_or_else(|| no_such("node", id))?),
         "/events" => cluster::events(seen, id),

@@ -206,7 +206,6 @@ impl Table {
 pub(crate) struct Problem {
     pub(crate) tone: &'static str,
     pub(crate) subject: Cell,
-    pub(crate) message: String,
     pub(crate) hint: String,
 }
 

@@ -62,7 +62,7 @@ fn volume_rows(volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
     volume.locations.iter().map(row).collect()
 }
 
-pub(crate) fn backup_name(volume: &str) -> &str {
+fn backup_name(volume: &str) -> &str {
     match volume {
         "" => "cluster state",
         name => name,
