@@ -8,8 +8,8 @@ use wire::swarm::v1::service_progress::Phase;
 use crate::client::{Client, call};
 use crate::spec::options;
 
-/// Whether the task has ended, or all tasks of the service have and none will follow, or the service
-/// was removed. What cannot be found out now has not ended.
+/// Whether the task has ended, or all tasks of the service have and none will follow, or the
+/// service was removed. What cannot be found out now has not ended.
 pub(super) async fn is_reached(client: &Client, selector: &LogSelector) -> bool {
     if let [task] = &selector.task_ids[..] {
         return of_task(client, task).await.unwrap_or(false);

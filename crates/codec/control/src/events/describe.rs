@@ -186,9 +186,10 @@ fn volume(state: &State, diff: &Diff<Claim>) -> Option<Event> {
 }
 
 fn operation(state: &State, old: &Operation, new: &Operation) -> Option<Event> {
-    let work = new.work.name();
+    let (work, is_move) = (new.work.name(), matches!(new.work, Work::Move(_)));
     let event = match new.phase {
         _ if old.phase == new.phase || matches!(new.work, Work::Check | Work::List) => return None,
+        Phase::Done if is_move => info("completed", work),
         Phase::Done => info("completed", format!("{work} with target {}", new.target)),
         Phase::Failed => warning("failed", format!("{work}: {}", new.outcome.message)),
         _ => return None,
@@ -199,7 +200,12 @@ fn operation(state: &State, old: &Operation, new: &Operation) -> Option<Event> {
     };
     Some(Event {
         node: state.node_name(new.node),
-        ..about("backup", &new.id, name, event)
+        ..about(
+            if is_move { "volume" } else { "backup" },
+            &new.id,
+            name,
+            event,
+        )
     })
 }
 
