@@ -36,8 +36,9 @@ async fn shows(
     );
     let mut seen = format!("{:?}", answer.headers()).into_bytes();
     let mut body = answer.into_body();
-    // A stream that follows has said what it knows when it falls silent.
-    while let Ok(Some(frame)) = tokio::time::timeout(Duration::from_secs(2), body.frame()).await {
+    // Some streams never end, and begin with what they know.
+    let until = tokio::time::Instant::now() + Duration::from_secs(1);
+    while let Ok(Some(frame)) = tokio::time::timeout_at(until, body.frame()).await {
         seen.extend(frame?.into_data().unwrap_or_default());
     }
     Ok(seen.windows(MARKER.len()).any(|part| part == MARKER))
