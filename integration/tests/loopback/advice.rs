@@ -5,6 +5,7 @@
 //! that no test quotes.
 
 mod backups;
+mod console;
 mod ingress;
 mod nodes;
 mod scaling;

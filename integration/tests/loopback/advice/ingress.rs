@@ -66,6 +66,7 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
     );
     ctl(cluster, "ingress disable")?.ok()?;
     advice("routes have no effect until you run `swarmctl ingress enable`").run(&mut own, 0)?;
+    advice("swarmctl ingress enable").run(&mut own, 0)?;
     advice("to serve routes, run `swarmctl ingress enable`").run(&mut own, 0)?;
     advice("hint: run `swarmctl ingress enable` first").run(&mut own, 0)?;
     advice("hint: see `swarmctl ingress status`").run(&mut own, 0)?;
