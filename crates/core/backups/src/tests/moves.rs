@@ -101,11 +101,12 @@ fn every_failure_in_every_phase_leaves_the_claim_where_it_was() {
             let id = world.move_to(Some(3)).unwrap();
             world.advance_to(id, phase);
             fault(&mut world, id);
-            world.wait(MINUTE);
+            world.wait(2 * MINUTE);
             world.reports(id, &[Phase::Done]);
             let found = (world.get(id).phase, world.home());
             assert_eq!(found, (Phase::Failed, node(2)), "{phase:?}, {number}");
             assert!(world.state.hold_on("data").is_none());
+            assert!(!world.get(id).outcome.message.contains("did not respond"));
         }
     }
 }
