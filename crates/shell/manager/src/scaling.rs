@@ -122,6 +122,13 @@ impl pb::scaling_server::Scaling for ScalingApi {
         &self,
         request: Request<pb::PromoteServiceRequest>,
     ) -> Reply<pb::PromoteServiceResponse> {
+        // First, because a refusal quotes the status of the last update.
+        let state = self.control.read().await?;
+        let service = control::crud::find(state.services(), &request.get_ref().service_id);
+        let principal = crate::control_api::access::principal(&self.ledger.state())?;
+        let allowed = service.and_then(|service| principal.require_service(&state, service));
+        allowed.map_err(crate::control_api::status::refusal)?;
+        drop(state);
         let promote = |draft: &mut _| {
             let version = control::scaling::promote(draft, &request.get_ref().service_id)?;
             Ok(pb::PromoteServiceResponse { version })

@@ -589,7 +589,7 @@ fn a_wildcard_does_not_cover_a_host_that_is_served_already() {
 
 #[test]
 fn what_a_health_check_or_a_backup_printed_is_masked() {
-    const SAID: &str = "its health check failed: canary";
+    const SAID: &str = "its health check failed: hunter2";
     let mut world = World::new();
     let mut task = Task::new(types::TaskId::MIN, plain("other"));
     task.status.err = SAID.into();
@@ -599,8 +599,8 @@ fn what_a_health_check_or_a_backup_printed_is_masked() {
         })
         .unwrap();
     let seen = format!("{:?}", masked(&world.state, &deployer("shop")));
-    assert!(seen.contains("its health check failed") && !seen.contains("canary"));
-    for (kind, message) in [("task", SAID), ("volume", "backup: canary")] {
+    assert!(seen.contains("its health check failed") && !seen.contains("hunter2"));
+    for (kind, message) in [("task", SAID), ("volume", "backup: hunter2")] {
         let mut event = pb::Event {
             kind: kind.into(),
             action: "failed".into(),
@@ -608,6 +608,6 @@ fn what_a_health_check_or_a_backup_printed_is_masked() {
             ..<_>::default()
         };
         mask_event(&mut event);
-        assert_eq!(event.message + ": canary", message);
+        assert_eq!(event.message + ": hunter2", message);
     }
 }
