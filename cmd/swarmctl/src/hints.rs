@@ -27,10 +27,6 @@ const COMMANDS: [(&[&str], &str); 14] = [
     (&["deploy", "up"], "swarmctl stack deploy"),
 ];
 
-/// The parser would propose `leave`.
-const EVENTS: &str = "there is no command 'events': use `docker events` on a manager, with \
-                      DOCKER_HOST=unix:///run/swarmd/docker.sock";
-
 const STACK_CONFIG: &str =
     "there is no command 'config': `swarmctl stack deploy --dry-run` shows what files mean";
 
@@ -100,7 +96,6 @@ pub(crate) fn improve(
 fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
     let (before, typed) = words.split_at(words.iter().position(|word| word == unknown)?);
     match (help::named(root, before).1.as_str(), unknown) {
-        ("", "events") => return Some(EVENTS.to_owned()),
         ("stack", "config") => return Some(STACK_CONFIG.to_owned()),
         ("" | "service", _) => {}
         _ => return None,

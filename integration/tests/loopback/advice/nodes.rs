@@ -250,12 +250,6 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     let list = advice("  docker -H unix://{} service ls");
     let list = list.heard(&format!("  docker -H {host} service ls"))?;
     has(list.run(cluster, 0)?, "web");
-    let said = ctl(cluster, "events")?.refused(2)?;
-    let events = advice("use `docker events`").heard(&said)?;
-    let events = events
-        .with(&["--since=1h", "--until=-2s"])
-        .run(cluster, 0)?;
-    has(events, "service create");
     // Docker's command is refused if the leader writes the service while it runs.
     wait_for("the forced update", SOON, || {
         let force = advice("use `docker service update --force`");
