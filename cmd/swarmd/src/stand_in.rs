@@ -14,6 +14,8 @@ use executor_process::ProcessRef;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use node::{Handover, NoHandover, Node, StandIn};
 use storage::StateDir;
+use tokio::task::spawn_blocking;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cli::{NodeArgs, StandInArgs};
@@ -28,6 +30,9 @@ const PROGRAM: &str = "/proc/self/exe";
 
 /// How long a daemon that stops waits for its stand-in to be ready.
 const LAUNCH_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// How long the program may take to be copied. After that, its own file is used.
+const COPY_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// How often the stand-in looks at the tasks and for the next daemon.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
@@ -66,26 +71,33 @@ impl Absence {
         if seconds == 0 {
             return log_none("--max-absence is 0");
         }
-        let launched = timeout(LAUNCH_TIME_MAX, async {
-            let handover = node.handover().await?;
-            tokio::task::spawn_blocking(move || self.launch(&handover)).await?
-        });
-        match launched.await {
-            Ok(Ok(pid)) => tracing::info!(pid, seconds, "started the keep-alive process"),
-            Ok(Err(error)) if error.is::<NoHandover>() => log_none(&error.to_string()),
-            Ok(Err(error)) => tracing::warn!("cannot start the keep-alive process: {error:#}"),
-            Err(_) => tracing::warn!("the keep-alive process is not ready in time"),
+        match self.start(node).await {
+            Ok(pid) => tracing::info!(pid, seconds, "started the keep-alive process"),
+            Err(error) if error.is::<NoHandover>() => log_none(&error.to_string()),
+            Err(error) if error.is::<Elapsed>() => {
+                tracing::warn!("the keep-alive process is not ready in time");
+            }
+            Err(error) => tracing::warn!("cannot start the keep-alive process: {error:#}"),
         }
     }
 
+    async fn start(self, node: &Node) -> anyhow::Result<u32> {
+        let began = Instant::now();
+        let handover = timeout(LAUNCH_TIME_MAX, node.handover()).await??;
+        let left = LAUNCH_TIME_MAX.saturating_sub(began.elapsed());
+        // On a busy machine the copy alone could use up the time, so it has a limit of its own.
+        let copy = timeout(COPY_TIME_MAX, spawn_blocking(program_copy)).await;
+        let copy = copy.ok().and_then(|copied| copied.ok()?.ok());
+        timeout(left, spawn_blocking(move || self.launch(&handover, copy))).await??
+    }
+
     /// The id of the stand-in once it is ready.
-    fn launch(&self, handover: &Handover) -> anyhow::Result<u32> {
+    fn launch(&self, handover: &Handover, copy: Option<File>) -> anyhow::Result<u32> {
         let dir = std::path::absolute(&self.state_dir)?;
         let spawn = |program: &str| self.spawn(program, &dir);
         let from_copy = |copy: File| spawn(&format!("/proc/self/fd/{}", copy.as_raw_fd()));
-        let child = program_copy()
-            .and_then(from_copy)
-            .or_else(|_| spawn(PROGRAM));
+        let child = copy.and_then(|copy| from_copy(copy).ok());
+        let child = child.map_or_else(|| spawn(PROGRAM), Ok);
         let mut child = child.context("cannot start it")?;
         let mut input = BufWriter::new(child.stdin.take().context("it has no input")?);
         handover.write(&mut input)?;
