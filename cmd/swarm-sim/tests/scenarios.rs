@@ -224,6 +224,7 @@ scenarios! {
     a_sick_leader_stops_nothing,
     all_managers_are_lost_and_a_backup_is_restored,
     all_managers_restart_at_once,
+    an_autoscaled_canary_outlasts_its_leaders,
     an_update_goes_on_over_leader_changes,
     an_update_that_cannot_run_is_rolled_back,
     containers_that_ignore_their_stop_are_waited_for,

@@ -267,6 +267,7 @@ impl Reading<'_> {
         loop {
             let lines = self.seen.count();
             let followed = self.follows;
+            let is_last = self.args.common.follow && !followed;
             let ended = self.one_stream().await;
             if followed && !self.follows {
                 // One last stream, which ends by itself, brings what was still on its way.
@@ -279,7 +280,7 @@ impl Reading<'_> {
             let why = match ended {
                 Err(End::Status(status)) if self.args.common.follow && may_go_on(&status) => status,
                 // What was followed has been removed, so the last stream finds nothing.
-                Err(End::Status(status)) if !self.is_first && status.code() == Code::NotFound => {
+                Err(End::Status(status)) if is_last && status.code() == Code::NotFound => {
                     return Ok(());
                 }
                 ended => return ended,
