@@ -49,6 +49,12 @@ fn a_backup_from_before_a_rotation_is_not_restored_beside_its_cluster() -> Resul
 fn a_manager_that_missed_a_rotation_says_so_and_is_not_forced() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(3, 0)?;
+    // That n3 votes reaches its disk with the next entry. The Engine API reads n3's own state.
+    cluster.ctl_ok(0, &["network", "create", "front"])?;
+    cluster.wait("n3 to apply an entry", SOON, |cluster| {
+        let (status, _) = cluster.docker(2).http("GET /services", "")?;
+        Ok((status == 200).then_some(()))
+    })?;
     cluster.kill(2)?;
     cluster.ctl_ok(0, &["node", "demote", "--detach", "n3"])?;
     cluster.wait_voters(0, 2)?;
