@@ -66,13 +66,18 @@ impl Backup {
     /// The tables of the first manager that is made from it.
     ///
     /// # Errors
-    /// Unless they are those of the backup, and that manager.
+    /// Unless they are those of the backup without its active operations, and that manager.
     pub fn restore(&self, manager: Node, now: Timestamp) -> Result<State, Violation> {
         let key = Key::Node(manager.id);
         let restored = recovery::restored(&self.tables, manager, None, now).map_err(broken)?;
         let mut without = Draft::new(&restored, now);
         control::crud::remove(&mut without, key).map_err(broken)?;
-        match without.state().digest() == self.tables.digest() {
+        // Operations on volumes that were under way must not resume against today's data.
+        let mut expected = Draft::new(&self.tables, now);
+        for operation in self.tables.operations().iter().filter(|o| o.is_active()) {
+            control::crud::remove(&mut expected, Key::Operation(operation.id)).map_err(broken)?;
+        }
+        match without.state().digest() == expected.state().digest() {
             true => Ok(restored),
             false => Err(broken("a restore changes more than it adds its manager")),
         }
