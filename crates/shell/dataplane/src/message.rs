@@ -1,14 +1,13 @@
 //! From a question about a name to the answer, as bytes. Asks nobody and sends nothing.
 
 use std::net::Ipv4Addr;
-use std::time::Instant;
 
 use overlay::{Attached, Next};
 use simple_dns::rdata::{A, OPT, PTR, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use types::NetworkId;
 
-use crate::search::EmptyAnswers;
+use crate::search::Search;
 
 /// How long an answer may be remembered. Tasks come and go.
 const LIFE_SECS: u32 = 5;
@@ -35,8 +34,9 @@ pub(crate) fn verdict(
     attached: &Attached,
     (network, asker): (NetworkId, Ipv4Addr),
     is_datagram: bool,
+    search: &Search<'_>,
 ) -> Verdict {
-    let answered = answer(question, attached, (network, asker), is_datagram);
+    let answered = answer(question, attached, (network, asker), is_datagram, search);
     match (answered, attached.next(network, asker)) {
         (Some(reply), _) => Verdict::Reply(reply),
         (None, Next::OfNode) => Verdict::PassOn,
@@ -45,35 +45,13 @@ pub(crate) fn verdict(
     }
 }
 
-/// The reply to a query that only appends a search domain to the name of a service without tasks.
-/// `empty` learns of such names from the queries themselves.
-pub(crate) fn end_of_search(
-    question: &[u8],
-    attached: &Attached,
-    (network, asker): (NetworkId, Ipv4Addr),
-    empty: &mut EmptyAnswers,
-    now: Instant,
-    resolv_conf: impl Fn() -> String,
-) -> Option<Vec<u8>> {
-    let packet = Packet::parse(question).ok()?;
-    let name = packet.questions.first()?.qname.to_string();
-    let lower = name.to_lowercase();
-    match attached.resolve(network, asker, &lower) {
-        Some(addresses) if addresses.is_empty() => empty.add(asker, &lower, now),
-        None if empty.is_continued_by(asker, &lower, now, resolv_conf) => {
-            return reply(packet, &name, Vec::new(), DATAGRAM_BYTES);
-        }
-        Some(_) | None => {}
-    }
-    None
-}
-
 /// `None` for what the cluster knows nothing of.
 fn answer(
     question: &[u8],
     attached: &Attached,
     (network, asker): (NetworkId, Ipv4Addr),
     is_datagram: bool,
+    search: &Search<'_>,
 ) -> Option<Vec<u8>> {
     let packet = Packet::parse(question).ok()?;
     let asked = packet.questions.first()?;
@@ -92,7 +70,7 @@ fn answer(
         let record = RData::PTR(PTR(Name::new(&found).ok()?));
         return reply(packet.clone(), &name, vec![record], size_max);
     }
-    let addresses = attached.resolve(network, asker, &name)?;
+    let addresses = search.follow(asker, &name, attached.resolve(network, asker, &name))?;
     let wants_them = matches!(kind, QTYPE::TYPE(TYPE::A) | QTYPE::ANY);
     let mut records: Vec<_> = addresses
         .iter()
@@ -169,13 +147,29 @@ fn reversed(name: &str) -> Option<Ipv4Addr> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::sync::{Arc, Mutex};
+    use std::time::Instant;
 
     use overlay::{Entry, News};
     use simple_dns::Question;
     use types::{Annotations, Meta, Network, NetworkSpec, NodeId, TaskId};
 
     use super::*;
+
+    /// The verdict on a query that follows no other.
+    fn verdict(
+        question: &[u8],
+        attached: &Attached,
+        asker: (NetworkId, Ipv4Addr),
+        is_datagram: bool,
+    ) -> Verdict {
+        let search = Search {
+            empty: &Mutex::default(),
+            now: Instant::now(),
+            resolv_conf: String::new,
+        };
+        super::verdict(question, attached, asker, is_datagram, &search)
+    }
 
     const NETWORK: u128 = 7;
 
@@ -284,11 +278,15 @@ mod tests {
             entries: [(ip(2), web)].into_iter().collect(),
             gone: Vec::new(),
         });
-        let (mut empty, now) = (EmptyAnswers::default(), Instant::now());
-        let mut is_ended = |name| {
+        let search = Search {
+            empty: &Mutex::default(),
+            now: Instant::now(),
+            resolv_conf: || "search example.com".to_owned(),
+        };
+        let is_ended = |name| {
             let (question, asker) = (ask(0, name, TYPE::A), (network(), ip(200)));
-            let conf = || "search example.com".to_owned();
-            end_of_search(&question, &attached, asker, &mut empty, now, conf).is_some()
+            let is_answered = answer(&question, &attached, asker, true, &search).is_some();
+            is_answered && attached.resolve(asker.0, asker.1, name).is_none()
         };
         assert!(!is_ended("web.example.com"), "asked for in its own right");
         assert!(!is_ended("own") && !is_ended("own.example.com"));
@@ -357,7 +355,10 @@ mod tests {
                 version: 0,
             });
             let question = question.build_bytes_vec().unwrap();
-            let bytes = answer(&question, &attached(100), (network(), ip(2)), true).unwrap();
+            let said = verdict(&question, &attached(100), (network(), ip(2)), true);
+            let Verdict::Reply(bytes) = said else {
+                panic!("it is passed on");
+            };
             assert!((room - 15..=room).contains(&bytes.len()), "{}", bytes.len());
             for reply in [bytes, unanswered(&question)] {
                 assert!(Packet::parse(&reply).unwrap().opt().is_some());

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use overlay::Attached;
@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::NetworkId;
 
-use crate::message::{Verdict, end_of_search, unanswered, verdict};
-use crate::search::EmptyAnswers;
+use crate::message::{Verdict, unanswered, verdict};
+use crate::search::{EmptyAnswers, Search};
 use crate::segment::{NameSockets, name_sockets};
 
 /// Where this node's own name servers are written.
@@ -160,13 +160,13 @@ impl Resolver {
         let Some(attached) = told.as_ref() else {
             return Verdict::PassOn;
         };
+        let search = Search {
+            empty: &self.empty,
+            now: Instant::now(),
+            resolv_conf: || std::fs::read_to_string(SERVERS_FILE).unwrap_or_default(),
+        };
         let asker = (self.network, asker);
-        let mut empty = self.empty.lock().unwrap_or_else(PoisonError::into_inner);
-        let conf = || std::fs::read_to_string(SERVERS_FILE).unwrap_or_default();
-        match end_of_search(question, attached, asker, &mut empty, Instant::now(), conf) {
-            Some(reply) => Verdict::Reply(reply),
-            None => verdict(question, attached, asker, is_datagram),
-        }
+        verdict(question, attached, asker, is_datagram, &search)
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long after an empty answer a longer name counts as part of the same lookup. It is short,
@@ -43,6 +44,39 @@ impl EmptyAnswers {
         let own = recent.filter(|(_, c, _)| *c == client);
         own.filter_map(|(.., prefix)| name.strip_prefix(prefix.as_str()))
             .any(|domain| is_search_domain(&resolv_conf(), domain))
+    }
+}
+
+/// What one query needs to tell whether it continues an earlier one.
+pub(crate) struct Search<'a> {
+    pub(crate) empty: &'a Mutex<EmptyAnswers>,
+    pub(crate) now: Instant,
+    pub(crate) resolv_conf: fn() -> String,
+}
+
+impl Search<'_> {
+    fn empty(&self) -> MutexGuard<'_, EmptyAnswers> {
+        self.empty.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes what the cluster has `found` for a name. A name that it does not know has no address
+    /// if it only appends a search domain to one that had none.
+    pub(crate) fn follow(
+        &self,
+        client: Ipv4Addr,
+        name: &str,
+        found: Option<Vec<Ipv4Addr>>,
+    ) -> Option<Vec<Ipv4Addr>> {
+        match found.as_deref() {
+            Some([_, ..]) => {}
+            Some([]) => self.empty().add(client, &name.to_lowercase(), self.now),
+            None => {
+                let (name, empty) = (name.to_lowercase(), self.empty());
+                let is_continued = empty.is_continued_by(client, &name, self.now, self.resolv_conf);
+                return is_continued.then(Vec::new);
+            }
+        }
+        found
     }
 }
 
