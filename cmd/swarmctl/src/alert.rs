@@ -113,10 +113,7 @@ async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
     .await?;
     let shown = |p: pb::Problem| {
         row([
-            (
-                "ID",
-                format!("{} {} {}", p.kind, p.object_kind, p.object_name),
-            ),
+            ("ID", control::problems::key(&p)),
             (
                 "Severity",
                 if p.critical { "critical" } else { "warning" }.to_owned(),

@@ -6,14 +6,13 @@ use std::time::Duration;
 use clap::{Args, Subcommand, value_parser};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Response, Status};
 use types::Timestamp;
 use wire::swarm::v1::{
     DisableIngressRequest, EnableIngressRequest, GetIngressRequest, IngressSettings, IngressStatus,
     ListRoutesRequest, ProxyStatus, RouteStatus,
 };
 
-use crate::backup::show::table;
+use crate::backup::show::{collect, table};
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -130,15 +129,9 @@ async fn status(client: &Client) -> Result<IngressStatus> {
 }
 
 async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
-    let collect = async {
-        let opened = client.ingress().list_routes(ListRoutesRequest {}).await?;
-        let (mut stream, mut all) = (opened.into_inner(), Vec::new());
-        while let Some(route) = stream.message().await? {
-            all.push(route);
-        }
-        Ok::<_, Status>(Response::new(all))
-    };
-    call("list the routes", Box::pin(collect)).await
+    let mut ingress = client.ingress();
+    let all = collect(ingress.list_routes(ListRoutesRequest {}));
+    call("list the routes", Box::pin(all)).await
 }
 
 /// Runs one of the commands for the ingress.

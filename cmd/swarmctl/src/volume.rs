@@ -93,14 +93,8 @@ pub(crate) async fn list(
     client: &Client,
     request: ListLocalVolumesRequest,
 ) -> Result<Vec<LocalVolume>> {
-    let all = async {
-        let mut stream = client.volumes().list(request).await?.into_inner();
-        let mut all = Vec::new();
-        while let Some(volume) = stream.message().await? {
-            all.push(volume);
-        }
-        Ok(tonic::Response::new(all))
-    };
+    let mut volumes = client.volumes();
+    let all = crate::backup::show::collect(volumes.list(request));
     call("list volumes", all).await
 }
 

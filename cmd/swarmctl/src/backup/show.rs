@@ -43,7 +43,8 @@ pub(crate) fn table(
     out::list(&listing, args)
 }
 
-async fn collect<T>(
+/// All messages of a stream, as the answer of one call.
+pub(crate) async fn collect<T>(
     opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
 ) -> Result<Response<Vec<T>>, Status> {
     let (mut stream, mut all) = (opened.await?.into_inner(), Vec::new());
@@ -54,7 +55,7 @@ async fn collect<T>(
 }
 
 /// A moment in UTC, to the second.
-pub(super) fn time(nanos: u64) -> String {
+pub(crate) fn time(nanos: u64) -> String {
     format!("{:.19}Z", Timestamp(nanos).to_string())
 }
 

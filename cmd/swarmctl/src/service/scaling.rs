@@ -2,12 +2,10 @@
 
 use clap::Args;
 use serde_json::json;
-use tonic::{Response, Status};
-use types::Timestamp;
 use wire::api::ServiceSpec;
 use wire::swarm::v1::{AutoscalerStatus, ListAutoscalersRequest, PromoteServiceRequest};
 
-use crate::backup::show::table;
+use crate::backup::show::{collect, table, time};
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out::listing::ListArgs;
@@ -51,18 +49,9 @@ pub(crate) async fn promote(client: &Client, args: &PromoteArgs) -> Result<()> {
 }
 
 async fn autoscalers(client: &Client) -> Result<Vec<AutoscalerStatus>> {
-    let collect = async {
-        let opened = client
-            .scaling()
-            .list_autoscalers(ListAutoscalersRequest {})
-            .await?;
-        let (mut stream, mut all) = (opened.into_inner(), Vec::new());
-        while let Some(row) = stream.message().await? {
-            all.push(row);
-        }
-        Ok::<_, Status>(Response::new(all))
-    };
-    call("list the autoscaled services", Box::pin(collect)).await
+    let mut scaling = client.scaling();
+    let all = collect(scaling.list_autoscalers(ListAutoscalersRequest {}));
+    call("list the autoscaled services", Box::pin(all)).await
 }
 
 /// Lists the autoscaled services, or the decisions about one.
@@ -94,9 +83,8 @@ pub(crate) async fn show(client: &Client, args: &AutoscaleArgs) -> Result<()> {
     let found =
         found.ok_or_else(|| CliError::Failed(format!("service {name} is not autoscaled")))?;
     let rows = found.decisions.iter().map(|decision| {
-        let time = format!("{:.19}Z", Timestamp(decision.at_ns).to_string());
         let (from, to) = (decision.from.to_string(), decision.to.to_string());
-        json!({"ID": time, "From": from, "To": to, "Reason": decision.reason})
+        json!({"ID": time(decision.at_ns), "From": from, "To": to, "Reason": decision.reason})
     });
     let columns = &[
         ("ID", "TIME"),

@@ -29,15 +29,8 @@ impl Course {
     fn of(service: &Service, spec: &ServiceSpec) -> Self {
         let old = &service.spec;
         let state = service.update_status.as_ref().map(|u| u.state);
-        let is_scaled = || {
-            let scaled = ServiceSpec {
-                mode: spec.mode,
-                ..ServiceSpec::clone(old)
-            };
-            old.mode != spec.mode && scaled == *spec
-        };
         // A deploy that scales may also change a label of the service.
-        let is_scaled_and_labelled = || {
+        let is_scaled = || {
             let scaled = ServiceSpec {
                 mode: spec.mode,
                 annotations: spec.annotations.clone(),
@@ -55,7 +48,7 @@ impl Course {
             Some(UpdateState::Updating | UpdateState::RollbackStarted) => false,
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => true,
             None | Some(UpdateState::Completed)
-                if !spec.mode.is_job() && is_scaled_and_labelled() && was_updated() =>
+                if !spec.mode.is_job() && is_scaled() && was_updated() =>
             {
                 return Self::Scaled;
             }
@@ -63,7 +56,7 @@ impl Course {
         };
         if spec.mode.is_job() || Difference::between(old, spec) != Difference::NONE {
             crate::canary::limit(service).map_or(Self::New, |_| Self::Superseded)
-        } else if is_paused && !is_scaled() {
+        } else if is_paused && !(is_scaled() && old.annotations == spec.annotations) {
             Self::Resumed
         } else {
             Self::Kept

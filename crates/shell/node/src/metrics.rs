@@ -273,14 +273,19 @@ fn backups(out: &mut String, state: &State) {
     gauge(out, "swarm_backup_problem", help, problems);
 }
 
+/// The lines that precede the series of a metric.
+fn head(out: &mut String, name: &str, kind: &str, help: &str) {
+    // Writing to a string cannot fail.
+    let _infallible = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
+}
+
 fn gauge(
     out: &mut String,
     name: &str,
     help: &str,
     values: impl IntoIterator<Item = (String, usize)>,
 ) {
-    // Writing to a string cannot fail.
-    let _infallible = writeln!(out, "# HELP {name} {help}\n# TYPE {name} gauge");
+    head(out, name, "gauge", help);
     for (labels, value) in values {
         let _infallible = writeln!(out, "{name}{labels} {value}");
     }

@@ -7,7 +7,7 @@ use manager::alerts::Alerts;
 use store::State;
 use types::Timestamp;
 
-use super::gauge;
+use super::{gauge, head};
 
 /// Most services and problems that get series of their own.
 const SERIES_MAX: usize = 5_000;
@@ -120,19 +120,14 @@ fn services(out: &mut String, state: &State) {
 fn counters(out: &mut String, alerts: &Alerts) {
     let counted = alerts.counted();
     let name = "swarm_service_task_failures_total";
+    head(out, name, "counter", "Tasks that have failed.");
     // Writing to a string cannot fail.
-    _ = writeln!(
-        out,
-        "# HELP {name} Tasks that have failed.\n# TYPE {name} counter"
-    );
     for (service, count) in counted.failures.iter().take(SERIES_MAX) {
         _ = writeln!(out, "{name}{} {count}", labels(&[("service", service)]));
     }
     let name = "swarm_task_start_duration_seconds";
-    _ = writeln!(
-        out,
-        "# HELP {name} From the creation of a task until it runs.\n# TYPE {name} histogram"
-    );
+    let help = "From the creation of a task until it runs.";
+    head(out, name, "histogram", help);
     for (bound, count) in counted.start_buckets() {
         _ = writeln!(out, "{name}_bucket{{le=\"{bound}\"}} {count}");
     }

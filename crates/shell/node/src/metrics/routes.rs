@@ -4,6 +4,7 @@ use std::fmt::{self, Write};
 
 use proxy::figures::BUCKET_MILLIS;
 
+use super::head;
 use crate::ingress::{Total, Traffic};
 
 /// Appends them, if this is an entry node.
@@ -13,10 +14,6 @@ pub(super) fn render(out: &mut String, traffic: &Traffic) {
         // Writing to a string cannot fail.
         let _infallible = write(out, &totals, log_dropped);
     }
-}
-
-fn head(out: &mut String, name: &str, kind: &str, help: &str) -> fmt::Result {
-    writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}")
 }
 
 fn write(out: &mut String, totals: &[Total], log_dropped: u64) -> fmt::Result {
@@ -29,19 +26,19 @@ fn write(out: &mut String, totals: &[Total], log_dropped: u64) -> fmt::Result {
         name,
         "counter",
         "Requests by the class of their status.",
-    )?;
+    );
     for (labels, total) in &rows {
         for (class, count) in (1..).zip(total.counts.classes) {
             writeln!(out, "{name}{{{labels},code=\"{class}xx\"}} {count}")?;
         }
     }
     let name = "swarm_route_open_requests";
-    head(out, name, "gauge", "Requests and WebSockets that are open.")?;
+    head(out, name, "gauge", "Requests and WebSockets that are open.");
     for (labels, total) in &rows {
         writeln!(out, "{name}{{{labels}}} {}", total.open)?;
     }
     let name = "swarm_route_response_seconds";
-    head(out, name, "histogram", "Time until a response begins.")?;
+    head(out, name, "histogram", "Time until a response begins.");
     for (labels, Total { counts, .. }) in &rows {
         let mut within = 0u64;
         for (millis, count) in BUCKET_MILLIS.into_iter().zip(counts.buckets) {
@@ -55,6 +52,6 @@ fn write(out: &mut String, totals: &[Total], log_dropped: u64) -> fmt::Result {
         writeln!(out, "{name}_count{{{labels}}} {count}")?;
     }
     let name = "swarm_route_access_log_dropped_total";
-    head(out, name, "counter", "Lines that the access log has lost.")?;
+    head(out, name, "counter", "Lines that the access log has lost.");
     writeln!(out, "{name} {log_dropped}")
 }
