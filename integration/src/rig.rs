@@ -30,11 +30,9 @@ const PROGRAMS: [&str; 9] = [
 const DISKS: &str = "/var/lib";
 const DISK_PREFIX: &str = "swarmrig-";
 
-/// How the names of these rigs begin; others may be up beside them.
-const NAME_PREFIX: &str = "it";
-
-/// Held while a rig is up.
-const LOCK: &str = "/tmp/swarm-rig.lock";
+/// Environment variable with a digit. The rigs of one lane take turns; those of different lanes
+/// are up at the same time.
+const LANE: &str = "RIG_LANE";
 
 /// The Docker Engine of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,10 +111,12 @@ impl Rig {
     fn make(hosts: usize, engines: bool, chosen: &[Engine]) -> anyhow::Result<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let turn = File::create(LOCK).with_context(|| format!("create {LOCK}"))?;
+        let prefix = name_prefix()?;
+        let lock = format!("/tmp/swarm-rig-{prefix}.lock");
+        let turn = File::create(&lock).with_context(|| format!("create {lock}"))?;
         let turn = Flock::lock(turn, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
-        let name = format!("{NAME_PREFIX}{}x{count}", std::process::id());
-        remove_left_over()?;
+        let name = format!("{prefix}{}x{count}", std::process::id());
+        remove_left_over(&prefix)?;
         let rig = Self {
             name,
             engines,
@@ -351,13 +351,23 @@ fn run(mut script: Command, args: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// Removes the hosts of test processes that were killed. Call it only with the lock: then no other
-/// rig of a test is in use.
-fn remove_left_over() -> anyhow::Result<()> {
+/// How the names of this lane's rigs begin.
+fn name_prefix() -> anyhow::Result<String> {
+    let lane = std::env::var(LANE).unwrap_or_else(|_| "0".to_owned());
+    ensure!(
+        matches!(lane.as_bytes(), [b'0'..=b'9']),
+        "{LANE} must be one digit"
+    );
+    Ok(format!("i{lane}t"))
+}
+
+/// Removes the hosts of test processes that were killed. Call it only with the lane's lock: then no
+/// other rig of the lane is in use.
+fn remove_left_over(prefix: &str) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(DISKS).with_context(|| format!("list {DISKS}"))? {
         let file = entry?.file_name();
         let name = file.to_str().and_then(|f| f.strip_prefix(DISK_PREFIX));
-        if let Some(name) = name.filter(|n| n.starts_with(NAME_PREFIX)) {
+        if let Some(name) = name.filter(|n| n.starts_with(prefix)) {
             eprintln!("removing the hosts of rig {name}, left over");
             let done = script(name)
                 .arg("down")
