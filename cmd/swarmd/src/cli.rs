@@ -76,6 +76,9 @@ pub(crate) enum Command {
     /// Watch the tasks of a daemon that has stopped; started by that daemon
     #[command(hide = true)]
     StandIn(StandInArgs),
+    /// Resume containers if the daemon dies during a snapshot; started by that daemon
+    #[command(hide = true, name = node::GUARD_COMMAND)]
+    PauseGuard(crate::pause_guard::GuardArgs),
     /// Serve the routes of the ingress; started by the daemon
     #[command(hide = true)]
     Proxy,

@@ -170,7 +170,7 @@ pub(crate) async fn of_stopped(
     })
 }
 
-fn docker(host: Option<&str>, always_pulls: bool) -> anyhow::Result<DockerConfig> {
+pub(crate) fn docker(host: Option<&str>, always_pulls: bool) -> anyhow::Result<DockerConfig> {
     let mut config = DockerConfig::default();
     if always_pulls {
         config.pull = PullPolicy::Always;

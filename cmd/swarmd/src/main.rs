@@ -16,6 +16,7 @@ mod logging;
 #[cfg(test)]
 mod manual;
 mod open_files;
+mod pause_guard;
 mod report;
 mod restore;
 mod run;
@@ -117,6 +118,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Leave(args) => leave::leave(&args),
         Command::Dev(args) => dev::dev(&args),
         Command::StandIn(args) => stand_in::main(&args),
+        Command::PauseGuard(args) => pause_guard::main(&args),
         Command::Proxy => {
             // The files of the Raft log stay open across `exec`.
             executor_process::inherited::close();

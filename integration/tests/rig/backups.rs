@@ -2,10 +2,11 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use integration::{Cluster, Output, S3Server, program_or_skip};
+use nix::sys::signal::Signal;
 
 use crate::support::{IMAGE, cluster, prepared};
 
@@ -450,4 +451,53 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     let previous = volumes(&cluster)?.pop().context("no volume")?;
     assert_eq!(in_volume(&cluster, &previous, "cat /v/f")?, "two");
     Ok(())
+}
+
+/// Starts backups until one is seen pausing the task, and returns the file with its freezer's state.
+fn catch_a_pause(cluster: &Cluster) -> Result<String> {
+    let (rig, daemon) = (cluster.rig()?, cluster.pid(1)?);
+    let id = rig.docker(2, &["ps", "-q", "--no-trunc"])?.ok()?;
+    let group = format!("/sys/fs/cgroup/freezer/docker/{}/freezer.state", id.trim());
+    let seen_from_here = format!("/proc/{daemon}/root{group}");
+    cluster.wait("a pause", SLOW, |cluster| {
+        ctl(cluster, 0, "volume backup -d shop_files")?;
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_secs(20) {
+            if std::fs::read_to_string(&seen_from_here)?.trim() == "FROZEN" {
+                return Ok(Some(group.clone()));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(None)
+    })
+}
+
+/// Sends a signal to the worker's daemon during a pause, and waits for its task to continue.
+fn a_pause_ends_after(signal: Signal) -> Result<()> {
+    let Some((cluster, _)) = with_files()? else {
+        return Ok(());
+    };
+    // The pause covers a walk over all names.
+    app(&cluster, 2, "cd /files; seq 20000 | xargs touch")?;
+    let daemon = cluster.pid(1)?;
+    let group = catch_a_pause(&cluster)?;
+    integration::signal(daemon, signal);
+    let resumed = cluster.wait("the task to continue", SLOW, |cluster| {
+        let state = cluster.rig()?.on(2, &["cat", &group])?;
+        Ok((state.trim() == "THAWED").then_some(()))
+    });
+    integration::signal(daemon, Signal::SIGCONT);
+    resumed
+}
+
+#[test]
+#[ignore = "soak: copies many files"]
+fn a_daemon_that_dies_during_a_snapshot_leaves_no_task_paused() -> Result<()> {
+    a_pause_ends_after(Signal::SIGKILL)
+}
+
+#[test]
+#[ignore = "soak: waits for the limit of a pause"]
+fn a_daemon_that_hangs_during_a_snapshot_leaves_no_task_paused() -> Result<()> {
+    a_pause_ends_after(Signal::SIGSTOP)
 }

@@ -18,6 +18,7 @@ use wire::swarm::v1::cluster_client::ClusterClient;
 use crate::copy::Copier;
 use crate::disk::{self, DATA};
 use crate::error::{Context, Result};
+use crate::guard::Guard;
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::restic::Tags;
@@ -125,6 +126,7 @@ async fn snapshot(
     journal
         .note(|notes| notes.paused.clone_from(&writers))
         .await?;
+    let guard = Guard::start(job.node.docker_host.as_deref(), &writers, limit)?;
     let began = Instant::now();
     let copier = Copier {
         deadline: (!writers.is_empty()).then(|| began + limit),
@@ -133,6 +135,7 @@ async fn snapshot(
     let copied = copy_paused(job, &writers, copier, copy, limit).await;
     let paused = began.elapsed();
     journal.resume(&job.node.engine).await?;
+    drop(guard);
     copied?;
     // Otherwise every file would count as a hard link.
     disk::remove(&pool).await?;

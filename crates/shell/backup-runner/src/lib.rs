@@ -11,6 +11,7 @@ mod copy;
 mod disk;
 mod engine;
 mod error;
+mod guard;
 mod job;
 mod journal;
 mod moves;
@@ -18,4 +19,5 @@ mod restic;
 mod restore;
 mod runner;
 
+pub use guard::GUARD_COMMAND;
 pub use runner::{Config, Dial, run};

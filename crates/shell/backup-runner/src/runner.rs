@@ -47,6 +47,8 @@ impl std::fmt::Debug for Dial {
 pub struct Config {
     /// Reaches the node's Docker Engine.
     pub executor: Arc<dyn Executor>,
+    /// The address of that engine, if it is not the default one.
+    pub docker_host: Option<String>,
     /// Holds the journals. It is created when the first one is.
     pub dir: PathBuf,
     /// The connection of the agent's session, while it has one.
@@ -58,6 +60,7 @@ pub struct Config {
 /// What the jobs of a node share.
 pub(crate) struct Node {
     pub(crate) engine: Engine,
+    pub(crate) docker_host: Option<String>,
     pub(crate) dir: PathBuf,
     /// Held for the duration of a backup.
     pub(crate) backups: Mutex<()>,
@@ -100,6 +103,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
         inherited: Journal::all(&config.dir).into_iter().collect(),
         node: Arc::new(Node {
             engine: Engine(config.executor),
+            docker_host: config.docker_host,
             dir: config.dir,
             backups: Mutex::new(()),
             dial: config.dial,

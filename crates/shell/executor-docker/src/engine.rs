@@ -115,6 +115,18 @@ fn with_readable_login(mut request: BollardRequest) -> BollardRequest {
     request
 }
 
+/// Resumes those of the containers that are paused, without the rest of an executor.
+///
+/// # Errors
+/// If the engine cannot be used.
+pub async fn unpause(address: EngineAddress, containers: &[String]) -> Result<(), ConnectError> {
+    let docker = Client::connect(&address).await?.docker;
+    for container in containers {
+        let _it_may_run_already = docker.unpause_container(container).await;
+    }
+    Ok(())
+}
+
 impl Engine {
     /// Connects and agrees on an API version.
     pub(crate) async fn connect(address: EngineAddress) -> Result<Self, ConnectError> {

@@ -61,7 +61,7 @@ use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
 pub use address::{AddressError, EngineAddress};
-pub use engine::ConnectError;
+pub use engine::{ConnectError, unpause};
 pub use image::PullPolicy;
 pub use networks::LABEL_NETWORK_ID;
 pub use patient::PatientDocker;

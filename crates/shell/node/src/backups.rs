@@ -26,6 +26,7 @@ impl Backups {
     ) -> Self {
         let config = backup_runner::Config {
             executor: config.executor.clone(),
+            docker_host: config.runner.docker_host.clone(),
             dir: worker_dir.join("operations"),
             session: agent.channel(),
             dial: dial(agent, connect),

@@ -1,0 +1,38 @@
+//! The process that ends the pause of a snapshot if its daemon dies or hangs.
+
+use std::io::Read;
+use std::process::ExitCode;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::{executors, exit};
+
+#[derive(Args)]
+pub(crate) struct GuardArgs {
+    /// Longest pause
+    #[arg(long)]
+    seconds: u64,
+    /// Address of the Docker Engine
+    #[arg(long)]
+    docker_host: Option<String>,
+    /// Containers to resume
+    containers: Vec<String>,
+}
+
+/// Waits for the end of standard input or of the pause, and resumes the containers. A daemon that
+/// has resumed them itself kills this process first.
+pub(crate) fn main(args: &GuardArgs) -> anyhow::Result<ExitCode> {
+    // The next daemon needs the locks of the Raft log.
+    executor_process::inherited::close();
+    let _only_a_name = nix::sys::prctl::set_name(c"swarmd-guard");
+    let (ended, end) = mpsc::channel();
+    std::thread::spawn(move || ended.send(std::io::stdin().read(&mut [0])));
+    let _either_way = end.recv_timeout(Duration::from_secs(args.seconds));
+    let address = executors::docker(args.docker_host.as_deref(), false)?.address;
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let resumed = executor_docker::unpause(address, &args.containers);
+    runtime.enable_all().build()?.block_on(resumed)?;
+    Ok(exit::DONE)
+}
