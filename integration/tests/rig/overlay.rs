@@ -290,3 +290,56 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
         Ok(answering_outside(cluster, 1, 8080).is_err().then_some(()))
     })
 }
+
+/// Answers each datagram at an address and port with a word, until its host ends.
+const ANSWERS: &str = "
+import os, socket, sys
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind((sys.argv[1], int(sys.argv[2])))
+if os.fork() == 0:
+    os.setsid()
+    os.closerange(0, 3)
+    while True:
+        server.sendto(b'machine', server.recvfrom(99)[1])
+";
+
+/// Prints the answer to a datagram to port 53 of an address.
+const ASKS: &str = "
+import socket, sys
+client = socket.socket(type=socket.SOCK_DGRAM)
+client.settimeout(2)
+client.sendto(b'?', (sys.argv[1], 53))
+print(client.recv(99).decode())
+";
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_published_dns_server_leaves_the_resolver_of_the_machine_alone() -> anyhow::Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let rig = cluster.rig()?;
+    rig.on(1, &["python3", "-c", ANSWERS, "127.0.0.53", "53"])?;
+    rig.on(1, &["python3", "-c", ANSWERS, "0.0.0.0", "5353"])?;
+    let ports = ["--publish=53:80/udp", "--publish=53:80"];
+    create(&cluster, "dns", &ports, WITNESS)?;
+    answering_outside(&cluster, 0, 53)?;
+    assert_eq!(
+        rig.on(1, &["python3", "-c", ASKS, "127.0.0.53"])?,
+        "machine\n"
+    );
+
+    // The lowest hidden port is named, so this also shows that 53 is not one.
+    let add = [
+        "service",
+        "update",
+        "-q",
+        "--publish-add=5353:81/udp",
+        "dns",
+    ];
+    cluster.ctl_ok(0, &add)?;
+    cluster.wait("the hidden program to be reported", SOON, |cluster| {
+        let node = cluster.ctl_ok(0, &["node", "inspect", "n1"])?;
+        Ok(node.contains("published port 5353/udp takes").then_some(()))
+    })
+}

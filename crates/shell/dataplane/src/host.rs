@@ -7,11 +7,15 @@ use std::net::Ipv4Addr;
 
 use types::Subnet;
 use types::network::plain_address;
+use types::service::Protocol;
 
 use crate::namespace::{CommandError, Tool};
 
 /// State of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
+
+/// State of a socket in `/proc/net/udp` that takes datagrams from anywhere.
+const UNCONNECTED: &str = "07";
 
 /// The word that follows another in what `ip` prints.
 pub(crate) fn word_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
@@ -72,22 +76,35 @@ fn routes_in(table: &str) -> Vec<Subnet> {
     sorted.into_iter().filter_map(subnet).collect()
 }
 
-/// The TCP ports at which programs listen.
-pub(crate) fn listening() -> BTreeSet<u32> {
-    let port = |line: String| {
-        let words: Vec<_> = line.split_whitespace().collect();
-        let [_, local, _, LISTEN, ..] = words[..] else {
-            return None;
-        };
-        u32::from_str_radix(local.split_once(':')?.1, 16).ok()
-    };
-    // Listeners come first; the connections behind them may be many.
+/// The addresses and ports at which programs listen. An IPv6 address counts as any address.
+pub(crate) fn listening(protocol: Protocol) -> BTreeSet<(Ipv4Addr, u32)> {
+    let name = protocol.name();
+    let files = [name.to_owned(), format!("{name}6")].map(|name| format!("/proc/net/{name}"));
     let read = |file| {
-        let lines = BufReader::new(file).lines().skip(1);
-        lines.map_while(Result::ok).map_while(port)
+        let lines = BufReader::new(file).lines().skip(1).map_while(Result::ok);
+        // Listeners of TCP come first; the connections behind them may be many.
+        let found = lines.map(|line| listener(&line, protocol));
+        found.take_while(|one| one.is_some() || protocol != Protocol::Tcp)
     };
-    let files = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::File::open);
-    files.into_iter().flatten().flat_map(read).collect()
+    let files = files.into_iter().flat_map(fs::File::open);
+    files.flat_map(read).flatten().collect()
+}
+
+fn listener(line: &str, protocol: Protocol) -> Option<(Ipv4Addr, u32)> {
+    let words: Vec<_> = line.split_whitespace().collect();
+    let [_, local, _, state, ..] = words[..] else {
+        return None;
+    };
+    let (address, port) = local.split_once(':')?;
+    let address = u32::from_str_radix(address, 16)
+        .ok()
+        .filter(|_| address.len() == 8);
+    let address = Ipv4Addr::from(address.unwrap_or(0).to_ne_bytes());
+    let listens = match protocol {
+        Protocol::Tcp => state == LISTEN,
+        _ => state == UNCONNECTED,
+    };
+    listens.then_some((address, u32::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]
@@ -117,6 +134,15 @@ mod tests {
     #[test]
     fn a_listener_is_seen() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(listening().contains(&listener.local_addr().unwrap().port().into()));
+        let port = listener.local_addr().unwrap().port().into();
+        assert!(listening(Protocol::Tcp).contains(&(Ipv4Addr::LOCALHOST, port)));
+        let socket = std::net::UdpSocket::bind("127.0.0.53:0").unwrap();
+        let bound = (
+            [127, 0, 0, 53].into(),
+            socket.local_addr().unwrap().port().into(),
+        );
+        assert!(listening(Protocol::Udp).contains(&bound));
+        socket.connect("127.0.0.1:9").unwrap();
+        assert!(!listening(Protocol::Udp).contains(&bound));
     }
 }

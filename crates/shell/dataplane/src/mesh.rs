@@ -13,6 +13,7 @@ use overlay::{Gate, Mesh, Underlay};
 use types::{NodeId, TaskId};
 
 use self::rules::Ways;
+pub(crate) use self::rules::is_local_resolver;
 pub(crate) use self::tunnel::TUNNEL;
 use self::tunnel::{BRIDGES, MARK, MARK_MASK, RULE_PRIORITY, Tunnels};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};

@@ -1,7 +1,7 @@
 //! What is wrong with the networks of this node: logged when it begins and ends, and kept for the
 //! node's description meanwhile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use overlay::{Attached, Backend};
@@ -9,6 +9,7 @@ use types::Subnet;
 use types::service::Protocol;
 
 use crate::host;
+use crate::mesh::is_local_resolver;
 
 /// Most characters of one trouble: `nft` quotes whole scripts.
 const TEXT_CHARS_MAX: usize = 400;
@@ -69,18 +70,22 @@ pub(crate) fn hidden_route(attached: &Attached) -> Option<String> {
 
 /// A published port that takes the clients of a program of the machine.
 pub(crate) fn hidden_port(attached: &Attached) -> Option<String> {
-    let ports = attached
-        .mesh
-        .as_ref()?
-        .backends
-        .values()
-        .flat_map(Backend::ports);
-    let ports = ports.filter(|port| port.protocol == Protocol::Tcp && !port.is_on_localhost());
-    let listening = host::listening();
-    let ports = ports.map(|port| port.published_port);
-    let port = ports.filter(|port| listening.contains(port)).min()?;
+    let backends = &attached.mesh.as_ref()?.backends;
+    let hidden = |protocol: Protocol| {
+        let ports = backends.values().flat_map(Backend::ports);
+        let ports = ports.filter(|port| port.protocol == protocol && !port.is_on_localhost());
+        let ports: BTreeSet<_> = ports.map(|port| port.published_port).collect();
+        ports.first()?;
+        let listening = host::listening(protocol).into_iter();
+        let taken = listening.filter(|(address, port)| !is_local_resolver(*address, *port));
+        let port = taken
+            .map(|(_, port)| port)
+            .filter(|port| ports.contains(port));
+        Some(format!("{}/{}", port.min()?, protocol.name()))
+    };
+    let port = hidden(Protocol::Tcp).or_else(|| hidden(Protocol::Udp))?;
     Some(format!(
-        "published port {port}/tcp takes the connections of a program that listens there on the \
+        "published port {port} takes the connections of a program that listens there on the \
          machine; publish another port, or stop that program"
     ))
 }

@@ -13,6 +13,8 @@ use crate::conntrack::Flow;
 use crate::plane::Stage;
 use crate::script::{line, list, mac};
 
+const DNS_PORT: u32 = 53;
+
 /// A published port.
 pub(crate) type Port = (Protocol, u32);
 
@@ -93,7 +95,8 @@ impl Ways {
                 true => *flow.asked.ip() == Ipv4Addr::LOCALHOST,
                 false => own.contains(flow.asked.ip()),
             };
-            return self.clients.contains_key(&port) && is_open;
+            let is_spared = is_local_resolver(*flow.asked.ip(), port.1);
+            return self.clients.contains_key(&port) && is_open && !is_spared;
         }
         let ways = match flow.mark {
             MARK => &self.clients,
@@ -203,15 +206,25 @@ fn about(rule: &str, members: impl Iterator<Item = impl ToString>, then: &str) -
     }
 }
 
-/// The rule that leaves a chain where a port of localhost is asked for at another address: that
-/// connection is none of the mesh's.
+/// Whether an address and port belong to the machine's own resolver, such as systemd's at
+/// 127.0.0.53. A published DNS server must not take the place of that on every node.
+pub(crate) fn is_local_resolver(address: Ipv4Addr, port: u32) -> bool {
+    port == DNS_PORT && address.is_loopback() && address != Ipv4Addr::LOCALHOST
+}
+
+/// The rules that leave a chain for connections that are none of the mesh's: those to the machine's
+/// resolver, and those to a port of localhost at another address.
 fn elsewhere(on_localhost: &BTreeSet<Port>) -> String {
     let ports = on_localhost.iter();
     let ports = ports.map(|(protocol, port)| format!("{} . {port}", protocol.name()));
-    about(
+    let of_localhost = about(
         "ip daddr != 127.0.0.1 meta l4proto . th dport",
         ports,
         "accept",
+    );
+    format!(
+        "ip daddr 127.0.0.2-127.255.255.255 meta l4proto {{ tcp, udp }} th dport {DNS_PORT} \
+         accept; {of_localhost}"
     )
 }
 
