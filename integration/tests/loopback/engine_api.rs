@@ -69,6 +69,10 @@ fn waiting_commands_and_logs_go_through_a_follower_and_outlast_the_leader() -> R
         "docker service logs --tail 0 web; docker service logs --since 2999-01-01 web",
         "",
     )?;
+    docker.ok(&format!(
+        "{CREATE} -d --name job --mode replicated-job busybox sh -c 'sleep 3; echo last'"
+    ))?;
+    docker.prints("timeout 60 docker service logs -f --raw job", "last")?;
     let logs = docker.spawn("docker service logs -ft web")?;
     logs.wait_for("out1")?;
     let events = docker.spawn("docker events --since 0 -f service=web")?;

@@ -89,6 +89,17 @@ impl Reader {
         self.options.follow
     }
 
+    /// What is being followed, if anything.
+    pub fn followed(&self) -> Option<&api::LogSelector> {
+        self.options.follow.then_some(&self.selector)
+    }
+
+    /// Makes the next request the last one: it asks for what has not been read yet.
+    pub fn stop_following(&mut self) {
+        self.resume();
+        self.options.follow = false;
+    }
+
     /// The bytes of the lines that these pieces complete.
     pub fn take(&mut self, messages: Vec<api::LogMessage>) -> Vec<u8> {
         let mut out = Vec::new();

@@ -16,6 +16,7 @@ mod events;
 mod handler;
 mod images;
 mod lock;
+mod log_end;
 mod logs;
 mod membership;
 mod networks;

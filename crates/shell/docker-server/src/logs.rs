@@ -12,11 +12,15 @@ use wire::api::{SubscribeLogsMessage, logs_client::LogsClient};
 
 use crate::body::{self, Response, Sink};
 use crate::handler::Context;
+use crate::log_end;
 
 /// How long a subscription that broke is asked for again: far longer than a vote takes.
 const RESUME_MAX: Duration = Duration::from_secs(60);
 
 const RESUME_PAUSE: Duration = Duration::from_millis(200);
+
+/// After so long without output, a follower checks whether more can come.
+const SILENCE: Duration = Duration::from_secs(2);
 
 type Client = LogsClient<LocalChannel>;
 type Subscription = Streaming<SubscribeLogsMessage>;
@@ -28,9 +32,10 @@ pub(crate) async fn stream(cx: &Context, kind: Kind, name: &str) -> Result<Respo
     let first = client.subscribe_logs(reader.request()).await?.into_inner();
     let stopped = cx.node()?.manager_stopped();
     let content_type = reader.content_type(cx.version);
+    let cx = cx.clone();
     let lines = body::produced(|out| async move {
         let ended = tokio::select! {
-            ended = relay(client, first, &mut reader, &out) => ended,
+            ended = relay(&cx, client, first, &mut reader, &out) => ended,
             () = stopped => Err(Status::unavailable("the manager of this node has stopped")),
         };
         out.send(reader.finish(ended.as_ref().err().map(Status::message)))
@@ -40,13 +45,25 @@ pub(crate) async fn stream(cx: &Context, kind: Kind, name: &str) -> Result<Respo
 }
 
 async fn relay(
+    cx: &Context,
     mut client: Client,
     mut subscription: Subscription,
     reader: &mut Reader,
     out: &Sink,
 ) -> tonic::Result<()> {
     loop {
-        match subscription.message().await {
+        let Ok(message) = tokio::time::timeout(SILENCE, subscription.message()).await else {
+            if has_ended(cx, reader).await {
+                // One last subscription, which ends by itself, brings what was still on its way.
+                reader.stop_following();
+                match resubscribe(&mut client, reader).await {
+                    Err(status) if status.code() == Code::NotFound => return Ok(()),
+                    last => subscription = last?,
+                }
+            }
+            continue;
+        };
+        match message {
             Ok(Some(batch)) => out.send(reader.take(batch.messages)).await,
             Ok(None) => return Ok(()),
             Err(status) if is_transient(&status) && reader.resume() => {
@@ -55,6 +72,14 @@ async fn relay(
             Err(status) => return Err(status),
         }
     }
+}
+
+async fn has_ended(cx: &Context, reader: &Reader) -> bool {
+    let Some(selector) = reader.followed() else {
+        return false;
+    };
+    let view = cx.view().await;
+    view.is_ok_and(|view| log_end::is_reached(&view.state, selector))
 }
 
 async fn resubscribe(client: &mut Client, reader: &Reader) -> tonic::Result<Subscription> {

@@ -1,0 +1,37 @@
+//! Whether more output can come, so that following logs ends with its task or job.
+
+use std::sync::Arc;
+
+use control::progress::Progress;
+use store::State;
+use types::{ServiceId, TaskId};
+use wire::api::LogSelector;
+use wire::swarm::v1::service_progress::Phase;
+
+/// Whether all that is selected has ended for good, or was removed.
+pub(crate) fn is_reached(state: &Arc<State>, selector: &LogSelector) -> bool {
+    let mut tasks = selector.task_ids.iter().flat_map(|id| id.parse());
+    let mut services = selector.service_ids.iter().flat_map(|id| id.parse());
+    tasks.all(|id| of_task(state, id)) && services.all(|id| of_service(state, id))
+}
+
+fn of_task(state: &State, id: TaskId) -> bool {
+    let task = state.tasks().get(id);
+    task.is_none_or(|task| task.status.state.is_terminal())
+}
+
+fn of_service(state: &Arc<State>, id: ServiceId) -> bool {
+    let Some(service) = state.services().get(id) else {
+        // Its tasks may still have last words.
+        return state
+            .tasks()
+            .of_service(id)
+            .all(|task| of_task(state, task.id));
+    };
+    if !service.spec.mode.is_job() || service.spec.options.schedule.is_some() {
+        return false;
+    }
+    let progress = Progress::new(id).message(state, 1);
+    let is_settled = matches!(progress.phase(), Phase::Converged | Phase::Failed);
+    is_settled && progress.tasks.is_empty() && progress.tasks_desired > 0
+}
