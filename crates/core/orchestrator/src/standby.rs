@@ -1,7 +1,7 @@
 //! Stop-first updates to another image: the new task is prepared, which pulls the image, before the
 //! old one is told to stop. Until then it is a standby, see [`store::State::predecessor`].
 
-use types::level::STANDBY_TASKS;
+use scheduler::in_place;
 use types::service::PublishMode;
 use types::{
     Availability, Node, NodeId, NodeState, Resources, ServiceSpec, Task, TaskReason, TaskState,
@@ -11,15 +11,9 @@ use crate::fit;
 use crate::service_view::ServiceView;
 use crate::slot::Slot;
 
-fn image(spec: &ServiceSpec) -> Option<&str> {
-    spec.task.container().map(|container| &*container.image)
-}
-
 /// Whether a task of this spec may have been a standby for `old`.
 pub(crate) fn may_follow(service_view: &ServiceView<'_>, old: &Task, spec: &ServiceSpec) -> bool {
-    service_view.view.feature_level() >= STANDBY_TASKS
-        && !spec.mode.is_job()
-        && image(&old.service_spec) != image(spec)
+    in_place::pulls_first(service_view.view.feature_level(), &old.service_spec, spec)
 }
 
 /// Whether the task that replaces `old` is to be a standby.
@@ -34,22 +28,13 @@ pub(crate) fn is_needed(service_view: &ServiceView<'_>, old: &Task) -> bool {
 /// meant to move the task or its volumes decide.
 pub(crate) fn node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId> {
     let (had, has) = (&old.service_spec, &service_view.service.spec);
-    let preferences = |spec: &ServiceSpec| {
-        let placement = spec.task.placement.as_ref();
-        placement.map(|p| p.preferences.clone()).unwrap_or_default()
-    };
-    let wishes_hold = had.options.affinities == has.options.affinities
-        && had.options.strategy == has.options.strategy
-        && preferences(had) == preferences(has);
-    let mounts = |spec: &ServiceSpec| volumes::named_volumes(spec).cloned().collect::<Vec<_>>();
-    let volumes_decide = volumes::has_claims(has) || mounts(had) != mounts(has);
     let takes_it = |node: &&Node| {
         node.spec.availability == Availability::Active
             && matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
             && fit::constraints_hold(node, &has.task)
     };
     let node = service_view.node_of(old).filter(takes_it)?;
-    (wishes_hold && !volumes_decide).then_some(node.id)
+    in_place::keeps_node(had, has).then_some(node.id)
 }
 
 /// Whether the predecessor has to keep running for now. It gives way to a standby that is prepared,

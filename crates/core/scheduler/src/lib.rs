@@ -19,6 +19,7 @@ pub mod expression;
 mod failures;
 mod filter;
 mod images;
+pub mod in_place;
 mod index;
 pub mod pinning;
 mod preempt;

@@ -19,7 +19,7 @@ use types::{
     Task, TaskId, TaskSpec, TaskState, Timestamp,
 };
 
-use crate::{Scheduler, constraint};
+use crate::{Scheduler, constraint, in_place};
 
 /// Most rounds that an update is rehearsed in. A service whose update would take more is
 /// rehearsed with more slots at a time, so that the answer comes while somebody waits for it.
@@ -175,10 +175,13 @@ impl Rehearsal {
         start_first: bool,
     ) -> Vec<SimulatedTask> {
         let old: Vec<TaskId> = wanted.iter().filter_map(|w| w.replaces).collect();
+        let home = |w: &Wanted| self.home(service, w.replaces?).filter(|_| !start_first);
+        let homes: Vec<Option<NodeId>> = wanted.iter().map(home).collect();
         if !start_first {
             old.iter().for_each(|id| self.stop(*id));
         }
-        let made: Vec<TaskId> = wanted.iter().map(|w| self.make(service, *w)).collect();
+        let make = |(w, home): (&Wanted, _)| self.make_at(service, *w, home);
+        let made: Vec<TaskId> = wanted.iter().zip(homes).map(make).collect();
         loop {
             self.settle();
             // An old task goes when its successor runs, and not where that found no node. The
@@ -195,6 +198,34 @@ impl Rehearsal {
             }
             gone.into_iter().for_each(|id| self.stop(id));
         }
+    }
+
+    /// The node on which the successor of a task is tried first.
+    fn home(&self, service: &Service, old: TaskId) -> Option<NodeId> {
+        let old = self.state.tasks().get(old)?;
+        let (had, has) = (&old.service_spec, &service.spec);
+        let stays = old.status.state == TaskState::Running
+            && in_place::pulls_first(self.state.feature_level(), had, has)
+            && in_place::keeps_node(had, has);
+        let node = self.state.nodes().get(old.node_id?)?;
+        (stays && takes(node, &has.task)).then_some(node.id)
+    }
+
+    /// Makes a task for its home if it fits there, and otherwise for any node.
+    fn make_at(&mut self, service: &Service, wanted: Wanted, home: Option<NodeId>) -> TaskId {
+        if home.is_some() && wanted.node.is_none() {
+            let there = Wanted {
+                node: home,
+                ..wanted
+            };
+            let task = self.make(service, there);
+            self.settle();
+            if self.outcome(task, there).node.is_some() {
+                return task;
+            }
+            self.stop(task);
+        }
+        self.make(service, wanted)
     }
 
     fn outcome(&self, id: TaskId, wanted: Wanted) -> SimulatedTask {

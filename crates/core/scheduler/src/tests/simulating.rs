@@ -176,3 +176,41 @@ fn ports_of_an_updated_endpoint_are_those_of_the_new_spec() {
     assert_eq!(nodes_of(&simulation), [Some(node_id(2))]);
     world.act([Action::Update(renamed.into())]);
 }
+
+/// The nodes foretold for two tasks on node 1, with node 2 empty, after an update to another image.
+fn after_a_new_image(cpus: i64) -> Vec<Option<types::NodeId>> {
+    let version = |image: &str, cpus| {
+        service(1, |s| {
+            replicated(s, 2);
+            reserve(s, cpus * CPU, 0);
+            s.task.runtime = types::Runtime::Container(Box::new(types::ContainerSpec {
+                image: image.into(),
+                ..Default::default()
+            }));
+        })
+    };
+    let mut world = World::with([node(1)]);
+    world.create(types::Cluster {
+        feature_level: types::level::STANDBY_TASKS,
+        ..cluster(types::ClusterSpec::default())
+    });
+    world.create(version("web:1", 1));
+    let tasks = world.pending(1, 2);
+    world.settle();
+    for task in tasks {
+        world.report(task, TaskState::Running);
+    }
+    world.create(node(2));
+    nodes_of(&simulate(
+        &world.state,
+        &version("web:2", cpus).spec,
+        world.now,
+    ))
+}
+
+#[test]
+fn an_update_to_another_image_keeps_tasks_on_their_node_while_they_fit() {
+    let (first, second) = (Some(node_id(1)), Some(node_id(2)));
+    assert_eq!(after_a_new_image(1), [first, first]);
+    assert_eq!(after_a_new_image(3), [first, second]);
+}

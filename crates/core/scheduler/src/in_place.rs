@@ -1,0 +1,25 @@
+//! Whether an update to another image leaves a task on its node. The orchestrator acts on this,
+//! and a rehearsal predicts it.
+
+use types::ServiceSpec;
+
+/// False if the update is meant to move the task, or if its volumes decide where it runs.
+pub fn keeps_node(had: &ServiceSpec, has: &ServiceSpec) -> bool {
+    let preferences = |spec: &ServiceSpec| {
+        let placement = spec.task.placement.as_ref();
+        placement.map(|p| p.preferences.clone()).unwrap_or_default()
+    };
+    let wishes_hold = had.options.affinities == has.options.affinities
+        && had.options.strategy == has.options.strategy
+        && preferences(had) == preferences(has);
+    let mounts = |spec: &ServiceSpec| volumes::named_volumes(spec).cloned().collect::<Vec<_>>();
+    wishes_hold && !volumes::has_claims(has) && mounts(had) == mounts(has)
+}
+
+/// Whether a task of one spec is replaced by a standby of the other, at this feature level.
+pub fn pulls_first(level: u32, had: &ServiceSpec, has: &ServiceSpec) -> bool {
+    fn image(spec: &ServiceSpec) -> Option<&str> {
+        spec.task.container().map(|container| &*container.image)
+    }
+    level >= types::level::STANDBY_TASKS && !has.mode.is_job() && image(had) != image(has)
+}
