@@ -33,7 +33,7 @@ pub use cluster::{Cluster, Node, Role};
 pub use ctl::{NodeRow, Output, ServiceRow, TaskRow};
 pub use docker::{Background, Docker, missing_keys};
 pub use loopback::{TaskProcess, loopback_dir};
-pub use process::{cpu_secs, resident_bytes, signal};
+pub use process::{cpu_secs, peak_resident_bytes, resident_bytes, signal};
 pub use releases::Release;
 pub use rig::{Engine, Rig, rig_or_skip, rig_with_or_skip};
 pub use waiting::wait_for;

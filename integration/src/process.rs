@@ -65,11 +65,23 @@ pub fn signal(pid: i32, signal: Signal) {
 /// # Errors
 /// If the process is gone.
 pub fn resident_bytes(pid: i32) -> anyhow::Result<u64> {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// The most resident memory that a process has had, in bytes.
+///
+/// # Errors
+/// If the process is gone.
+pub fn peak_resident_bytes(pid: i32) -> anyhow::Result<u64> {
+    status_bytes(pid, "VmHWM:")
+}
+
+fn status_bytes(pid: i32, key: &str) -> anyhow::Result<u64> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = text.lines().find_map(|line| line.strip_prefix(key));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    Ok(kib.with_context(|| format!("find VmRSS in {path}"))? * 1024)
+    Ok(kib.with_context(|| format!("find {key} in {path}"))? * 1024)
 }
 
 /// CPU time of a process so far, in seconds.

@@ -14,13 +14,16 @@ mod failover;
 mod figures;
 mod fleet;
 mod moves;
+mod push;
 mod restore;
 mod scale;
 mod scheduler;
 mod sealing;
+mod snapshot;
 mod stages;
 mod steady;
 mod upgrade;
+mod volume;
 mod writes;
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -73,6 +76,10 @@ enum Benchmark {
     Restore(restore::Args),
     /// Moves a volume between hosts with their own engines, beside plain rsync. Needs root.
     Move(moves::Args),
+    /// Backs up a growing volume: how long its task is paused. Needs root and restic.
+    Snapshot(snapshot::Args),
+    /// Pushes images to the cluster, beside `docker save | docker load`. Needs root.
+    Push(push::Args),
     /// Replaces the managers of the last release one at a time: how long writes pause.
     Upgrade(upgrade::Args),
     /// Asks Docker's Engine API of a large cluster, as many docker commands do.
@@ -91,6 +98,8 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Orchestrator(args) => stages::orchestrator(&args, cli.format),
         Benchmark::LeaderStart(args) => stages::leader_start(&args, cli.format),
         Benchmark::Move(args) => moves::run(&args, cli.format),
+        Benchmark::Snapshot(args) => snapshot::run(&args, cli.format),
+        Benchmark::Push(args) => push::run(&args, cli.format),
         Benchmark::Sealing(args) => sealing::run(&args, cli.format),
         Benchmark::Writes(args) => runtime.block_on(Box::pin(writes::run(&args, cli.format))),
         Benchmark::Converge(args) => runtime.block_on(Box::pin(converge::run(&args, cli.format))),

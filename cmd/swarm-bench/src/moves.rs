@@ -1,22 +1,16 @@
 //! `swarm-bench move`: how long a move stops its task, and how it compares with plain rsync.
 //!
-//! The volume moves between two workers with their own engines. Its task appends the time to a file
-//! in it, and the longest gap is the stop. Plain rsync sends the same files over TCP without
-//! encryption, and is timed until they are durable, as a move is.
+//! The volume moves between two workers with their own engines. Plain rsync sends the same files
+//! over TCP without encryption, and is timed until they are durable, as a move is.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use integration::{Cluster, Rig};
+use integration::{Cluster, cpu_secs};
 use serde::Serialize;
 
+use crate::volume::{self, DATA, FILE_MIB, PATIENCE, ctl};
 use crate::{Format, figures};
-
-const PATIENCE: Duration = Duration::from_secs(600);
-
-const DATA: &str = "/var/lib/docker/volumes/data/_data";
-
-const TASK: &str = "trap exit TERM; while :; do cat /proc/uptime >> /data/beats; sleep 0.05; done";
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -24,15 +18,21 @@ pub(crate) struct Args {
     /// Size of the volume, in files of 16 MiB.
     #[arg(long, default_value_t = 64)]
     files: u32,
+    /// Limit of the source's link in Mbit/s; 0 for none.
+    #[arg(long, default_value_t = 0)]
+    mbit: u32,
 }
 
 #[derive(Debug, Serialize)]
 struct Report {
-    mib: u64,
+    mib: u32,
     move_secs: f64,
     rsync_secs: f64,
     ratio: f64,
     stop_secs: f64,
+    /// Of the leader, the source and the destination.
+    daemon_cpu_secs: Vec<f64>,
+    daemon_peak_mib: Vec<f64>,
 }
 
 /// Runs the benchmark and prints what it found.
@@ -40,48 +40,55 @@ struct Report {
 /// # Errors
 /// If the hosts do not come up, or the move fails.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let mut cluster = Cluster::on_rig(Rig::up(3)?)?;
-    cluster.form(1, 2)?;
-    let ctl = |line: &str| cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>());
-    let sh = |host, script: &str| cluster.rig()?.on(host, &["sh", "-ec", script]);
-    ctl("cluster update --dispatcher-heartbeat 10s")?;
-    ctl("node drain n1 n3")?;
-    let create = "service create -q --no-resolve-image --name=app --mount=source=data,target=/data";
-    let create = create
-        .split(' ')
-        .chain(["busybox:latest", "sh", "-c", TASK]);
-    cluster.ctl_ok(0, &create.collect::<Vec<_>>())?;
-    ctl("node update --availability active n3")?;
-    let files = args.files;
-    let fill = format!("for n in $(seq {files}); do head -c 16M /dev/urandom > {DATA}/$n; done");
-    sh(2, &format!("{fill}; sync -f {DATA}"))?;
-
+    let cluster = volume::cluster(2)?;
+    volume::fill(&cluster, 2, args.files)?;
+    if args.mbit > 0 {
+        let rate = format!("rate {}mbit burst 1mb latency 20ms", args.mbit);
+        volume::sh(
+            &cluster,
+            2,
+            &format!("tc qdisc add dev eth0 root tbf {rate}"),
+        )?;
+    }
     let rsync = plain_rsync(&cluster)?;
-    let began = Instant::now();
-    ctl("volume move data n3")?;
+    let (cpu_before, began) = (daemon_cpu_secs(&cluster)?, Instant::now());
+    ctl(&cluster, "volume move data n3")?;
     let moved = began.elapsed();
-    let beats = || sh(3, &format!("cat {DATA}/beats"));
-    let copied = sh(2, &format!("cat {DATA}/beats"))?.lines().count();
-    let stop_secs = cluster.wait("the task to run again", PATIENCE, |_| {
-        let beats = beats()?;
-        let beat = |n| beats.lines().nth(n)?.split(' ').next()?.parse::<f64>().ok();
-        let last = beat(copied.saturating_sub(1)).context("the last write is missing")?;
-        Ok(beat(copied).map(|first| first - last))
-    })?;
+    let cpu = daemon_cpu_secs(&cluster)?.into_iter().zip(cpu_before);
+    let peaks = (0..3).map(|node| volume::peak_mib(&cluster, node));
     let report = Report {
-        mib: u64::from(files) * 16,
+        mib: args.files * FILE_MIB,
         move_secs: moved.as_secs_f64(),
         rsync_secs: rsync.as_secs_f64(),
         ratio: moved.as_secs_f64() / rsync.as_secs_f64(),
-        stop_secs,
+        stop_secs: stop_secs(&cluster)?,
+        daemon_cpu_secs: cpu.map(|(after, before)| after - before).collect(),
+        daemon_peak_mib: peaks.collect::<anyhow::Result<_>>()?,
     };
     figures::print(&report, format, |r| {
-        println!("a move of {} MiB {:8.2} s", r.mib, r.move_secs);
+        println!("a move of {:4} MiB {:8.2} s", r.mib, r.move_secs);
         println!(
             "plain rsync        {:8.2} s, ratio {:.2}",
             r.rsync_secs, r.ratio
         );
         println!("the task is stopped{:8.2} s", r.stop_secs);
+        println!("leader, source, destination:");
+        println!("  processor time   {:.2?} s", r.daemon_cpu_secs);
+        println!("  peak memory      {:.1?} MiB", r.daemon_peak_mib);
+    })
+}
+
+fn daemon_cpu_secs(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
+    (0..3).map(|node| cpu_secs(cluster.pid(node)?)).collect()
+}
+
+/// From the task's last write on the source to its first on the destination.
+fn stop_secs(cluster: &Cluster) -> anyhow::Result<f64> {
+    let copied = volume::beats(cluster, 2)?;
+    let last = copied.last().context("the task has written nothing")?;
+    cluster.wait("the task to run again", PATIENCE, |cluster| {
+        let beats = volume::beats(cluster, 3)?;
+        Ok(beats.get(copied.len()).map(|first| first - last))
     })
 }
 

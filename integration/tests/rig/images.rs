@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Engine, Role, rig_with_or_skip};
+use integration::{Cluster, Engine, Role, program_or_skip, rig_with_or_skip};
 
 use crate::support::prepared;
 
@@ -44,14 +44,14 @@ if os.fork() == 0:
 ";
 
 /// Runs `compose up` with the first host's engine as the local one, and returns its messages.
-fn up(cluster: &Cluster, version: &str, flags: &[&str]) -> Result<String> {
+fn up(cluster: &Cluster, buildkit: &str, version: &str, flags: &[&str]) -> Result<String> {
     let line = [&["compose", "up", "-d", "--wait-timeout=180"], flags].concat();
     let engine = format!("unix://{}", cluster.rig()?.engine(1)?.0.display());
     let mut command = cluster.ctl_command(0, &line);
     command.current_dir(cluster.dir().join("shop"));
-    command
-        .env("DOCKER_HOST", engine)
-        .env("DOCKER_BUILDKIT", "0");
+    command.env("DOCKER_HOST", engine);
+    command.env("DOCKER_BUILDKIT", buildkit);
+    command.env("DOCKER_CONFIG", cluster.dir().join("docker"));
     let done = command.env("VERSION", version).output()?;
     let said = String::from_utf8_lossy(&done.stderr).into_owned();
     ensure!(
@@ -65,51 +65,69 @@ fn up(cluster: &Cluster, version: &str, flags: &[&str]) -> Result<String> {
 #[test]
 #[ignore = "soak: builds images on hosts"]
 fn an_image_of_the_system_engine_runs_on_docker_28() -> Result<()> {
-    builds_and_fetches_only_new_layers(Engine::System, Engine::Docker28)
+    builds_and_fetches_only_new_layers("0", Engine::System, Engine::Docker28)
 }
 
 #[test]
 #[ignore = "soak: builds images on hosts"]
 fn an_image_of_docker_28_runs_on_the_containerd_store() -> Result<()> {
-    builds_and_fetches_only_new_layers(Engine::Docker28, Engine::Docker28Containerd)
+    builds_and_fetches_only_new_layers("0", Engine::Docker28, Engine::Docker28Containerd)
 }
 
 #[test]
 #[ignore = "soak: builds images on hosts"]
 fn an_image_of_the_containerd_store_runs_on_the_system_engine() -> Result<()> {
-    builds_and_fetches_only_new_layers(Engine::Docker28Containerd, Engine::System)
+    builds_and_fetches_only_new_layers("0", Engine::Docker28Containerd, Engine::System)
 }
 
-fn builds_and_fetches_only_new_layers(builder: Engine, worker: Engine) -> Result<()> {
+#[test]
+#[ignore = "soak: builds images on hosts"]
+fn an_image_that_buildkit_built_runs_on_another_engine() -> Result<()> {
+    builds_and_fetches_only_new_layers("1", Engine::Docker28Containerd, Engine::System)
+}
+
+fn builds_and_fetches_only_new_layers(
+    buildkit: &str,
+    builder: Engine,
+    worker: Engine,
+) -> Result<()> {
     let Some(rig) = rig_with_or_skip(&[builder, worker])? else {
         return Ok(());
     };
     let mut cluster = Cluster::on_rig(rig)?;
     cluster.form(1, 1)?;
+    if buildkit == "1" {
+        let Some(buildx) = program_or_skip("docker-buildx")? else {
+            return Ok(());
+        };
+        let plugins = cluster.dir().join("docker/cli-plugins");
+        fs::create_dir_all(&plugins)?;
+        std::os::unix::fs::symlink(buildx, plugins.join("docker-buildx"))?;
+    }
     let dir = cluster.dir().join("shop");
     fs::create_dir(&dir)?;
     fs::write(dir.join("compose.yaml"), PROJECT)?;
     fs::write(dir.join("Dockerfile"), DOCKERFILE)?;
     let runs = |cluster: &Cluster| cluster.ctl_ok(0, &["exec", "shop_web", "cat", "/version"]);
 
-    let said = up(&cluster, "one", &[])?;
+    let said = up(&cluster, buildkit, "one", &[])?;
     assert!(said.contains("sent 3 of 3 layers"), "{said}");
     assert_eq!(runs(&cluster)?, "one\n");
-    let said = up(&cluster, "two", &[])?;
+    let said = up(&cluster, buildkit, "two", &[])?;
     assert!(!said.contains("building"), "{said}");
 
     // A restarted node connects to its engine later than it learns where the managers are.
     cluster.kill(1)?;
     cluster.resume(1)?;
     cluster.ready(1)?;
-    let said = up(&cluster, "two", &["--build"])?;
+    let said = up(&cluster, buildkit, "two", &["--build"])?;
     assert!(said.contains("sent 1 of 3 layers"), "{said}");
     assert_eq!(runs(&cluster)?, "two\n");
     let logged = cluster.node(1).logged();
     assert!(logged.contains("layers=3 present=2"), "{logged}");
 
     let tasks = cluster.wait_running(0, "shop_web", 1, LIMIT)?;
-    up(&cluster, "two", &["--build"])?;
+    up(&cluster, buildkit, "two", &["--build"])?;
     assert_eq!(cluster.wait_running(0, "shop_web", 1, LIMIT)?, tasks);
     cluster.ctl_ok(0, &["service", "rollback", "shop_web"])?;
     assert_eq!(runs(&cluster)?, "one\n");

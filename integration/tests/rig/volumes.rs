@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use integration::Cluster;
 
-use crate::support::{IMAGE, SOON, cluster, service};
+use crate::support::{IMAGE, SOON, cluster, prepared, service};
 
 /// Adds a row at every start, so that the number of rows tells an empty volume from a kept one.
 const COUNTS_STARTS: [&str; 3] = ["sh", "-c", "echo row >> /data/rows; exec sleep 900"];
@@ -155,4 +155,31 @@ fn an_external_volume_is_never_created_and_a_copied_one_can_be_pinned() -> Resul
         "the old copy stays"
     );
     Ok(())
+}
+
+/// The same service and power cut as in the first test, on Docker's own swarm mode.
+#[test]
+#[ignore = "soak: compares with swarm mode"]
+fn swarm_mode_starts_the_same_task_on_an_empty_volume() -> Result<()> {
+    let Some(cluster) = prepared(2)? else {
+        return Ok(());
+    };
+    let rig = cluster.rig()?;
+    let (manager, worker) = (rig.engine(1)?, rig.engine(WORKER)?);
+    let init = "docker swarm init --availability pause --advertise-addr";
+    manager.ok(&format!("{init} {}", rig.address(1)))?;
+    worker.ok(&manager.ok("docker swarm join-token worker | grep 'swarm join'")?)?;
+    worker
+        .ok("docker run --rm --network=none -v data:/data busybox sh -c 'echo row >/data/rows'")?;
+    manager.ok(&format!(
+        "docker service create -d --no-resolve-image --name db {MOUNT} {IMAGE} sh -c '{}'",
+        COUNTS_STARTS[2]
+    ))?;
+    let rows = "docker exec $(docker ps -qf name=db) cat /data/rows";
+    worker.eventually(rows, "row row")?;
+    manager.ok("docker node update --availability active $(docker node ls -qf role=manager)")?;
+    rig.cut_power(WORKER)?;
+    cluster.wait("an empty start on the other node", SOON * 2, |_| {
+        manager.prints(rows, "row").map(Some)
+    })
 }
