@@ -83,7 +83,7 @@ pub(crate) fn manager(
     credentials: Arc<Credentials>,
     port: std::net::TcpListener,
 ) -> Result<Serving, NodeError> {
-    let listener = Listener::over(port, credentials.clone())?;
+    let listener = Listener::over(port, credentials.clone())?.of_cluster(manager.view());
     let gate = (
         AuditLayer::default(),
         GateLayer::new(credentials, manager.view()),

@@ -20,7 +20,7 @@ use tonic::transport::server::Connected;
 use crate::capacity::{Capacity, Permit};
 use crate::credentials::Credentials;
 use crate::network::Stream;
-use crate::revocation;
+use crate::revocation::{self, Members};
 
 /// A peer has this long after its handshake to say something. Keep-alive probes begin only then.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -133,7 +133,7 @@ impl Connection {
         addr: SocketAddr,
         closer: &Closer,
         capacity: &Capacity,
-        credentials: Arc<Credentials>,
+        trust: (Arc<Credentials>, Members),
     ) -> io::Result<Self> {
         let (_, session) = stream.get_ref();
         let peer = match session.peer_certificates().and_then(<[_]>::first) {
@@ -146,17 +146,20 @@ impl Connection {
                 }
             }
         };
-        let role = match &peer {
-            PeerInfo::Node { identity, .. } => Some(identity.role),
+        let node = match &peer {
+            PeerInfo::Node { identity, .. } => Some((identity.node_id, identity.role)),
             _ => None,
         };
+        let role = node.map(|(_, role)| role);
         let close = closer.token();
         let permit = capacity.admit(role, addr.ip(), &close);
         let permit = permit.ok_or_else(|| io::Error::other("no room for another connection"))?;
-        let revocation = session.peer_certificates().map(|chain| {
-            let watch = revocation::watch(credentials, chain.to_vec(), close.clone());
-            AbortOnDropHandle::new(tokio::spawn(watch))
-        });
+        let revocation = node
+            .zip(session.peer_certificates())
+            .map(|((id, _), chain)| {
+                let watch = revocation::watch(trust, (id, chain.to_vec()), close.clone());
+                AbortOnDropHandle::new(tokio::spawn(watch))
+            });
         Ok(Self {
             _revocation: revocation,
             io: Io::Tls(Box::new(stream)),

@@ -18,8 +18,10 @@ use crate::clock;
 use crate::connection::{Closer, Connection};
 use crate::credentials::Credentials;
 use crate::dial_error::DialError;
+use crate::forward::ClusterView;
 use crate::handshakes::Handshakes;
 use crate::network::{Port, Stream};
+use crate::revocation::Members;
 
 /// A peer that has not finished its handshake by then is dropped.
 const HANDSHAKE_MS_MAX: u64 = 5_000;
@@ -34,6 +36,7 @@ const ACCEPT_RETRY_MS: u64 = 100;
 pub struct Listener {
     tcp: Port,
     credentials: Arc<Credentials>,
+    members: Members,
     addr: SocketAddr,
 }
 
@@ -133,8 +136,16 @@ impl Listener {
         Ok(Self {
             tcp,
             credentials,
+            members: Members::default(),
             addr,
         })
+    }
+
+    /// Has it close the connections of nodes that are removed from this cluster.
+    #[must_use]
+    pub fn of_cluster(self, view: impl ClusterView) -> Self {
+        let members = Members(Some(Arc::new(view)));
+        Self { members, ..self }
     }
 
     /// The bound address.
@@ -167,11 +178,11 @@ impl Listener {
                 }
             };
             handshakes.make_room().await;
-            let credentials = self.credentials.clone();
+            let trust = (self.credentials.clone(), self.members.clone());
             let (ready, closer, capacity) = (ready.clone(), closer.clone(), capacity.clone());
             let strangers = strangers.clone();
             handshakes.begin(addr.ip(), async move {
-                match handshake(credentials, stream, addr, &closer, &capacity).await {
+                match handshake(trust, stream, addr, &closer, &capacity).await {
                     // The server is gone only when it shuts down.
                     Ok(connection) => drop(ready.send(connection).await),
                     Err(error)
@@ -188,13 +199,13 @@ impl Listener {
 }
 
 async fn handshake(
-    credentials: Arc<Credentials>,
+    trust: (Arc<Credentials>, Members),
     stream: Stream,
     addr: SocketAddr,
     closer: &Closer,
     capacity: &Capacity,
 ) -> io::Result<Connection> {
-    let acceptor = TlsAcceptor::from(credentials.current().server.clone());
+    let acceptor = TlsAcceptor::from(trust.0.current().server.clone());
     stream.set_nodelay()?;
     let limit = Duration::from_millis(HANDSHAKE_MS_MAX);
     let stream = timeout(limit, acceptor.accept(stream))
@@ -202,7 +213,7 @@ async fn handshake(
         .map_err(|_| {
             io::Error::new(io::ErrorKind::TimedOut, "the peer did not finish in time")
         })??;
-    Connection::tls(stream, addr, closer, capacity, credentials)
+    Connection::tls(stream, addr, closer, capacity, trust)
 }
 
 // === impl Incoming ===

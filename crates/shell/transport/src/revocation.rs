@@ -1,35 +1,69 @@
-//! Closes a connection when the root of its peer's certificate is no longer trusted.
+//! Closes a connection when its peer was removed from the cluster, or when the root of its
+//! certificate is no longer trusted.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use pki::chain::{ChainError, Usage};
+use policy::Standing;
 use rustls_pki_types::CertificateDer;
 use tokio_util::sync::CancellationToken;
+use types::NodeId;
 
 use crate::clock;
 use crate::credentials::Credentials;
+use crate::forward::ClusterView;
 
-/// Time for the calls that are under way, among them those that tell of the new root. Nodes that
-/// have a new certificate then reconnect with it.
+/// Time for the calls that are under way, among them those that tell of the new root or of the
+/// removal. Nodes that have a new certificate then reconnect with it.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Cancels `close` once the chain leads to none of the trusted roots.
+/// Tells a listener which nodes were removed, if it serves a cluster.
+#[derive(Clone, Default)]
+pub(crate) struct Members(pub(crate) Option<Arc<dyn ClusterView>>);
+
+impl std::fmt::Debug for Members {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("members")
+    }
+}
+
+/// Cancels `close` once the certificate of a node has stopped counting.
 pub(crate) async fn watch(
-    credentials: Arc<Credentials>,
-    chain: Vec<CertificateDer<'static>>,
+    (credentials, members): (Arc<Credentials>, Members),
+    (node, chain): (NodeId, Vec<CertificateDer<'static>>),
     close: CancellationToken,
 ) {
+    let why = tokio::select! {
+        Some(()) = root_replaced(&credentials, &chain) => "its root CA was replaced",
+        Some(()) = removed(members, node) => "it was removed",
+        else => return,
+    };
+    tokio::time::sleep(GRACE).await;
+    tracing::debug!(%node, why, "closing the connection of a node");
+    close.cancel();
+}
+
+async fn removed(members: Members, node: NodeId) -> Option<()> {
+    let view = members.0?;
+    let mut standings = view.standings();
+    standings.mark_unchanged();
+    while view.standing(node) != Standing::Removed {
+        standings.changed().await.ok()?;
+    }
+    Some(())
+}
+
+async fn root_replaced(credentials: &Credentials, chain: &[CertificateDer<'_>]) -> Option<()> {
     let mut changes = credentials.changes();
     // Credentials that were never replaced have the roots of the handshake.
     if *changes.borrow_and_update() > 0 {
         changes.mark_changed();
     }
-    while changes.changed().await.is_ok() {
-        if is_revoked(&credentials, &chain) {
-            tokio::time::sleep(GRACE).await;
-            tracing::debug!("closing a connection whose certificate has a replaced root CA");
-            return close.cancel();
+    loop {
+        changes.changed().await.ok()?;
+        if is_revoked(credentials, chain) {
+            return Some(());
         }
     }
 }

@@ -261,7 +261,7 @@ where
     let addr = listener.local_addr();
     let view = View::new(leader);
     let gate = GateLayer::new(credentials.clone(), view.clone());
-    let incoming = listener.incoming();
+    let incoming = listener.of_cluster(view.clone()).incoming();
     let closer = incoming.closer();
     let served = server.layer(gate).serve_with_incoming(service, incoming);
     let serving = tokio::spawn(served).abort_handle();

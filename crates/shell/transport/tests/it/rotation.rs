@@ -137,3 +137,33 @@ async fn a_connection_ends_with_the_root_of_its_certificate() {
     tokio::time::timeout(limit, closed).await.expect("closed");
     call(&fresh, HEARTBEAT).await.expect("renewed in time");
 }
+
+#[tokio::test]
+async fn a_connection_ends_when_its_node_is_removed() {
+    let ca = authority();
+    let server = serve(shared(&ca, manager(1)), Leader::Here).await;
+    let addr = server.addr.to_string();
+    let dialers = [7, 8].map(|n| Dialer::member(shared(&ca, worker(n))));
+    // Through a relay that takes one connection, so that the end of that one is seen.
+    let relay = tokio::net::TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("bind");
+    let via = relay.local_addr().expect("address").to_string();
+    let relayed = tokio::spawn(async move {
+        let (mut node, _) = relay.accept().await.expect("accept");
+        let mut manager = tokio::net::TcpStream::connect(server.addr)
+            .await
+            .expect("connect");
+        let _either_way = tokio::io::copy_bidirectional(&mut node, &mut manager).await;
+    });
+    let removed = dialers[0].connect(&via).await.expect("connect");
+    let other = dialers[1].connect(&addr).await.expect("connect");
+    call(&removed, HEARTBEAT).await.expect("before");
+    server.view.set_standing(7, transport::Standing::Removed);
+    let limit = std::time::Duration::from_secs(60);
+    tokio::time::timeout(limit, relayed)
+        .await
+        .expect("closed")
+        .expect("relayed");
+    call(&other, HEARTBEAT).await.expect("still a member");
+}
