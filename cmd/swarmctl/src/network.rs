@@ -61,9 +61,9 @@ pub(crate) struct CreateArgs {
     /// Network driver; only overlay is supported
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
-    /// Subnet, such as 10.1.0.0/24, or one from the address pool [default: chosen]
+    /// Subnet, such as 10.1.0.0/24; with --ipv6, one of each IP version [default: chosen]
     #[arg(long, value_name = "CIDR")]
-    subnet: Option<String>,
+    subnet: Vec<String>,
     /// Allocate task addresses from this part of the subnet
     #[arg(long, value_name = "CIDR", requires = "subnet")]
     ip_range: Option<String>,
@@ -79,7 +79,7 @@ pub(crate) struct CreateArgs {
     /// Allow standalone containers to attach
     #[arg(long)]
     attachable: bool,
-    /// Enable IPv6 (not supported yet)
+    /// Give tasks IPv6 addresses too, and open their published ports to IPv6 clients
     #[arg(long)]
     ipv6: bool,
     /// Label (may be repeated)
@@ -171,13 +171,17 @@ fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
         keyed::labels(given).map_err(|why| CliError::flag(flag, &given.join(" "), why))
     };
     let reserved = read("aux-address", &args.aux_addresses)?;
-    let config = args.subnet.map(|subnet| api::IpamConfig {
+    let config = |subnet| api::IpamConfig {
         subnet,
-        range: args.ip_range.unwrap_or_default(),
-        gateway: args.gateway.unwrap_or_default(),
-        reserved,
         ..api::IpamConfig::default()
-    });
+    };
+    let mut configs: Vec<_> = args.subnet.into_iter().map(config).collect();
+    // The other flags are about the IPv4 subnet.
+    if let Some(first) = configs.iter_mut().min_by_key(|c| c.subnet.contains(':')) {
+        first.range = args.ip_range.unwrap_or_default();
+        first.gateway = args.gateway.unwrap_or_default();
+        first.reserved = reserved;
+    }
     Ok(api::NetworkSpec {
         annotations: Some(api::Annotations {
             name: args.name,
@@ -191,9 +195,9 @@ fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
         ipv6_enabled: args.ipv6,
         internal: args.internal,
         attachable: args.attachable,
-        ipam: config.map(|config| api::IpamOptions {
+        ipam: (!configs.is_empty()).then_some(api::IpamOptions {
             driver: None,
-            configs: vec![config],
+            configs,
         }),
         ..api::NetworkSpec::default()
     })

@@ -51,7 +51,11 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
         (b, "ports: ['4700-4800:1/udp']", "4789/udp carries"),
         (b, "hostname: '{{ $$labels.a }}'", "no node can expand"),
         ("secrets: [key]", "depends_on: [b]", "for one another"),
-        ("back: ", "back: {enable_ipv6: true}", "network shop_back"),
+        (
+            "back: ",
+            "back: {ipam: {config: [{subnet: 10.0.0.0/32}]}}",
+            "network shop_back",
+        ),
         ("first", "''", "secret shop_key: data"),
         (
             "welcome",

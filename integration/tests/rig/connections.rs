@@ -4,7 +4,7 @@ use anyhow::ensure;
 use integration::Cluster;
 
 use crate::overlay::{create, within};
-use crate::support::{IMAGE, SOON, cluster};
+use crate::support::{IMAGE, SOON, cluster, prepared};
 
 /// Takes a moment for each answer, so that a task is always in the middle of one.
 const SLOW: &str = "mkdir -p /www/cgi-bin; echo served >/www/index.html; cd /www/cgi-bin; \
@@ -230,26 +230,37 @@ fn change_everything(cluster: &Cluster) -> anyhow::Result<()> {
 #[test]
 #[ignore = "soak: takes minutes"]
 fn none_of_100_000_requests_fails_while_tasks_come_and_go() -> anyhow::Result<()> {
-    send_100_000_requests("--encrypt-traffic=false")
+    cluster(1, 2)?.map_or(Ok(()), |cluster| send_100_000_requests(&cluster, "front"))
 }
 
 #[test]
 #[ignore = "soak: takes minutes"]
 fn none_of_100_000_requests_fails_with_encryption() -> anyhow::Result<()> {
-    send_100_000_requests("--encrypt-traffic")
-}
-
-fn send_100_000_requests(encryption: &str) -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 2)? else {
         return Ok(());
     };
-    cluster.ctl_ok(0, &["cluster", "update", encryption])?;
-    cluster.ctl_ok(0, &["network", "create", "front"])?;
+    cluster.ctl_ok(0, &["cluster", "update", "--encrypt-traffic"])?;
+    send_100_000_requests(&cluster, "front")
+}
+
+#[test]
+#[ignore = "soak: takes minutes"]
+fn none_of_100_000_requests_fails_over_ipv6() -> anyhow::Result<()> {
+    let Some(mut cluster) = prepared(3)? else {
+        return Ok(());
+    };
+    crate::ipv6::form_without_ipv4(&mut cluster, 3)?;
+    send_100_000_requests(&cluster, "--ipv6 front")
+}
+
+fn send_100_000_requests(cluster: &Cluster, network: &str) -> anyhow::Result<()> {
+    let create = ["network", "create"].into_iter().chain(network.split(' '));
+    cluster.ctl_ok(0, &create.collect::<Vec<_>>())?;
     let web = ["--replicas=3", "--hostname=web", "--publish=8080:80"];
-    start(&cluster, "web", &[web, CHECKED].concat(), SLOW)?;
+    start(cluster, "web", &[web, CHECKED].concat(), SLOW)?;
     let clients = ["--mode=global", "--constraint=node.hostname!=n3"];
-    start(&cluster, "client", &clients, IDLE)?;
-    meaning(&cluster, "tasks.web", 3)?;
+    start(cluster, "client", &clients, IDLE)?;
+    meaning(cluster, "tasks.web", 3)?;
 
     let (rig, outside) = (cluster.rig()?, cluster.dir().display().to_string());
     std::fs::write(cluster.dir().join("on"), "")?;
@@ -257,13 +268,17 @@ fn send_100_000_requests(encryption: &str) -> anyhow::Result<()> {
         let ask = asking(&outside, &format!("{}:8080", node.address));
         rig.client(&["sh", "-c", &ask])?;
     }
-    let ask = format!("touch /tmp/on; {}", asking("/tmp", "web"));
-    (0..2).try_for_each(|node| within(&cluster, node, "client", &ask).map(drop))?;
+    let ipv6 = "nslookup -type=aaaa web | sed -n 's/^Address: \\(fd.*\\)/[\\1]/p'";
+    let ipv6 = within(cluster, 0, "client", ipv6)?;
+    ensure!(ipv6.is_empty() != network.contains("--ipv6"), "{ipv6}");
+    let web = ipv6.lines().next().unwrap_or("web");
+    let ask = format!("set -f; touch /tmp/on; {}", asking("/tmp", web));
+    (0..2).try_for_each(|node| within(cluster, node, "client", &ask).map(drop))?;
     for round in 1.. {
-        change_everything(&cluster)?;
+        change_everything(cluster)?;
         let mut answers = vec![std::fs::read_to_string(cluster.dir().join("answers"))?];
         for node in 0..2 {
-            answers.push(within(&cluster, node, "client", "cat /tmp/answers")?);
+            answers.push(within(cluster, node, "client", "cat /tmp/answers")?);
         }
         let counts: Vec<_> = answers
             .iter()

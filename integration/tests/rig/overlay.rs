@@ -129,7 +129,7 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
 }
 
 /// Says who asks, and who answers.
-const WITNESS: &str = "mkdir -p /www/cgi-bin; cd /www/cgi-bin; \
+pub(crate) const WITNESS: &str = "mkdir -p /www/cgi-bin; cd /www/cgi-bin; \
     printf '#!/bin/sh\\necho; echo $REMOTE_ADDR $(hostname)\\n' >who; chmod +x who; \
     exec httpd -f -p 80 -h /www";
 

@@ -74,6 +74,7 @@ fn of_network(existing: &Network, new: &NetworkSpec) -> Vec<String> {
     };
     compare("internal", &old.internal, &new.internal);
     compare("attachable", &old.attachable, &new.attachable);
+    compare("enable_ipv6", &old.ipv6_enabled, &new.ipv6_enabled);
     let options =
         |spec: &NetworkSpec| pairs(&spec.driver_config.clone().unwrap_or_default().options);
     compare("driver_opts", &options(&old), &options(new));
@@ -84,13 +85,13 @@ fn of_network(existing: &Network, new: &NetworkSpec) -> Vec<String> {
     }
     // What the file leaves open, the cluster has chosen.
     let has = existing.ipam.as_ref().or(old.ipam.as_ref());
-    let has = has
-        .and_then(|ipam| ipam.configs.first())
-        .cloned()
-        .unwrap_or_default();
-    if let Some(wants) = new.ipam.as_ref().and_then(|ipam| ipam.configs.first()) {
-        let asked = old.ipam.as_ref().and_then(|ipam| ipam.configs.first());
-        let asked = asked.cloned().unwrap_or_default();
+    for wants in new.ipam.iter().flat_map(|ipam| &ipam.configs) {
+        let of_its_family = |ipam: Option<&wire::api::IpamOptions>| {
+            let mut configs = ipam.into_iter().flat_map(|ipam| &ipam.configs);
+            let found = configs.find(|c| c.subnet.contains(':') == wants.subnet.contains(':'));
+            found.cloned().unwrap_or_default()
+        };
+        let (has, asked) = (of_its_family(has), of_its_family(old.ipam.as_ref()));
         for (key, has, asked, wants) in [
             ("subnet", &has.subnet, &asked.subnet, &wants.subnet),
             ("gateway", &has.gateway, &asked.gateway, &wants.gateway),

@@ -1,6 +1,7 @@
 //! Keeps from older managers what they would take for something else.
 
-use types::level::{LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, RUN_OPTIONS};
+use types::level::{LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, PORT_SCOPES, RUN_OPTIONS};
+use types::port_scope;
 use types::service::LOCALHOST_PORT;
 use wire::api;
 use wire::swarm::v1::StatusRequest;
@@ -34,9 +35,18 @@ fn needed(spec: &api::ServiceSpec) -> Option<(u32, &'static str)> {
         return Some((RUN_OPTIONS, RUN_OPTIONS_REFUSAL));
     }
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    if ports
+        .clone()
+        .any(|port| port.name.starts_with(port_scope::PREFIX))
+    {
+        return Some((PORT_SCOPES, PORT_SCOPES_REFUSAL));
+    }
     let is_local = ports.any(|port| port.name == LOCALHOST_PORT);
     is_local.then_some((LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL))
 }
 
 const RUN_OPTIONS_REFUSAL: &str = "a service with run options needs feature level 3; upgrade all \
     managers, and see `swarmctl cluster status` for what the level waits for";
+
+const PORT_SCOPES_REFUSAL: &str = "a port with an address, interface or constraint needs feature \
+    level 3; upgrade all managers";

@@ -7,15 +7,17 @@
 mod tests;
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use overlay::{EncryptionSettings, Peer, data_path_port};
 use store::{Draft, Kind, State};
 use types::data_path::{
-    DataPath, PublicKey, REQUIREMENTS, TrafficEncryption, Tunnel, TunnelReport, wireguard_port,
+    DataPath, DataPathReport, LINKS_MAX, Links, PublicKey, REQUIREMENTS, TrafficEncryption, Tunnel,
+    TunnelReport, wireguard_port,
 };
 use types::level::DATA_PATHS;
+use types::port_scope::Bind;
 use types::service::Protocol;
 use types::{Cluster, Node, NodeId, NodeState, Timestamp};
 use wire::swarm::v1 as pb;
@@ -77,19 +79,31 @@ pub(crate) fn check_available(state: &State, what: &str) -> Result<()> {
 pub fn report(
     draft: &mut Draft,
     node: NodeId,
-    (addr, report): &(Option<IpAddr>, Option<TunnelReport>),
+    report: &DataPathReport,
     now: Timestamp,
 ) -> Result<()> {
     let state = draft.state().clone();
     let known = state.nodes().get(node);
     let known = known.ok_or_else(|| ControlError::not_found(Kind::Node, node))?;
-    if let Some(addr) = addr.filter(|a| a.is_unspecified() || a.is_multicast()) {
+    if let Some(addr) = report
+        .addr
+        .filter(|a| a.is_unspecified() || a.is_multicast())
+    {
         let why = format!("{addr} cannot be the data path address of a node");
         return Err(ControlError::Argument(why));
     }
-    let tunnel = report.as_ref().map(|it| tunnel(&state, known, it, now));
+    let tunnel = report
+        .tunnel
+        .as_ref()
+        .map(|it| tunnel(&state, known, it, now));
+    // Every node reports them, so below their level they are no reason to refuse.
+    let links = report
+        .links
+        .as_ref()
+        .filter(|_| state.feature_level() >= DATA_PATHS);
     let data_path = DataPath {
-        addr: *addr,
+        addr: report.addr,
+        links: links.map(bounded).map(Box::new),
         must_encrypt: must_encrypt(&state),
         tunnel: tunnel.transpose()?.map(Box::new),
     };
@@ -119,6 +133,18 @@ pub fn report(
     Ok(())
 }
 
+/// What is stored of the links that a node reports.
+fn bounded(links: &Links) -> Links {
+    let names = links
+        .interfaces
+        .iter()
+        .filter(|name| Bind::interface(name).is_ok());
+    Links {
+        interfaces: names.take(LINKS_MAX).cloned().collect(),
+        addresses: links.addresses.iter().take(LINKS_MAX).copied().collect(),
+    }
+}
+
 fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> Result<Tunnel> {
     let cluster = cluster(state)?;
     let stored = node.data_path.tunnel.as_deref();
@@ -128,12 +154,18 @@ fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> 
         let why = "another node has this WireGuard key".to_owned();
         return Err(ControlError::Forbidden(why));
     }
+    // A daemon that restarts between proposing a key and using it returns with the one before, so
+    // only a proposed key, or a node's first one, is known to be newer than the last rotation.
+    let is_new = stored.is_none() || report.next_key == Some(key);
+    let generation = cluster
+        .traffic_key_generation
+        .saturating_sub((!is_new).into());
     let answering: BTreeSet<_> = report.answering.iter().chain([&node.id]).collect();
     Ok(Tunnel {
         address: stored.map_or_else(|| free_address(state), |stored| stored.address),
         key,
         key_since: kept.map_or(now, |kept| kept.key_since),
-        generation: kept.map_or(cluster.traffic_key_generation, |kept| kept.generation),
+        generation: kept.map_or(generation, |kept| kept.generation),
         is_userspace: report.is_userspace,
         is_ready: cluster.traffic_encryption == TrafficEncryption::Preparing
             && participants(state).all(|other| answering.contains(&other.id)),

@@ -27,6 +27,7 @@ pub mod attachment;
 pub mod backup;
 pub mod certificate;
 pub mod check;
+mod closed_ports;
 pub mod cluster;
 pub mod counters;
 pub mod crud;

@@ -140,6 +140,9 @@ pub fn create_network(
     if spec.is_encrypted() {
         crate::data_path::check_available(draft.state(), "an encrypted network")?;
     }
+    if spec.ipv6_enabled {
+        crud::require_level(draft.state(), types::level::DUAL_STACK, "an IPv6 network")?;
+    }
     let network = allocator::settle(draft.state(), spec, entropy);
     let network = network.map_err(|error| ControlError::Precondition(error.to_string()))?;
     crud::create(draft, network, State::networks)

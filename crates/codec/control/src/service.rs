@@ -160,6 +160,10 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
         crud::require_level(state, JOB_DEADLINES, "a deadline for a job")?;
     }
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    if ports.clone().any(|port| port.is_scoped()) {
+        let what = "a port with an address, interface or constraint";
+        crud::require_level(state, types::level::PORT_SCOPES, what)?;
+    }
     match state.feature_level() < LOCALHOST_PORTS && ports.any(|port| port.is_on_localhost()) {
         true => Err(ControlError::Precondition(
             LOCALHOST_PORTS_REFUSAL.to_owned(),
@@ -175,6 +179,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let problems = problems.map(|p| p.to_string());
     let problems = problems.chain(crate::ingress::warning(state, spec));
     let problems = problems.chain(crate::scaling::warning(spec));
+    let problems = problems.chain(crate::closed_ports::warnings(state, spec));
     problems.chain(volume::warnings(state, id, spec)).collect()
 }
 

@@ -208,9 +208,10 @@ pub fn inspect(state: &State, network: &Network, here: NodeId, verbose: bool) ->
         let of_task = || Some(task.status.container.as_ref()?.container_id.clone());
         let container = Attachment::of(task).map(|a| a.container).or_else(of_task);
         if let Some(container) = container.filter(|_| node.id == here) {
+            let ipv6 = || network.dual_stack()?.cidr_of(plain_address(address)?);
             let endpoint = json!({
                 "Name": name, "EndpointID": id, "MacAddress": "", "IPv4Address": address,
-                "IPv6Address": "",
+                "IPv6Address": ipv6().unwrap_or_default(),
             });
             containers.insert(container, endpoint);
         }

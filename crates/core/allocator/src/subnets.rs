@@ -1,10 +1,13 @@
 //! What a new network gets: a subnet that no other has, and a number of its own on the wire.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use store::State;
 use types::data_path::{ENCRYPTED_MTU, TrafficEncryption};
-use types::network::{IpFamily, IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
+use types::dual_stack::{DualStack, MESH_PREFIX};
+use types::network::{
+    IpFamily, IpamConfig, IpamOptions, MTU_OPTION, MTU_OVER_IPV6, OVERLAY, VNI_OPTION,
+};
 use types::subnet::number;
 use types::{Driver, Entropy, Meta, Network, NetworkId, NetworkSpec, Subnet, network_status};
 
@@ -33,6 +36,14 @@ pub enum SubnetError {
         /// Who has that.
         network: String,
     },
+    /// The IPv6 subnet does not go with the IPv4 one.
+    #[error("cannot use subnet {subnet}: {why}")]
+    Unfit {
+        /// As asked for.
+        subnet: Subnet,
+        /// What is wrong, and what to do.
+        why: String,
+    },
     /// Every subnet of the pools is in use.
     #[error("no subnet is left in {pools}, remove networks or choose one with --subnet")]
     Exhausted {
@@ -52,7 +63,11 @@ pub fn settle(
     spec: NetworkSpec,
     entropy: &mut dyn Entropy,
 ) -> Result<Network, SubnetError> {
-    let asked = spec.ipam.iter().flat_map(|ipam| &ipam.configs).next();
+    let asked = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
+    let (asked_ipv6, asked) = (
+        asked().find(|c| c.is_ipv6()),
+        asked().find(|c| !c.is_ipv6()),
+    );
     let asked_subnet = asked.and_then(|config| config.subnet.parse::<Subnet>().ok());
     let subnet = match asked_subnet {
         Some(subnet) => free(view, subnet)?,
@@ -69,12 +84,12 @@ pub fn settle(
     if let Some(asked) = asked.filter(|asked| !asked.gateway.is_empty()) {
         config.gateway.clone_from(&asked.gateway);
     }
+    let ipv6 = || settle_ipv6(view, (subnet, &config.gateway), asked_ipv6, entropy);
+    let ipv6 = spec.ipv6_enabled.then(ipv6).transpose()?;
     let mut options = spec.driver.clone().unwrap_or_default().options;
-    let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
-    // The mesh outlasts the setting, and fits its MTU to the tunnel by itself.
-    if spec.is_encrypted() || (mode == Some(TrafficEncryption::On) && !spec.ingress) {
-        let mtu = options.entry(types::network::MTU_OPTION.to_owned());
-        mtu.or_insert_with(|| ENCRYPTED_MTU.to_string());
+    if let Some(mtu) = reduced_mtu(view, &spec) {
+        let option = options.entry(MTU_OPTION.to_owned());
+        option.or_insert_with(|| mtu.to_string());
     }
     options.insert(VNI_OPTION.to_owned(), choose_vni(view, entropy).to_string());
     let driver = Driver {
@@ -86,7 +101,7 @@ pub fn settle(
             name: "default".to_owned(),
             ..Driver::default()
         }),
-        configs: vec![config],
+        configs: [config].into_iter().chain(ipv6).collect(),
     };
     Ok(Network {
         id: NetworkId::random(entropy),
@@ -98,10 +113,70 @@ pub fn settle(
     })
 }
 
+/// The MTU of a new network whose packets get more headers than VXLAN's over IPv4.
+fn reduced_mtu(view: &State, spec: &NetworkSpec) -> Option<u16> {
+    let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
+    let mut hosts = view.nodes().iter().filter_map(|node| node.data_path_ip());
+    // The mesh outlasts all of that, and fits its MTU to the tunnel by itself.
+    if spec.is_encrypted() || (mode == Some(TrafficEncryption::On) && !spec.ingress) {
+        return Some(ENCRYPTED_MTU);
+    }
+    (!spec.ingress && hosts.any(|ip| ip.is_ipv6() && !ip.is_loopback())).then_some(MTU_OVER_IPV6)
+}
+
+/// The IPv6 subnet of a network with this IPv4 subnet and gateway.
+fn settle_ipv6(
+    view: &State,
+    (ipv4, gateway): (Subnet, &str),
+    asked: Option<&IpamConfig>,
+    entropy: &mut dyn Entropy,
+) -> Result<IpamConfig, SubnetError> {
+    let subnet = match asked.and_then(|config| config.subnet.parse().ok()) {
+        Some(subnet) => free(view, subnet)?,
+        None => choose_ipv6(view, entropy),
+    };
+    let unfit = |why: String| SubnetError::Unfit { subnet, why };
+    if Subnet::of(MESH_PREFIX.into(), 96).is_some_and(|mesh| mesh.overlaps(subnet)) {
+        return Err(unfit(format!("the routing mesh uses {MESH_PREFIX}/96")));
+    }
+    let dual = DualStack::new(ipv4, subnet);
+    let dual = dual.ok_or_else(|| unfit(format!("it is smaller than {ipv4}; use a /64")))?;
+    let gateway = gateway.parse().ok().and_then(|ipv4| dual.ipv6_of(ipv4));
+    let asked_gateway = asked.and_then(|config| config.gateway.parse::<Ipv6Addr>().ok());
+    let (is_other, gateway) = (
+        asked_gateway.is_some() && asked_gateway != gateway,
+        gateway.map(|ip| ip.to_string()).unwrap_or_default(),
+    );
+    if is_other {
+        let why = format!("its gateway follows from the IPv4 gateway, and is {gateway}");
+        return Err(unfit(why));
+    }
+    Ok(IpamConfig {
+        family: IpFamily::V6,
+        subnet: subnet.to_string(),
+        gateway,
+        ..IpamConfig::default()
+    })
+}
+
+/// A /64 of unique local addresses with a random global ID (RFC 4193).
+fn choose_ipv6(view: &State, entropy: &mut dyn Entropy) -> Subnet {
+    loop {
+        let bits = (0xfd << 120) | (u128::from(entropy.below(1 << 40)) << 80);
+        let drawn = Subnet::of(Ipv6Addr::from_bits(bits).into(), 64);
+        // No network has more than a /32, so nearly every draw is free.
+        if let Some(Ok(subnet)) = drawn.map(|subnet| free(view, subnet)) {
+            return subnet;
+        }
+    }
+}
+
 /// The subnets that networks have.
 fn taken(view: &State) -> impl Iterator<Item = (Subnet, &Network)> {
-    let networks = view.networks().iter();
-    networks.filter_map(|n| Some((n.subnet()?.subnet.parse().ok()?, &**n)))
+    view.networks().iter().flat_map(|network| {
+        let configs = network.ipam.iter().flat_map(|ipam| &ipam.configs);
+        configs.filter_map(|config| Some((config.subnet.parse().ok()?, &**network)))
+    })
 }
 
 fn free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {

@@ -1,14 +1,14 @@
 //! What a node knows of the networks that its tasks are on.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use types::{Network, NetworkId, NodeId, TaskId};
 
 use crate::encryption::Encryption;
-use crate::mesh::Mesh;
+use crate::mesh::{Mesh, MeshNews};
 use crate::names::Meaning;
 use crate::news::News;
 use crate::reserved::OnNetwork;
@@ -19,7 +19,7 @@ pub struct Entry {
     /// The node that runs it.
     pub node: NodeId,
     /// Where packets to it are sent; `None` while nobody knows.
-    pub host: Option<Ipv4Addr>,
+    pub host: Option<IpAddr>,
     /// Task.
     pub task: TaskId,
     /// Its name, such as `web.1.9glogtc6m7sbjzd`; without the id it is that of its slot.
@@ -70,6 +70,8 @@ pub struct Attached {
     pub mesh: Option<Arc<Mesh>>,
     /// Present while the cluster uses WireGuard.
     pub encryption: Option<Encryption>,
+    /// Where others send packets to this node, as far as it has heard.
+    pub(crate) host: Option<IpAddr>,
 }
 
 impl Attached {
@@ -80,11 +82,28 @@ impl Attached {
             networks: BTreeMap::new(),
             mesh: None,
             encryption: None,
+            host: None,
+        }
+    }
+
+    /// The address that news give for this node, if they do.
+    fn own_host(&self, news: &News) -> Option<IpAddr> {
+        match news {
+            News::Changed { entries, .. } => {
+                let mut own = entries.iter().filter(|(_, entry)| entry.node == self.node);
+                own.find_map(|(_, entry)| entry.host)
+            }
+            News::Mesh(MeshNews { nodes, .. }) => {
+                let (_, gate) = nodes.iter().find(|(node, _)| *node == self.node)?;
+                gate.as_ref()?.host
+            }
+            _ => None,
         }
     }
 
     /// Learns what managers tell.
     pub fn learn(&mut self, news: News) {
+        self.host = self.own_host(&news).or(self.host);
         match news {
             News::Joined {
                 network,

@@ -57,9 +57,11 @@ pub struct EncryptionNews {
 /// What carries the VXLAN packets of a network between nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Underlay {
-    /// The machine's own network.
+    /// The machine's own network, over IPv4.
     #[default]
     Plain,
+    /// The same over IPv6. A VXLAN device sends in one family.
+    PlainIpv6,
     /// WireGuard, in which nodes have these addresses.
     Encrypted(BTreeMap<NodeId, Ipv4Addr>),
 }
@@ -104,7 +106,7 @@ impl Peer {
     pub fn of(node: &Node, view: &State) -> Option<Self> {
         let tunnel = node.data_path.tunnel.as_ref()?;
         let generation = view.cluster().map_or(0, |c| c.traffic_key_generation);
-        let endpoint = node.data_path_ip().map(|ip| ip.to_canonical());
+        let endpoint = node.data_path_ip();
         Some(Self {
             key: tunnel.key,
             address: tunnel.address,
@@ -156,7 +158,10 @@ impl Attached {
     /// What carries the traffic of a network, or of the routing mesh.
     pub fn underlay(&self, network: &Network) -> Underlay {
         if !Encryption::covers(self.encryption.as_ref(), network) {
-            return Underlay::Plain;
+            return match self.host {
+                Some(IpAddr::V6(_)) => Underlay::PlainIpv6,
+                _ => Underlay::Plain,
+            };
         }
         let peers = self.encryption.iter().flat_map(|known| &known.peers);
         Underlay::Encrypted(peers.map(|(node, peer)| (*node, peer.address)).collect())
@@ -170,10 +175,11 @@ impl Underlay {
     }
 
     /// Where packets for a node with the address `host` go. Encrypted ones never go to `host`.
-    pub fn destination(&self, node: NodeId, host: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
+    pub fn destination(&self, node: NodeId, host: Option<IpAddr>) -> Option<IpAddr> {
         match self {
-            Self::Plain => host,
-            Self::Encrypted(addresses) => addresses.get(&node).copied(),
+            Self::Plain => host.filter(IpAddr::is_ipv4),
+            Self::PlainIpv6 => host.filter(IpAddr::is_ipv6),
+            Self::Encrypted(addresses) => addresses.get(&node).copied().map(IpAddr::V4),
         }
     }
 }

@@ -1,13 +1,17 @@
 //! The routing mesh: ports that every node opens, and the tasks behind them.
 
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use scheduler::constraint;
+use store::State;
 use types::network::plain_address;
+use types::port_scope::Bind;
 use types::service::{Endpoint, PortConfig, PublishMode};
-use types::{Network, NetworkId, Node, NodeId, Task, TaskId};
+use types::{Network, NetworkId, Node, NodeId, NodeState, Task, TaskId};
 
 use crate::registry::{answers_probes, host_of, serves};
 
@@ -25,12 +29,14 @@ pub struct Mesh {
 }
 
 /// A node of the mesh.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gate {
     /// Its address in the tunnels.
     pub address: Ipv4Addr,
     /// Where packets to it are sent; `None` while nobody knows.
-    pub host: Option<Ipv4Addr>,
+    pub host: Option<IpAddr>,
+    /// The IPv6 addresses from which the machine may connect.
+    pub ipv6_addresses: Vec<Ipv6Addr>,
     /// Whether it is up and answers probes of the UDP port.
     pub answers_probes: bool,
 }
@@ -44,6 +50,10 @@ pub struct Backend {
     pub endpoint: Arc<Endpoint>,
     /// Whether its service sends it work.
     pub serves: bool,
+    /// Whether its ports are open to IPv6 clients.
+    pub has_ipv6: bool,
+    /// The nodes that match the constraints of a port, by the port's name.
+    pub matching: BTreeMap<String, BTreeSet<NodeId>>,
 }
 
 /// What is new of the mesh; `None` for what is gone.
@@ -91,23 +101,62 @@ impl Backend {
         published(&self.endpoint)
     }
 
+    /// Where a node opens one of its ports, if it does.
+    pub fn bind(&self, port: &PortConfig, node: NodeId) -> Option<Bind> {
+        let scope = port.scope()?;
+        let matching = self.matching.get(&port.name);
+        let is_here = scope.constraints.is_empty() || matching.is_some_and(|m| m.contains(&node));
+        is_here.then_some(scope.bind)
+    }
+
     /// The place of a task in the mesh, if it has one.
-    pub(crate) fn of(task: &Task, is_node_up: bool) -> Option<Self> {
+    pub(crate) fn of(task: &Task, view: &State) -> Option<Self> {
         let endpoint = task.endpoint.as_ref().filter(|_| task.is_active())?;
         published(endpoint).next()?;
+        let node = task.node_id?;
+        // A range of ports shares one name.
+        let scoped = published(endpoint).filter(|port| port.is_scoped());
+        let scoped: BTreeMap<_, _> = scoped.map(|port| (&port.name, port)).collect();
+        let matching = |port: &PortConfig| Some((port.name.clone(), matching(port, view)?));
         Some(Self {
-            node: task.node_id?,
+            node,
             endpoint: endpoint.clone(),
-            serves: is_node_up && serves(task),
+            serves: is_reachable(view.nodes().get(node)) && serves(task),
+            has_ipv6: task.has_external_ipv6(),
+            matching: scoped.into_values().filter_map(matching).collect(),
         })
     }
+}
+
+/// The nodes that match the constraints of a port; `None` if it has none.
+fn matching(port: &PortConfig, view: &State) -> Option<BTreeSet<NodeId>> {
+    let constraints = constraint::parse_all(&port.scope()?.constraints).ok()?;
+    constraints.first()?;
+    let matches = |node: &Node| constraints.iter().all(|c| constraint::matches(c, node));
+    let nodes = view.nodes().iter().filter(|node| matches(node));
+    Some(nodes.map(|node| node.id).collect())
+}
+
+/// Whether the mesh may send connections to the tasks of a node.
+pub(crate) fn is_reachable(node: Option<&Arc<Node>>) -> bool {
+    node.is_some_and(|node| node.status.state != NodeState::Down && !node.blocks_mesh())
 }
 
 impl Gate {
     /// The place of a node in the mesh, if it has one.
     pub(crate) fn of(node: &Node, mesh: NetworkId) -> Option<Self> {
         let attached = node.attachments.iter().find(|a| a.network.id == mesh)?;
+        let own = node
+            .data_path
+            .links
+            .iter()
+            .flat_map(|links| &links.addresses);
+        let ipv6 = own.filter_map(|address| match address {
+            IpAddr::V6(address) => Some(*address),
+            IpAddr::V4(_) => None,
+        });
         Some(Self {
+            ipv6_addresses: ipv6.collect(),
             address: plain_address(attached.addresses.first()?)?,
             host: host_of(node),
             answers_probes: answers_probes(node),

@@ -16,8 +16,9 @@
 //! while the own one has no task.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
+use types::dual_stack::DualStack;
 use types::{Network, NetworkId};
 
 use crate::directory::{Attached, Directory, Entry};
@@ -157,6 +158,24 @@ impl Attached {
             let entry = directory.entries.get(&address)?;
             Some(entry.reverse_name(&directory.network))
         })
+    }
+
+    /// The IPv6 addresses that go with those of these addresses that are on dual-stack networks.
+    pub fn ipv6_of(&self, addresses: &[Ipv4Addr]) -> Vec<Ipv6Addr> {
+        let networks: Vec<_> = self.dual_stacks().collect();
+        let ipv6 = |address: &Ipv4Addr| networks.iter().find_map(|dual| dual.ipv6_of(*address));
+        addresses.iter().filter_map(ipv6).collect()
+    }
+
+    /// The IPv4 address that goes with an address on a dual-stack network.
+    pub fn ipv4_of(&self, address: Ipv6Addr) -> Option<Ipv4Addr> {
+        self.dual_stacks().find_map(|dual| dual.ipv4_of(address))
+    }
+
+    fn dual_stacks(&self) -> impl Iterator<Item = DualStack> {
+        self.networks
+            .values()
+            .filter_map(|d| d.network.dual_stack())
     }
 
     /// This network, then the others of the task that is at `asker` there.

@@ -15,7 +15,7 @@ use types::{
 
 use crate::directory::Entry;
 use crate::encryption::{Encryption, Peer};
-use crate::mesh::{Backend, Gate, Mesh, MeshNews, put};
+use crate::mesh::{Backend, Gate, Mesh, MeshNews, is_reachable, put};
 use crate::names::SHORT_ID_LEN;
 use crate::reserved::Reservations;
 
@@ -37,6 +37,8 @@ pub struct Registry {
     pub(crate) networks_of: OrdMap<NodeId, OrdSet<NetworkId>>,
     pub(crate) vxlan_port: u16,
     pub(crate) mesh: Option<Mesh>,
+    /// The backends with ports that only some nodes open, which a change of any node may concern.
+    constrained: OrdSet<TaskId>,
     pub(crate) reserved: Reservations,
     pub(crate) encryption: Option<Encryption>,
 }
@@ -66,7 +68,7 @@ pub(crate) struct Place {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Whereabouts {
     /// Its address, once that is known.
-    host: Option<Ipv4Addr>,
+    host: Option<IpAddr>,
     is_up: bool,
     answers_probes: bool,
 }
@@ -80,6 +82,7 @@ impl Registry {
             vxlan_port: data_path_port(view),
             encryption: Encryption::read(view),
             mesh: None,
+            constrained: OrdSet::new(),
             reserved: Reservations::default(),
         };
         for service in view.services().iter() {
@@ -104,13 +107,16 @@ impl Registry {
             let backends = view
                 .tasks()
                 .iter()
-                .map(|task| (task.id, backend(task, view)));
+                .map(|task| (task.id, Backend::of(task, view)));
             mesh.learn(MeshNews {
                 nodes: gates.collect(),
                 backends: backends.filter(|(_, backend)| backend.is_some()).collect(),
             });
             mesh
         });
+        let backends = self.mesh.iter().flat_map(|mesh| &mesh.backends);
+        let constrained = backends.filter(|(_, backend)| !backend.matching.is_empty());
+        self.constrained = constrained.map(|(task, _)| *task).collect();
     }
 
     /// Takes a change into account; `view` holds it already. Returns whether it mattered.
@@ -149,17 +155,23 @@ impl Registry {
         match change {
             Change::Task(diff) => {
                 let task = diff.new.as_ref();
-                let backend = task.and_then(|task| backend(task, view));
-                put(&mut mesh.backends, diff.latest().id, backend)
+                let (id, backend) = (diff.latest().id, task.and_then(|t| Backend::of(t, view)));
+                match backend.as_ref().is_some_and(|b| !b.matching.is_empty()) {
+                    true => self.constrained.insert(id),
+                    false => self.constrained.remove(&id),
+                };
+                put(&mut mesh.backends, id, backend)
             }
             Change::Node(diff) => {
                 let (node, id) = (diff.latest().id, mesh.network.id);
                 let gate = diff.new.as_ref().and_then(|node| Gate::of(node, id));
                 let mut mattered = put(&mut mesh.nodes, node, gate);
-                if is_up(diff.old.as_ref()) != is_up(diff.new.as_ref()) {
-                    for task in view.tasks().on_node(node) {
-                        mattered |= put(&mut mesh.backends, task.id, backend(task, view));
-                    }
+                let has_turned = is_reachable(diff.old.as_ref()) != is_reachable(diff.new.as_ref());
+                let its = has_turned.then(|| view.tasks().on_node(node));
+                let constrained = self.constrained.iter();
+                let constrained = constrained.filter_map(|id| view.tasks().get(*id));
+                for task in its.into_iter().flatten().chain(constrained) {
+                    mattered |= put(&mut mesh.backends, task.id, Backend::of(task, view));
                 }
                 mattered
             }
@@ -391,14 +403,6 @@ pub(crate) fn serves(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
 }
 
-fn backend(task: &Task, view: &State) -> Option<Backend> {
-    Backend::of(task, is_up(view.nodes().get(task.node_id?)))
-}
-
-fn is_up(node: Option<&Arc<Node>>) -> bool {
-    node.is_some_and(|node| node.status.state != NodeState::Down)
-}
-
 /// Whether a task is on a network and on a node.
 fn is_placed(task: &Task) -> bool {
     !task.networks.is_empty() && task.is_active() && task.node_id.is_some()
@@ -432,10 +436,9 @@ pub(crate) fn answers_probes(node: &Node) -> bool {
     node.status.state != NodeState::Down && network_status::answers_probes(node)
 }
 
-/// Where others send packets for the tasks of a node. Tunnels are of IPv4.
-pub(crate) fn host_of(node: &Node) -> Option<Ipv4Addr> {
-    match node.data_path_ip()? {
-        IpAddr::V4(host) => Some(host).filter(|host| !host.is_loopback()),
-        IpAddr::V6(host) => host.to_ipv4_mapped(),
-    }
+/// Where others send packets for the tasks of a node.
+pub(crate) fn host_of(node: &Node) -> Option<IpAddr> {
+    let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    let host = node.data_path_ip();
+    host.filter(|ip| !ip.is_loopback() && !is_link_local(ip))
 }

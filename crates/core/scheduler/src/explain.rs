@@ -509,6 +509,10 @@ impl<'a> Look<'a> {
             let needs = types::data_path::REQUIREMENTS;
             return format!("cannot encrypt traffic, which needs {needs}");
         }
+        if self.asked.is_in_mesh && node.blocks_mesh() {
+            let why = network_status::trouble(node).unwrap_or_default();
+            return format!("cannot serve published ports: {why}");
+        }
         let missing: Vec<String> = self
             .asked
             .plugins
@@ -525,6 +529,14 @@ impl<'a> Look<'a> {
                 types::seed::PLUGIN_KIND if p.name == types::seed::PLUGIN_NAME => {
                     "support for volumes with initial content, which needs swarmd 0.3.0 and a \
                      local Docker Engine that is not rootless"
+                        .to_owned()
+                }
+                _ if p.name == types::dual_stack::PLUGIN => {
+                    "support for IPv6, which needs swarmd 0.3.0 and a kernel with IPv6".to_owned()
+                }
+                _ if p.name == types::port_scope::PLUGIN => {
+                    "support for ports with an address, interface or constraint, which needs \
+                     swarmd 0.3.0"
                         .to_owned()
                 }
                 kind => format!("{} plugin {}", kind.to_lowercase(), p.name),

@@ -205,7 +205,7 @@ pub(crate) fn check_node(
     if described.is_some_and(|d| asked.plugins.iter().any(|p| !has_plugin(d, p))) {
         return Some(Filter::Plugins);
     }
-    if lacks_encryption(asked, node) {
+    if lacks_encryption(asked, node) || (asked.is_in_mesh && node.blocks_mesh()) {
         return Some(Filter::Plugins);
     }
     let hold = |all: &Vec<Constraint>| {

@@ -12,6 +12,7 @@ use types::resources::count_by_kind;
 use types::service::{Protocol, PublishMode};
 use types::task::RestartCondition;
 use types::{GenericResource, Task, TaskState, image, ingress, seed, standalone};
+use types::{dual_stack, port_scope};
 
 use crate::constraint::Key;
 use crate::spread::spread_keys;
@@ -31,6 +32,8 @@ pub(crate) struct Requirements {
     pub(crate) generic: Vec<(String, i64)>,
     /// Plugins of the engine.
     pub(crate) plugins: Vec<Plugin>,
+    /// Publishes ports in the routing mesh.
+    pub(crate) is_in_mesh: bool,
     /// Constraint expressions as written.
     pub(crate) constraints: Vec<String>,
     /// Affinity expressions as written.
@@ -68,6 +71,7 @@ impl Requirements {
             affinities: options.affinities.clone(),
             strategy: options.strategy,
             plugins: plugins(task),
+            is_in_mesh: is_in_mesh(task),
             ports: host_ports(task),
             cluster_volumes: mounts_cluster_volume(task),
             ..Self::default()
@@ -192,6 +196,12 @@ pub(crate) fn host_ports(task: &Task) -> Vec<HostPort> {
     ports
 }
 
+fn is_in_mesh(task: &Task) -> bool {
+    let endpoint = task.service_spec.endpoint.as_ref();
+    let mut ports = endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    ports.any(|port| port.publish_mode == PublishMode::Ingress)
+}
+
 fn plugins(task: &Task) -> Vec<Plugin> {
     let mounts = task.spec().container().map(|c| c.mounts.as_slice());
     let volumes = mounts.unwrap_or_default().iter().filter_map(|mount| {
@@ -202,8 +212,14 @@ fn plugins(task: &Task) -> Vec<Plugin> {
     let seeds = mounts.unwrap_or_default().iter().filter_map(seed::parts);
     let seeds = seeds.map(|_| (seed::PLUGIN_KIND, seed::PLUGIN_NAME.to_owned()));
     let endpoint = task.service_spec.endpoint.as_ref();
-    let mut ports = endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let in_mesh = ports.any(|port| port.publish_mode == PublishMode::Ingress);
+    let ports = || endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let in_mesh = is_in_mesh(task);
+    let scopes = ports().filter(|port| port.is_scoped());
+    let scopes = scopes
+        .take(1)
+        .map(|_| ("Network", port_scope::PLUGIN.to_owned()));
+    let ipv6 = task.networks.iter().filter(|a| a.network.spec.ipv6_enabled);
+    let ipv6 = ipv6.map(|_| ("Network", dual_stack::PLUGIN.to_owned()));
     let is_standalone = task.is_standalone();
     let runtime = is_standalone.then(|| (standalone::PLUGIN_KIND, standalone::KIND.to_owned()));
     // A standalone container gets its addresses when it starts.
@@ -231,6 +247,8 @@ fn plugins(task: &Task) -> Vec<Plugin> {
         .chain(seeds)
         .chain(networks)
         .chain(encryption)
+        .chain(scopes)
+        .chain(ipv6)
         .chain(log)
         .chain(store)
         .chain(sysctls)

@@ -12,6 +12,13 @@ pub const PLUGIN: &str = "swarmd-wireguard";
 pub const REQUIREMENTS: &str = "swarmd 0.3.0 with Docker, wireguard-tools, and wireguard-go if \
                                 the kernel has no WireGuard";
 
+/// The network plugin that a node lists while its engine's firewall drops what the routing mesh
+/// sends to its tasks.
+pub const MESH_BLOCKED_PLUGIN: &str = "swarmd-mesh-blocked";
+
+/// Most interfaces, and most addresses, that are stored of a node.
+pub const LINKS_MAX: usize = 32;
+
 /// The default MTU of encrypted networks: 1,500 bytes less 80 for WireGuard and 50 for VXLAN.
 pub const ENCRYPTED_MTU: u16 = 1_370;
 
@@ -40,6 +47,28 @@ pub struct DataPath {
     pub must_encrypt: bool,
     /// Present while its WireGuard interface is up.
     pub tunnel: Option<Box<Tunnel>>,
+    /// Absent until the node has reported them.
+    pub links: Option<Box<Links>>,
+}
+
+/// The machine's own interfaces and addresses, without those of containers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Links {
+    /// Names.
+    pub interfaces: Vec<String>,
+    /// Of both families.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// What a node reports about its data path.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DataPathReport {
+    /// See [`DataPath::addr`].
+    pub addr: Option<IpAddr>,
+    /// Absent while it has no WireGuard interface.
+    pub tunnel: Option<TunnelReport>,
+    /// See [`DataPath::links`].
+    pub links: Option<Links>,
 }
 
 /// The WireGuard interface of a node.
@@ -76,8 +105,13 @@ pub struct TunnelReport {
 
 /// See [`PLUGIN`].
 pub fn plugin() -> PluginDescription {
+    network_plugin(PLUGIN)
+}
+
+/// The entry by which a node lists a network plugin.
+pub fn network_plugin(name: &str) -> PluginDescription {
     PluginDescription {
-        name: PLUGIN.to_owned(),
+        name: name.to_owned(),
         ..PluginDescription::of_networks()
     }
 }
@@ -90,7 +124,8 @@ pub fn wireguard_port(data_path_port: u16) -> u16 {
 impl Node {
     /// Where other nodes send the traffic of its tasks.
     pub fn data_path_ip(&self) -> Option<IpAddr> {
-        self.data_path.addr.or_else(|| self.status.ip())
+        let ip = self.data_path.addr.or_else(|| self.status.ip());
+        ip.map(|ip| ip.to_canonical())
     }
 
     /// Whether it says that it can encrypt.
@@ -101,6 +136,12 @@ impl Node {
     /// Whether it says that it can run tasks on overlay networks.
     pub fn carries_networks(&self) -> bool {
         self.lists(&PluginDescription::of_networks())
+    }
+
+    /// Whether it says that the routing mesh cannot reach its tasks.
+    pub fn blocks_mesh(&self) -> bool {
+        let mut plugins = self.description.iter().flat_map(|d| &d.engine.plugins);
+        plugins.any(|plugin| plugin.name == MESH_BLOCKED_PLUGIN)
     }
 
     fn lists(&self, plugin: &PluginDescription) -> bool {

@@ -71,6 +71,12 @@ pub const SEEDED_VOLUMES: u32 = 3;
 /// Networks may be encrypted, and nodes have data path addresses and WireGuard keys.
 pub const DATA_PATHS: u32 = 3;
 
+/// Networks may be dual-stack.
+pub const DUAL_STACK: u32 = 3;
+
+/// A port may be published on one address or interface, or on some nodes.
+pub const PORT_SCOPES: u32 = 3;
+
 /// The managers store images.
 pub const STORED_IMAGES: u32 = 3;
 

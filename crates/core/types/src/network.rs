@@ -27,6 +27,9 @@ pub const ENCRYPTED_OPTION: &str = "encrypted";
 /// What fits where machines send packets of 1,500 bytes: VXLAN takes 50 of them.
 pub const MTU_DEFAULT: u16 = 1_450;
 
+/// The same where VXLAN travels over IPv6, which takes 20 more.
+pub const MTU_OVER_IPV6: u16 = 1_430;
+
 /// What a leader of 0.1.0 says of an attachable network.
 pub const OLD_LEADERS_REFUSAL: &str = "only tasks of services can be attached";
 
@@ -81,6 +84,13 @@ pub struct IpamConfig {
     pub gateway: String,
     /// Addresses that are taken, by name.
     pub reserved: Labels,
+}
+
+impl IpamConfig {
+    /// Whether its subnet is written as one of IPv6. Clients leave the family out.
+    pub fn is_ipv6(&self) -> bool {
+        self.subnet.contains(':')
+    }
 }
 
 /// Address family. Numbers are SwarmKit's.

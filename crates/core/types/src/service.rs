@@ -158,7 +158,7 @@ pub enum ResolutionMode {
 /// A port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PortConfig {
-    /// Name, for users only; but see [`LOCALHOST_PORT`].
+    /// Name, for users only; but see [`crate::port_scope`].
     pub name: String,
     /// Protocol.
     pub protocol: Protocol,

@@ -1,7 +1,9 @@
 //! Networks and cluster volumes.
 
+use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
+use types::dual_stack::MTU_MIN;
 use types::network::{
     ENCRYPTED_OPTION, INGRESS, IpamConfig, IpamOptions, MTU_OPTION, NODE_NETWORKS, OVERLAY,
 };
@@ -16,6 +18,9 @@ const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
 /// Sizes of a network's largest packet in bytes: what every host must take (RFC 791), up to the
 /// largest packet without the 50 bytes of VXLAN.
 const MTU_RANGE: RangeInclusive<u16> = 576..=65_485;
+
+/// The largest IPv6 subnet, which leaves room for those that the cluster chooses.
+const IPV6_PREFIX_LEN_MIN: u8 = 32;
 
 /// Checks a network.
 ///
@@ -42,7 +47,6 @@ pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
             "ingress",
             "that of the routing mesh is made by itself when a service needs it",
         ),
-        (spec.ipv6_enabled, "ipv6_enabled", "only IPv4 is supported"),
         (
             spec.config_from.is_some(),
             "config_from",
@@ -52,6 +56,7 @@ pub fn network(spec: &NetworkSpec) -> Result<(), Invalid> {
         check.require(!asked, field, text);
     }
     check_ipam(&mut check, spec.ipam.as_ref());
+    check_ipv6(&mut check, spec);
     check.finish()
 }
 
@@ -112,14 +117,63 @@ fn check_ipam(check: &mut Check, ipam: Option<&IpamOptions>) {
         "ipam.driver.name",
         format_args!("{driver:?} is not supported, leave it out"),
     );
+    let ipv6 = ipam.configs.iter().filter(|c| c.is_ipv6()).count();
     check.require(
-        ipam.configs.len() <= 1,
+        ipv6 <= 1 && ipam.configs.len() - ipv6 <= 1,
         "ipam.configs",
-        "a network has one subnet",
+        "a network has one subnet of each IP version",
     );
     for (at, config) in ipam.configs.iter().enumerate() {
-        check_subnet(check, &format!("ipam.configs[{at}]"), config);
+        let path = format!("ipam.configs[{at}]");
+        match config.is_ipv6() {
+            true => check_ipv6_subnet(check, &path, config),
+            false => check_subnet(check, &path, config),
+        }
     }
+}
+
+fn check_ipv6(check: &mut Check, spec: &NetworkSpec) {
+    let mut configs = spec.ipam.iter().flat_map(|ipam| &ipam.configs);
+    check.require(
+        spec.ipv6_enabled || !configs.any(IpamConfig::is_ipv6),
+        "ipv6_enabled",
+        "it is required for an IPv6 subnet; add --ipv6",
+    );
+    let mtu = spec.driver.as_ref().and_then(|d| d.options.get(MTU_OPTION));
+    let is_small = mtu.is_some_and(|mtu| mtu.parse().is_ok_and(|mtu: u16| mtu < MTU_MIN));
+    check.require(
+        !(spec.ipv6_enabled && is_small),
+        format_args!("driver.options[{MTU_OPTION}]"),
+        format_args!("IPv6 needs at least {MTU_MIN} bytes"),
+    );
+}
+
+fn check_ipv6_subnet(check: &mut Check, path: &str, config: &IpamConfig) {
+    let is_unicast = |subnet: &Subnet| match subnet.base() {
+        // Neither 0000::/8, with the loopback and mapped addresses, nor link-local or multicast.
+        IpAddr::V6(base) => (0x0100..0xfe00).contains(&base.segments()[0]),
+        IpAddr::V4(_) => false,
+    };
+    let subnet = config.subnet.parse::<Subnet>().ok();
+    check.require(
+        subnet.is_some_and(|s| is_unicast(&s) && s.prefix_len() >= IPV6_PREFIX_LEN_MIN),
+        format_args!("{path}.subnet"),
+        format_args!(
+            "{:?} is not a unicast IPv6 subnet of /{IPV6_PREFIX_LEN_MIN} or less, such as \
+             fd00:1::/64",
+            config.subnet
+        ),
+    );
+    check.require(
+        config.gateway.is_empty() || config.gateway.parse::<Ipv6Addr>().is_ok(),
+        format_args!("{path}.gateway"),
+        format_args!("{:?} is not an IPv6 address", config.gateway),
+    );
+    check.require(
+        config.range.is_empty() && config.reserved.is_empty(),
+        path,
+        "IPv6 addresses follow from the IPv4 addresses; set ranges and exclusions for those",
+    );
 }
 
 fn check_subnet(check: &mut Check, path: &str, config: &IpamConfig) {

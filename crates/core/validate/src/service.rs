@@ -246,6 +246,9 @@ fn check_endpoint(check: &mut Check, endpoint: &EndpointSpec) {
             format_args!("{path}.publish_mode"),
             "a port in mode host cannot be published on 127.0.0.1 alone: use mode ingress",
         );
+        if let Err(why) = check_scope(port) {
+            check.fail(format_args!("{path}.name"), why);
+        }
         let key = (port.published_port, port.protocol);
         check.require(
             port.published_port == 0 || seen.insert(key),
@@ -257,4 +260,18 @@ fn check_endpoint(check: &mut Check, endpoint: &EndpointSpec) {
             ),
         );
     }
+}
+
+fn check_scope(port: &types::service::PortConfig) -> Result<(), String> {
+    if port.is_scoped() && port.publish_mode == PublishMode::Host {
+        let why = "a port in mode host has no address, interface or constraint: use mode ingress";
+        return Err(why.to_owned());
+    }
+    for text in types::port_scope::PortScope::read(&port.name)?.constraints {
+        let parsed = scheduler::constraint::parse(&text).map_err(|why| why.to_string())?;
+        if parsed.is_soft() {
+            return Err(format!("the constraint {text:?} of a port cannot be soft"));
+        }
+    }
+    Ok(())
 }

@@ -679,8 +679,8 @@ fn what_a_network_cannot_do_is_refused_by_name() {
         ["annotations.name"]
     );
     assert_eq!(refused(|s| s.attachable = true), [""; 0]);
+    assert_eq!(refused(|s| s.ipv6_enabled = true), [""; 0]);
     assert_eq!(refused(|s| s.ingress = true), ["ingress"]);
-    assert_eq!(refused(|s| s.ipv6_enabled = true), ["ipv6_enabled"]);
     assert_eq!(
         refused(|s| s.driver = Some(driver("macvlan", &[]))),
         ["driver.name"]

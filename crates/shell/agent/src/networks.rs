@@ -65,7 +65,10 @@ impl Attacher for Managers {
         })
     }
 
-    fn attach(&self, wanted: Attachment) -> BoxFuture<'_, Result<(TaskId, String), ExecError>> {
+    fn attach(
+        &self,
+        wanted: Attachment,
+    ) -> BoxFuture<'_, Result<(TaskId, Vec<String>), ExecError>> {
         Box::pin(async move {
             let given = self
                 .0
@@ -73,7 +76,9 @@ impl Attacher for Managers {
                 .attach(tonic::Request::new(wanted.into()))
                 .await;
             let given = given.map_err(refusal)?.into_inner();
-            Ok((given.task_id.parse().map_err(unreadable)?, given.addr))
+            let mut addresses = vec![given.addr, given.ipv6_addr];
+            addresses.retain(|address| !address.is_empty());
+            Ok((given.task_id.parse().map_err(unreadable)?, addresses))
         })
     }
 

@@ -9,11 +9,16 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::{fs, io};
 
+use types::Subnet;
+
 use crate::namespace::Tool;
 use crate::script::mac;
 
 /// Whether rules see all that passes the bridges of a namespace.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+
+/// The same for IPv6.
+const BRIDGE_FILTER_IPV6: &str = "/proc/sys/net/bridge/bridge-nf-call-ip6tables";
 
 /// A silent pair is kept longer than the kernel tracks a silent connection, which is five days.
 const PAIR_LIFE: &str = "6d";
@@ -43,19 +48,49 @@ pub(crate) fn lead_back(
     }
 }
 
+/// The same for the IPv6 half of a dual-stack network.
+pub(crate) fn lead_back_ipv6(gateway: Ipv4Addr, subnet: Subnet) -> io::Result<()> {
+    // IPv6 has no setting against redirects, and a task must go on asking the service.
+    let no_redirects = "table ip6 swarmd_redirects { chain sent { \
+                        type filter hook output priority 0; icmpv6 type nd-redirect drop; }; }\n";
+    Tool::Nft.script(no_redirects).map_err(io::Error::other)?;
+    let setting = Path::new(BRIDGE_FILTER_IPV6);
+    // A router would not pass neighbor discovery on.
+    let discovery = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept; ";
+    let rules = pair_rules(
+        ("swarmd6", "ip6", "ipv6"),
+        (gateway, &subnet.to_string()),
+        discovery,
+    );
+    match Tool::Nft.script(&rules) {
+        Ok(()) if setting.exists() => fs::write(setting, "0"),
+        Ok(()) => Ok(()),
+        Err(_) => filter_bridges(setting, None),
+    }
+}
+
+fn rules(gateway: Ipv4Addr, prefix_len: u8) -> String {
+    let subnet = format!("{gateway}/{prefix_len}");
+    pair_rules(("swarmd", "ip", "ipv4"), (gateway, &subnet), "")
+}
+
 /// Both directions of a pair are routed. A connection straight to the task is then tracked too, and
 /// gets another port if one through the virtual address has its own.
-fn rules(gateway: Ipv4Addr, prefix_len: u8) -> String {
-    let (own, subnet) = (mac(gateway), format!("{gateway}/{prefix_len}"));
+fn pair_rules(
+    (table, ip, kind): (&str, &str, &str),
+    (gateway, subnet): (Ipv4Addr, &str),
+    exempt: &str,
+) -> String {
+    let (own, pair) = (mac(gateway), format!("{ip} saddr . {ip} daddr"));
     format!(
-        "table bridge swarmd {{\n\
-         set routed {{ type ipv4_addr . ipv4_addr; flags dynamic, timeout; \
+        "table bridge {table} {{\n\
+         set routed {{ type {kind}_addr . {kind}_addr; flags dynamic, timeout; \
          timeout {PAIR_LIFE}; gc-interval 1h; size {PAIRS_MAX}; }}\n\
-         chain leaving {{ type filter hook output priority -200; \
-         ip saddr {subnet} ip daddr {subnet} \
-         update @routed {{ ip saddr . ip daddr }} update @routed {{ ip daddr . ip saddr }}; }}\n\
-         chain arriving {{ type filter hook prerouting priority -200; \
-         ip saddr . ip daddr @routed update @routed {{ ip saddr . ip daddr }} \
+         chain leaving {{ type filter hook output priority -200; {exempt}\
+         {ip} saddr {subnet} {ip} daddr {subnet} \
+         update @routed {{ {pair} }} update @routed {{ {ip} daddr . {ip} saddr }}; }}\n\
+         chain arriving {{ type filter hook prerouting priority -200; {exempt}\
+         {pair} @routed update @routed {{ {pair} }} \
          meta pkttype set host ether daddr set {own}; }}\n\
          }}\n"
     )

@@ -2,11 +2,13 @@
 //! are those of `linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::io::{self, Read};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use nix::libc::{AF_NETLINK, ENOENT, NETLINK_NETFILTER};
 use socket2::{Socket, Type};
+
+use crate::family::Family;
 
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
@@ -38,13 +40,18 @@ const CTA_PROTO_NUM: u16 = 1;
 const SOURCE: (u16, u16) = (1, 2);
 const DESTINATION: (u16, u16) = (2, 3);
 
+/// The attribute of an IPv6 address has the number of its IPv4 twin plus this.
+const IPV6_OFFSET: u16 = 2;
+
 const UDP: u8 = 17;
 const TCP_TIME_WAIT: u8 = 7;
 const TCP_CLOSE: u8 = 8;
 const HEADER_BYTES: usize = 16;
 
-/// Netfilter's own header: IPv4, version 0.
-const NFGENMSG: [u8; 4] = [2, 0, 0, 0];
+/// Netfilter's own header: the family, and version 0.
+const NFGENMSG_BYTES: usize = 4;
+const NFPROTO_IPV4: u8 = 2;
+const NFPROTO_IPV6: u8 = 10;
 
 /// The kernel sends at most 32 KiB at a time.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -55,19 +62,19 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Flow {
     /// Where the client sends.
-    pub(crate) asked: SocketAddrV4,
+    pub(crate) asked: SocketAddr,
     /// Where that is led; the same if no rule applied.
-    pub(crate) target: SocketAddrV4,
+    pub(crate) target: SocketAddr,
     pub(crate) mark: u32,
 }
 
 /// Deletes stale UDP flows of the thread's namespace. Rules choose a task for the first packet of a
 /// flow only, and the flow of a sender that is never silent never expires. Everything else works on
 /// a kernel that refuses.
-pub(crate) fn forget(is_stale: impl Fn(&Flow) -> bool) {
+pub(crate) fn forget(family: Family, is_stale: impl Fn(&Flow) -> bool) {
     static TOLD: std::sync::Once = std::sync::Once::new();
     let is_stale = |entry: &[u8]| flow(entry).is_some_and(|flow| is_stale(&flow));
-    if let Err(error) = delete(&only_udp(), is_stale, CTA_TUPLE_ORIG) {
+    if let Err(error) = delete(family, &only_udp(), is_stale, CTA_TUPLE_ORIG) {
         TOLD.call_once(|| {
             tracing::warn!(
                 %error,
@@ -84,21 +91,26 @@ pub(crate) fn forget(is_stale: impl Fn(&Flow) -> bool) {
 /// to another task. Here they are named by the container's end, which no new one has.
 pub(crate) fn forget_closed(container: Ipv4Addr) -> io::Result<()> {
     let is_stale = |entry: &[u8]| is_closed_at(entry, container);
-    delete(&only_from(container), is_stale, CTA_TUPLE_REPLY)
+    delete(Family::V4, &only_from(container), is_stale, CTA_TUPLE_REPLY)
 }
 
 /// Deletes the stale ones of the entries that pass a filter, each by one of its two tuples.
-fn delete(filter: &[u8], is_stale: impl Fn(&[u8]) -> bool, by: u16) -> io::Result<()> {
+fn delete(
+    family: Family,
+    filter: &[u8],
+    is_stale: impl Fn(&[u8]) -> bool,
+    by: u16,
+) -> io::Result<()> {
     let socket = Socket::new(AF_NETLINK.into(), Type::RAW, Some(NETLINK_NETFILTER.into()))?;
     socket.set_read_timeout(Some(ANSWER_TIME_MAX))?;
     let mut stale = Vec::new();
-    call(&socket, (CT_GET, NLM_F_DUMP), filter, |entry| {
+    call(&socket, (family, CT_GET, NLM_F_DUMP), filter, |entry| {
         if is_stale(entry) {
             stale.extend(find(entry, by).map(|tuple| nested(by, tuple)));
         }
     })?;
     for tuple in stale {
-        match call(&socket, (CT_DELETE, NLM_F_ACK), &tuple, |_| {}) {
+        match call(&socket, (family, CT_DELETE, NLM_F_ACK), &tuple, |_| {}) {
             Err(error) if error.raw_os_error() == Some(ENOENT) => {}
             deleted => deleted?,
         }
@@ -127,14 +139,18 @@ fn only_from(address: Ipv4Addr) -> Vec<u8> {
 /// Sends a request, and shows `each` the attributes of every entry of the answer.
 fn call(
     mut socket: &Socket,
-    (kind, flags): (u16, u16),
+    (family, kind, flags): (Family, u16, u16),
     attributes: &[u8],
     mut each: impl FnMut(&[u8]),
 ) -> io::Result<()> {
-    let length = (HEADER_BYTES + NFGENMSG.len() + attributes.len()) as u32;
+    let length = (HEADER_BYTES + NFGENMSG_BYTES + attributes.len()) as u32;
     let (kind, flags) = (kind.to_ne_bytes(), (flags | NLM_F_REQUEST).to_ne_bytes());
     let header = [&length.to_ne_bytes()[..], &kind, &flags, &[0; 8]].concat();
-    socket.send(&[&header[..], &NFGENMSG, attributes].concat())?;
+    let family = match family {
+        Family::V4 => NFPROTO_IPV4,
+        Family::V6 => NFPROTO_IPV6,
+    };
+    socket.send(&[&header[..], &[family, 0, 0, 0], attributes].concat())?;
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let length = socket.read(&mut buffer)?;
@@ -145,7 +161,7 @@ fn call(
                     _ => Ok(()),
                 };
             }
-            each(body.get(NFGENMSG.len()..).unwrap_or_default());
+            each(body.get(NFGENMSG_BYTES..).unwrap_or_default());
         }
     }
 }
@@ -192,13 +208,17 @@ fn is_closed_at(entry: &[u8], address: Ipv4Addr) -> bool {
 
 /// `None` for what is not UDP.
 fn flow(entry: &[u8]) -> Option<Flow> {
-    let end = |tuple, (address, port)| {
+    let end = |tuple, (address, port): (u16, u16)| {
         let tuple = find(entry, tuple)?;
         let protocol = find(tuple, CTA_TUPLE_PROTO)?;
-        let address: [u8; 4] = *find(find(tuple, CTA_TUPLE_IP)?, address)?.first_chunk()?;
+        let addresses = find(tuple, CTA_TUPLE_IP)?;
+        let address = match find(addresses, address) {
+            Some(ipv4) => IpAddr::from(*ipv4.first_chunk::<4>()?),
+            None => IpAddr::from(*find(addresses, address + IPV6_OFFSET)?.first_chunk::<16>()?),
+        };
         let port = u16::from_be_bytes(*find(protocol, port)?.first_chunk()?);
         let is_udp = find(protocol, CTA_PROTO_NUM)? == [UDP];
-        is_udp.then(|| SocketAddrV4::new(Ipv4Addr::from(address), port))
+        is_udp.then(|| SocketAddr::new(address, port))
     };
     let mark = find(entry, CTA_MARK).and_then(<[u8]>::first_chunk);
     Some(Flow {

@@ -7,15 +7,16 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use crate::family::Family;
 use crate::host;
-use crate::mesh::{TUNNEL, VXLAN_BYTES};
+use crate::mesh::TUNNEL;
 use crate::namespace::{CommandError, Tool, on_own_thread};
-use crate::probe::{PORT, VNI};
+use crate::probe::{PORT, VNI, inner_address};
 use crate::script::Reach;
 use crate::segment::{device_of, namespace_of};
 
@@ -33,7 +34,7 @@ const ATTEMPTS: usize = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PathProbe {
     /// The node.
-    pub peer: Ipv4Addr,
+    pub peer: IpAddr,
     /// Whether the probes went through VXLAN.
     pub is_tunneled: bool,
     /// Whether a small packet was answered.
@@ -88,35 +89,38 @@ fn is_bound(table: &str, port: u16) -> bool {
 
 /// Probes these nodes at the same time, for at most six seconds. Those that cannot be probed are
 /// left out.
-pub async fn probe_paths(peers: &[Ipv4Addr], port: u16) -> Vec<PathProbe> {
+pub async fn probe_paths(peers: &[IpAddr], port: u16) -> Vec<PathProbe> {
     let tunnels = tunnels().await;
     let probes = peers
         .iter()
-        .map(|peer| probe_path(*peer, port, tunnels.contains_key(peer)));
+        .map(|peer| probe_path(*peer, port, tunnels.contains_key(&inner_address(*peer))));
     let probed = probes.collect::<JoinSet<_>>().join_all().await;
     probed.into_iter().flatten().collect()
 }
 
 /// The nodes that the segment of probes leads to.
-async fn tunnels() -> BTreeMap<Ipv4Addr, Ipv4Addr> {
+async fn tunnels() -> BTreeMap<Ipv4Addr, IpAddr> {
     let show = || Tool::Bridge.run(&["fdb", "show", "dev", &device_of(VNI)]);
     let shown = namespace_of(VNI).within(show).await.unwrap_or_default();
     Reach::read(&shown, "").peers
 }
 
-async fn probe_path(
-    peer: Ipv4Addr,
-    port: u16,
-    is_tunneled: bool,
-) -> Result<PathProbe, CommandError> {
-    let link = on_own_thread(move || Ok(host::mtu_towards(peer.into()))).await?;
+async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathProbe, CommandError> {
+    let link = on_own_thread(move || Ok(host::mtu_towards(peer))).await?;
     let large_bytes = link.map_or(ETHERNET_MTU, |mtu| mtu.min(ETHERNET_MTU));
-    let (port, overhead) = match is_tunneled {
-        true => (PORT, HEADER_BYTES + VXLAN_BYTES),
-        false => (port, HEADER_BYTES),
+    let vxlan_bytes = Family::of(peer).vxlan_bytes();
+    let (target, overhead) = match is_tunneled {
+        true => (
+            (inner_address(peer), PORT).into(),
+            HEADER_BYTES + vxlan_bytes,
+        ),
+        // The header of IPv6 is longer by as much as it makes VXLAN's.
+        false => (
+            (peer, port).into(),
+            HEADER_BYTES + vxlan_bytes - Family::V4.vxlan_bytes(),
+        ),
     };
     let work = move || {
-        let target = (peer, port).into();
         let small_passes = is_answered(target, 1)?;
         let payload = large_bytes.saturating_sub(overhead);
         Ok(PathProbe {
@@ -135,7 +139,10 @@ async fn probe_path(
 
 /// Whether a datagram comes back as "port unreachable".
 fn is_answered(target: SocketAddr, payload_bytes: u16) -> io::Result<bool> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+    let socket = match target {
+        SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
+        SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
+    };
     socket.set_read_timeout(Some(ANSWER_TIME_MAX))?;
     let payload = vec![0; payload_bytes.into()];
     let attempt = |_| {

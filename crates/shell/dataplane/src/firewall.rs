@@ -1,6 +1,8 @@
 //! Notices when something removes the firewall rules of the Docker Engine, which does not restore
-//! them.
+//! them, and when those rules keep the routing mesh from tasks.
 
+use crate::host::word_after;
+use crate::mesh::{MARK, connection_mark};
 use crate::namespace::Tool;
 
 const FLUSHED: &str = "the firewall rules of the Docker Engine were flushed, so tasks have no \
@@ -30,6 +32,35 @@ impl Firewall {
     }
 }
 
+/// What is wrong if the engine has its nftables backend and was not told to accept the mesh. Each
+/// table gets its say on a packet, so no rule of ours can override the engine's. Runs `nft`.
+pub(crate) fn blocked_mesh() -> Option<String> {
+    let table = Tool::Nft.run(&["list", "table", "ip", "docker-bridges"]);
+    drops_mesh(&table.ok()?).then(|| {
+        format!(
+            "the nftables firewall of the Docker Engine drops connections to published ports, so \
+             tasks here get none; set \"bridge-accept-fwmark\": \"{}\" in daemon.json, and \
+             restart the engine",
+            connection_mark()
+        )
+    })
+}
+
+fn drops_mesh(table: &str) -> bool {
+    let number = |word: &str| u32::from_str_radix(word.strip_prefix("0x")?, 16).ok();
+    let accepts_mark = |rule: &str| {
+        let mask = word_after(rule, "&").and_then(number).unwrap_or(u32::MAX);
+        let wanted = word_after(rule, "==").or_else(|| word_after(rule, "mark"));
+        // `nft` may show a mask of leading bits as a prefix length.
+        let prefix = wanted.and_then(|word| word.split_once('/'));
+        let ignored = prefix.and_then(|(_, bits)| u32::MAX.checked_shr(bits.parse().ok()?));
+        let wanted = prefix.map(|(value, _)| value).or(wanted).and_then(number);
+        rule.contains(" accept") && wanted == Some(MARK & mask & !ignored.unwrap_or(0))
+    };
+    let mut marks = table.lines().filter(|rule| rule.contains("meta mark"));
+    table.contains("UNPUBLISHED PORT DROP") && !marks.any(accepts_mark)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -43,5 +74,21 @@ mod tests {
             assert_eq!(firewall.is_flushed(open, nat, false), is_flushed);
         }
         assert!(firewall.is_flushed("-P FORWARD DROP\n", rules, true));
+    }
+
+    #[test]
+    fn the_nftables_backend_drops_the_mesh_unless_it_accepts_its_mark() {
+        let drop = "counter packets 0 bytes 0 drop comment \"UNPUBLISHED PORT DROP\"";
+        for (mark, drops) in [
+            ("0x00000001", true),
+            ("& 0x0000ff00 == 0x00000100", true),
+            ("0x53770000", false),
+            ("0x53770000/16", false),
+            ("& 0xffff0000 == 0x53770000", false),
+        ] {
+            let table = format!("meta mark {mark} counter packets 0 bytes 0 accept\n{drop}");
+            assert_eq!(drops_mesh(&table), drops, "{mark}");
+        }
+        assert!(drops_mesh(drop) && !drops_mesh("table ip docker-bridges {\n}"));
     }
 }

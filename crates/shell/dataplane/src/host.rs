@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use types::Subnet;
-use types::network::plain_address;
 use types::service::Protocol;
 
 use crate::namespace::{CommandError, Tool};
@@ -24,21 +23,40 @@ pub(crate) fn word_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
 }
 
 /// Its addresses.
-pub(crate) fn addresses() -> Result<Vec<Ipv4Addr>, CommandError> {
-    let shown = Tool::Ip.run(&["-4", "-o", "addr", "show"])?;
-    let address = |line| plain_address(word_after(line, "inet")?);
+pub(crate) fn addresses() -> Result<Vec<IpAddr>, CommandError> {
+    let shown = Tool::Ip.run(&["-o", "addr", "show"])?;
+    let address = |line: &str| {
+        line.split_whitespace()
+            .nth(3)?
+            .split('/')
+            .next()?
+            .parse()
+            .ok()
+    };
     Ok(shown.lines().filter_map(address).collect())
 }
 
+/// Whether an interface is the machine's own, and not one that was made for containers.
+pub fn is_own_interface(name: &str) -> bool {
+    let others = [
+        "docker",
+        "br-",
+        "veth",
+        crate::mesh::TUNNEL,
+        crate::uplink::PREFIX,
+    ];
+    !others.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// The MTU of the link that has an address.
-pub(crate) fn mtu_at(address: Ipv4Addr) -> Option<u16> {
+pub(crate) fn mtu_at(address: IpAddr) -> Option<u16> {
     let address = address.to_string();
     let shown = Tool::Ip.run(&["-o", "addr", "show", "to", &address]).ok()?;
     mtu_of(shown.split_whitespace().nth(1)?)
 }
 
 /// The MTU of the link that leads to an address.
-pub(crate) fn mtu_towards(peer: std::net::IpAddr) -> Option<u16> {
+pub(crate) fn mtu_towards(peer: IpAddr) -> Option<u16> {
     let route = Tool::Ip.run(&["route", "get", &peer.to_string()]);
     mtu_of(word_after(&route.ok()?, "dev")?)
 }

@@ -10,6 +10,7 @@
 //! | `plane` | makes the kernel hold what managers say |
 //! | `segment` | one network in the kernel |
 //! | `mesh` | the ports that every node opens |
+//! | `uplink`, `family` | IPv6 between tasks and the world outside |
 //! | `wireguard` | the interface that carries encrypted networks, its peers and its keys |
 //! | `drain` | holds the stop of a task back until nothing is sent to it |
 //! | `conntrack` | deletes UDP flows that lead to tasks which have gone |
@@ -28,6 +29,7 @@ mod answers;
 mod conntrack;
 mod diagnosis;
 mod drain;
+mod family;
 mod firewall;
 mod host;
 mod mesh;
@@ -41,16 +43,18 @@ mod script;
 mod search;
 mod segment;
 mod trouble;
+mod uplink;
 mod wireguard;
 
 pub use diagnosis::{KernelSettings, PathProbe, probe_paths};
-pub use host::routes;
+pub use family::has_ipv6;
+pub use host::{is_own_interface, routes};
 pub use mesh::address_of;
 pub use namespace::CommandError;
 pub use plane::{Plane, PlaneError, Stage, take_down};
 pub use plugin::{
-    ADDRESS_OPTION, ATTACHMENT_OPTION, Attaching, DRIVER, Granted, NETWORK_OPTION, NO_OWN_MAC,
-    PLUGIN_DIR, Pending, TASK_OPTION, TRY_AGAIN,
+    ADDRESS_OPTION, ATTACHMENT_OPTION, Attaching, DRIVER, Granted, IPV6_ADDRESS_OPTION,
+    NETWORK_OPTION, NO_OWN_MAC, PLUGIN_DIR, Pending, TASK_OPTION, TRY_AGAIN,
 };
 pub use resolver::{Names, name_servers};
 pub use script::MAC_PREFIX;

@@ -1,35 +1,35 @@
 //! The routing mesh on this node: tunnels to the others, and rules that lead to tasks.
 
+mod ipv6;
 mod rules;
 #[cfg(test)]
 mod tests;
 mod tunnel;
+mod ways;
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use overlay::{Gate, Mesh, Underlay};
-use types::{NodeId, TaskId};
+use overlay::{Attached, Gate, Mesh, Underlay};
+use types::{NodeId, Subnet, TaskId};
 
-use self::rules::Ways;
-pub(crate) use self::rules::is_local_resolver;
-pub(crate) use self::tunnel::TUNNEL;
-use self::tunnel::{BRIDGES, MARK, MARK_MASK, RULE_PRIORITY, Tunnels};
+use self::tunnel::{BRIDGES, MARK_MASK, RULE_PRIORITY, Tunnels};
+pub(crate) use self::tunnel::{MARK, TUNNEL, connection_mark};
+pub(crate) use self::ways::is_local_resolver;
+use self::ways::{Local, Ways};
+use crate::family::{Family, has_ipv6};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::plane::Running;
 use crate::script::{Changes, Reach, mac};
-use crate::segment::{add_vxlan, set};
-use crate::{conntrack, host, wireguard};
+use crate::segment::{add_vxlan, family_of, set};
+use crate::{conntrack, host, uplink, wireguard};
 
 /// The engine's chain for rules of others; it drops what nothing lets through.
 const USER_CHAIN: &str = "DOCKER-USER";
 
 /// Somewhere that nobody is (RFC 5737): the way there shows by which address a container is left.
 const SOMEWHERE_ELSE: &str = "192.0.2.1";
-
-/// What a tunnel adds to a packet.
-pub(crate) const VXLAN_BYTES: u16 = 50;
 
 /// The loose mode of reverse-path filtering.
 const LOOSE: &str = "2";
@@ -41,13 +41,17 @@ pub(crate) struct Gateway {
     is_clean: bool,
     own: Option<Device>,
     /// The address that the tunnels start from.
-    host: Option<Ipv4Addr>,
+    host: Option<IpAddr>,
     /// The device was set up since [`Self::take_opened`] was last called.
     was_opened: bool,
     tunnels: Tunnels,
+    /// `None` while no port is open to IPv6 clients.
+    ipv6: Option<ipv6::Tunnels>,
+    /// Why that could not be set up the last time.
+    ipv6_error: Option<CommandError>,
     rules: String,
     /// Where UDP flows may lead; `None` if they were not looked at yet.
-    udp: Option<Ways>,
+    udp: Option<Vec<Ways>>,
     /// Tasks of this node that ports lead to, with the process that each was found by.
     local: BTreeMap<TaskId, (i32, Ipv4Addr)>,
 }
@@ -58,16 +62,49 @@ pub(crate) struct Told<'a> {
     pub(crate) node: NodeId,
     pub(crate) mesh: &'a Mesh,
     /// Those of the networks that the node is on.
-    pub(crate) subnets: &'a [String],
+    pub(crate) subnets: Vec<Subnet>,
     pub(crate) underlay: Underlay,
+    /// The tasks of this node that IPv6 packets can be routed to.
+    pub(crate) uplinks: BTreeSet<TaskId>,
 }
 
-impl Told<'_> {
+impl<'a> Told<'a> {
+    /// `None` if the node takes no part in a mesh.
+    pub(crate) fn of(attached: &'a Attached, uplinks: BTreeSet<TaskId>) -> Option<Self> {
+        let mesh = attached.mesh.as_deref()?;
+        let ipam = attached.networks.values().flat_map(|d| &d.network.ipam);
+        let subnets = ipam.flat_map(|ipam| &ipam.configs);
+        Some(Self {
+            node: attached.node,
+            mesh,
+            subnets: subnets.flat_map(|config| config.subnet.parse()).collect(),
+            underlay: attached.underlay(&mesh.network),
+            uplinks,
+        })
+    }
+
+    /// Where each family's connections are led, given the mesh as [`Self::routed`] returns it.
+    fn ways(&self, mesh: &Mesh, local: &Local) -> Vec<Ways> {
+        let mut ways = vec![Ways::find(mesh, self.node, local, Family::V4)];
+        if mesh.backends.values().any(|backend| backend.has_ipv6) && has_ipv6() {
+            let mut local = local.clone();
+            local.retain(|task, _| self.uplinks.contains(task));
+            ways.push(Ways::find(mesh, self.node, &local, Family::V6));
+        }
+        ways
+    }
+
     /// The mesh with the addresses that VXLAN packets are sent to as its hosts.
     fn routed(&self) -> Mesh {
         let route = |(node, gate): (&NodeId, &Gate)| {
             let host = self.underlay.destination(*node, gate.host);
-            (*node, Gate { host, ..*gate })
+            (
+                *node,
+                Gate {
+                    host,
+                    ..gate.clone()
+                },
+            )
         };
         Mesh {
             nodes: self.mesh.nodes.iter().map(route).collect(),
@@ -95,26 +132,26 @@ impl Gateway {
             return Ok(());
         };
         let had = std::mem::take(self);
-        *self = had.followed(told, *gate, running).await?;
-        Ok(())
+        *self = had.followed(told, gate, running).await?;
+        self.ipv6_error.take().map_or(Ok(()), Err)
     }
 
     async fn followed(
         mut self,
         told: &Told<'_>,
-        gate: Gate,
+        gate: &Gate,
         running: &Running,
     ) -> Result<Self, CommandError> {
         let mesh = told.routed();
         let wanted = tunnel::tunnels(&mesh, told.node);
-        let own = Device::of(&mesh, gate.address, told.underlay.is_encrypted());
+        let own = Device::of(&mesh, gate.address, &told.underlay);
         if self.own != Some(own) {
             open(own, gate.host, wanted.clone()).await?;
             self.own = Some(own);
             self.was_opened = true;
             self.tunnels.clear();
             self.rules.clear();
-            self.udp = None;
+            (self.ipv6, self.udp) = (None, None);
             self.is_clean = false;
         }
         self.host = gate.host;
@@ -124,11 +161,14 @@ impl Gateway {
         let local = self.local.iter();
         let local = local.filter_map(|(task, (_, at))| Some((*task, (*at, running.get(task)?.1))));
         let local = local.collect();
-        let hosts = tunnel::tunnels(told.mesh, told.node);
-        let mut rules = rules::rules(&mesh, told.node, (&hosts, told.subnets), &local);
-        if own.is_encrypted {
-            rules += &rules::confined();
+        let mut ways = told.ways(&mesh, &local);
+        // A machine on which IPv6 fails keeps its IPv4 ports.
+        self.ipv6_error = self.follow_ipv6(own.address, ways.len() > 1).await.err();
+        if self.ipv6_error.is_some() {
+            ways.truncate(1);
         }
+        let of_family = |ways| rules::rules(ways, (told, &mesh), &local);
+        let rules: String = ways.iter().map(of_family).collect();
         if rules != self.rules {
             let text = rules.clone();
             on_own_thread(move || {
@@ -138,12 +178,34 @@ impl Gateway {
             .await?;
             self.rules = rules;
         }
-        let udp = Ways::find(&mesh, told.node, &local).of_udp();
+        let udp: Vec<_> = ways.into_iter().map(Ways::of_udp).collect();
         if self.udp.as_ref() != Some(&udp) {
             self.udp = Some(udp.clone());
-            on_own_thread(move || forget_flows(&udp)).await?;
+            on_own_thread(move || udp.iter().try_for_each(forget_flows)).await?;
         }
         Ok(self)
+    }
+
+    /// Gives the tunnels their IPv6 half, or takes it away with its rules.
+    async fn follow_ipv6(&mut self, own: Ipv4Addr, is_wanted: bool) -> Result<(), CommandError> {
+        let peers = self.tunnels.keys().copied().collect();
+        let wanted = is_wanted.then_some(ipv6::Tunnels { own, peers });
+        // Without rules so far, those of an earlier process may be there.
+        if self.ipv6 == wanted && !self.rules.is_empty() {
+            return Ok(());
+        }
+        let had = self.ipv6.take();
+        let apply = move || match wanted {
+            Some(wanted) => {
+                let applied = uplink::prepare_machine().and_then(|()| wanted.apply(had.as_ref()));
+                applied
+                    .map(|()| Some(wanted))
+                    .inspect_err(|_| drop(remove_ipv6()))
+            }
+            None => remove_ipv6().map(|()| None),
+        };
+        self.ipv6 = on_own_thread(apply).await?;
+        Ok(())
     }
 
     /// Finds out the addresses of the tasks here that ports lead to.
@@ -176,7 +238,7 @@ impl Gateway {
     /// kernel was told; if so, the next [`follow`](Self::follow) tells it again.
     pub(crate) async fn look(&mut self) {
         let Some(own) = self.own else { return };
-        let (tunnels, host) = (self.tunnels.len(), self.host);
+        let (tunnels, host, ipv6) = (self.tunnels.len(), self.host, self.ipv6.clone());
         let look = move || {
             let ways_back = Tool::Ip.run(&["-4", "rule", "show"])?;
             let ours = format!("{RULE_PRIORITY}:");
@@ -187,6 +249,7 @@ impl Gateway {
                 && Tool::Nft
                     .run(&["list", "table", "ip", "swarmd_mesh"])
                     .is_ok()
+                && ipv6.is_none_or(|it| uplink::prepare_machine().is_ok() && it.are_whole())
                 && is_let_through()?)
         };
         match on_own_thread(look).await {
@@ -202,8 +265,19 @@ impl Gateway {
 
 fn forget_flows(ways: &Ways) -> Result<(), CommandError> {
     let own = host::addresses()?;
-    conntrack::forget(|flow| ways.is_stale(flow, &own));
+    conntrack::forget(ways.family, |flow| ways.is_stale(flow, &own));
     Ok(())
+}
+
+/// Closes the ports to IPv6 clients, if they are open.
+fn remove_ipv6() -> Result<(), CommandError> {
+    let table = ["delete", "table", "ip6", "swarmd_mesh"];
+    let were_open = Tool::Nft.run(&table).is_ok();
+    ipv6::remove();
+    match were_open {
+        true => forget_flows(&Ways::none(Family::V6)),
+        false => Ok(()),
+    }
 }
 
 /// Leaves nothing of a container's ended connections for its engine to clear away.
@@ -254,11 +328,15 @@ struct Device {
     port: u16,
     /// Whether its socket is in the namespace of WireGuard.
     is_encrypted: bool,
+    /// That of its VXLAN packets.
+    family: Family,
 }
 
 impl Device {
-    fn of(mesh: &Mesh, address: Ipv4Addr, is_encrypted: bool) -> Self {
+    fn of(mesh: &Mesh, address: Ipv4Addr, underlay: &Underlay) -> Self {
+        let is_encrypted = underlay.is_encrypted();
         Self {
+            family: family_of(underlay),
             address,
             vni: mesh.network.vni().unwrap_or_default(),
             mtu: match is_encrypted {
@@ -281,15 +359,19 @@ impl Device {
         addresses.is_ok_and(|text| text.contains(&own))
             && link.is_ok_and(|text| {
                 let is_encrypted = text.contains(" link-netns");
-                text.contains(&vni) && text.contains(&port) && is_encrypted == self.is_encrypted
+                let kind = (is_encrypted, Family::of_vxlan(&text));
+                text.contains(&vni)
+                    && text.contains(&port)
+                    && kind == (self.is_encrypted, self.family)
             })
     }
 
     /// Corrects the settings that other programs of the machine change, or that follow its link.
-    fn tune(&self, host: Option<Ipv4Addr>) -> Result<(), CommandError> {
+    fn tune(&self, host: Option<IpAddr>) -> Result<(), CommandError> {
         // Not every link passes fragments.
         if let Some(link) = host.and_then(host::mtu_at) {
-            let overhead = VXLAN_BYTES + u16::from(self.is_encrypted) * wireguard::OVERHEAD_BYTES;
+            let wireguard = u16::from(self.is_encrypted) * wireguard::OVERHEAD_BYTES;
+            let overhead = self.family.vxlan_bytes() + wireguard;
             let mtu = self.mtu.min(link.saturating_sub(overhead));
             if host::mtu_of(TUNNEL) != Some(mtu) {
                 Tool::Ip.script(&format!("link set {TUNNEL} mtu {mtu}\n"))?;
@@ -311,6 +393,7 @@ impl Device {
             mtu,
             port,
             is_encrypted,
+            family,
         } = self;
         let place = match is_encrypted {
             true => format!("netns {} ", std::process::id()),
@@ -318,8 +401,9 @@ impl Device {
         };
         let vxlan = format!(
             "link add {TUNNEL} {place}address {} mtu {mtu} \
-             type vxlan id {vni} dstport {port} nolearning proxy\n",
-            mac(address)
+             type vxlan id {vni} dstport {port} nolearning proxy{}\n",
+            mac(address),
+            family.vxlan_options()
         );
         add_vxlan(vxlan, is_encrypted).await?;
         let up = format!("link set {TUNNEL} up\naddr add {address}/32 dev {TUNNEL}\n");
@@ -329,7 +413,7 @@ impl Device {
 
 /// Makes the device of the tunnels, unless an earlier process did, and closes those that it has and
 /// should not have.
-async fn open(own: Device, host: Option<Ipv4Addr>, wanted: Tunnels) -> Result<(), CommandError> {
+async fn open(own: Device, host: Option<IpAddr>, wanted: Tunnels) -> Result<(), CommandError> {
     if !on_own_thread(move || Ok(own.is_there())).await? {
         own.make().await?;
     }
@@ -445,8 +529,9 @@ fn route_localnet(device: &str, value: &str) -> Result<(), CommandError> {
 pub(crate) async fn remove() -> Result<(), CommandError> {
     on_own_thread(|| {
         Tool::Ip.try_script(&format!("link del {TUNNEL}\n"));
-        Tool::Nft.script(&rules::no_rules())?;
-        forget_flows(&Ways::default())?;
+        Tool::Nft.script(&rules::no_rules(Family::V4))?;
+        forget_flows(&Ways::none(Family::V4))?;
+        remove_ipv6()?;
         let rules = Tool::Ip.run(&["-4", "rule", "show"])?;
         Tool::Ip.try_script(&(tunnel::clear_all(&rules) + &tunnel::short_cut("del")));
         let _not_there = let_through("-D");

@@ -1,9 +1,9 @@
 //! From a question about a name to the answer, as bytes. Asks nobody and sends nothing.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use overlay::{Attached, Next};
-use simple_dns::rdata::{A, OPT, PTR, RData};
+use simple_dns::rdata::{A, AAAA, OPT, PTR, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use types::NetworkId;
 
@@ -66,17 +66,22 @@ fn answer(
         u16::MAX.into()
     };
     if kind == QTYPE::TYPE(TYPE::PTR) {
-        let found = attached.name_of(network, asker, reversed(&name)?)?;
+        let address = reversed(&name).or_else(|| attached.ipv4_of(reversed_ipv6(&name)?))?;
+        let found = attached.name_of(network, asker, address)?;
         let record = RData::PTR(PTR(Name::new(&found).ok()?));
         return reply(packet.clone(), &name, vec![record], size_max);
     }
     let addresses = search.follow(asker, &name, attached.resolve(network, asker, &name))?;
-    let wants_them = matches!(kind, QTYPE::TYPE(TYPE::A) | QTYPE::ANY);
-    let mut records: Vec<_> = addresses
-        .iter()
-        .filter(|_| wants_them)
-        .map(|address| RData::A(A::from(*address)))
-        .collect();
+    let mut records: Vec<_> = match kind {
+        QTYPE::TYPE(TYPE::A) | QTYPE::ANY => {
+            addresses.iter().map(|at| RData::A(A::from(*at))).collect()
+        }
+        QTYPE::TYPE(TYPE::AAAA) => {
+            let ipv6 = attached.ipv6_of(&addresses).into_iter();
+            ipv6.map(|at| RData::AAAA(AAAA::from(at))).collect()
+        }
+        _ => Vec::new(),
+    };
     if !records.is_empty() {
         // Most programs take the first.
         let turn = usize::from(packet.id()) % records.len();
@@ -145,6 +150,16 @@ fn reversed(name: &str) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::new(d, c, b, a))
 }
 
+/// The address in a name of 32 hexadecimal digits below `ip6.arpa`, the last one first.
+fn reversed_ipv6(name: &str) -> Option<Ipv6Addr> {
+    let name = name.to_ascii_lowercase();
+    let digits: Vec<_> = name.strip_suffix(".ip6.arpa")?.rsplit('.').collect();
+    let is_digit = |digit: &&str| matches!(digit.as_bytes(), [one] if one.is_ascii_hexdigit());
+    let is_whole = digits.len() == 32 && digits.iter().all(is_digit);
+    let bits = is_whole.then(|| u128::from_str_radix(&digits.concat(), 16))?;
+    bits.ok().map(Ipv6Addr::from_bits)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
@@ -185,7 +200,7 @@ mod tests {
     fn attached(count: u8) -> Attached {
         let entry = |n: u8, service: &str| Entry {
             node: NodeId::from_u128(1).unwrap(),
-            host: Some(ip(1)),
+            host: Some(ip(1).into()),
             task: TaskId::from_u128(n.into()).unwrap(),
             name: format!("{service}.{n}.x"),
             service: service.into(),

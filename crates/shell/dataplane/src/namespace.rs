@@ -42,12 +42,16 @@ pub enum CommandError {
 pub(crate) enum Tool {
     /// Links, addresses and neighbours.
     Ip,
+    /// The same for IPv6.
+    Ip6,
     /// Bridges and what they forward.
     Bridge,
     /// Address translation.
     Nft,
     /// The engine's own rules, which let nothing through that they do not know.
     Iptables,
+    /// The same for IPv6.
+    Ip6tables,
     /// Keys and peers of WireGuard, in the kernel or in userspace.
     Wg,
 }
@@ -55,20 +59,21 @@ pub(crate) enum Tool {
 impl Tool {
     fn name(self) -> &'static str {
         match self {
-            Self::Ip => "ip",
+            Self::Ip | Self::Ip6 => "ip",
             Self::Bridge => "bridge",
             Self::Nft => "nft",
             Self::Iptables => "iptables",
+            Self::Ip6tables => "ip6tables",
             Self::Wg => "wg",
         }
     }
 
     fn package(self) -> &'static str {
         match self {
-            Self::Ip | Self::Bridge => "iproute2",
+            Self::Ip | Self::Ip6 | Self::Bridge => "iproute2",
             Self::Nft => "nftables",
             Self::Wg => "wireguard-tools",
-            Self::Iptables => "iptables",
+            Self::Iptables | Self::Ip6tables => "iptables",
         }
     }
 
@@ -83,8 +88,8 @@ impl Tool {
             return Ok(());
         }
         let args: &[&str] = match self {
-            Self::Ip | Self::Bridge => &["-batch", "-"],
-            Self::Nft | Self::Iptables | Self::Wg => &["-f", "-"],
+            Self::Ip | Self::Ip6 | Self::Bridge => &["-batch", "-"],
+            Self::Nft | Self::Iptables | Self::Ip6tables | Self::Wg => &["-f", "-"],
         };
         self.feed(args, script).map(drop)
     }
@@ -100,6 +105,7 @@ impl Tool {
     /// Runs it with this on its standard input, and returns what it prints.
     pub(crate) fn feed(self, args: &[&str], input: &str) -> Result<String, CommandError> {
         let mut command = Command::new(self.name());
+        command.args((self == Self::Ip6).then_some("-6"));
         command.args(args).stdin(Stdio::piped());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let not_run = |source| CommandError::NotRun {

@@ -16,13 +16,14 @@ use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
 use types::{Driver, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
-use crate::firewall::Firewall;
+use crate::firewall::{self, Firewall};
 use crate::mesh::{self, Gateway, Told};
 use crate::namespace::{CommandError, on_own_thread};
 use crate::plugin::{self, Attaching, BindError};
 use crate::probe::{self, Peers, Prober};
 use crate::segment::{self, Segment};
 use crate::trouble::{self, Topic, Troubles};
+use crate::uplink::{self, Uplinks};
 use crate::{drain, resolver, wireguard};
 
 /// Pause before the kernel is told again what it refused.
@@ -106,6 +107,8 @@ impl Plane {
         let (knows, known) = watch::channel(AppliedNetworks::new());
         let (running, runs) = watch::channel(Running::new());
         let (troubles, stop) = (Troubles::default(), CancellationToken::new());
+        let blocked = on_own_thread(|| Ok(firewall::blocked_mesh())).await;
+        troubles.set(Topic::BlockedMesh, blocked.ok().flatten());
         let (changers, wireguard) = (TaskTracker::new(), wireguard::Status::new().await);
         let tunnel = changers.spawn(wireguard::run(
             to_follow.clone(),
@@ -137,6 +140,11 @@ impl Plane {
     /// What is wrong with the networks of this node, with the way out.
     pub fn trouble(&self) -> Option<String> {
         self.troubles.text()
+    }
+
+    /// Whether the engine's firewall keeps the routing mesh from the tasks of this node.
+    pub fn blocks_mesh(&self) -> bool {
+        self.troubles.has(Topic::BlockedMesh)
     }
 
     /// Whether this node can carry encrypted networks.
@@ -240,6 +248,7 @@ async fn remove_all(plugin_dir: &Path) -> Result<(), CommandError> {
     let ports = segment::remove_stray_ports().await;
     let is_clean = segment::remove_others(&[]).await;
     wireguard::remove_all().await;
+    uplink::remove().await;
     plugin::unbind(plugin_dir);
     mesh.and(ports)?;
     match is_clean {
@@ -294,7 +303,7 @@ fn example() -> Attached {
     });
     let entry = Entry {
         node: NodeId::random(&mut entropy),
-        host: Some(Ipv4Addr::LOCALHOST),
+        host: Some(Ipv4Addr::LOCALHOST.into()),
         task: TaskId::random(&mut entropy),
         name: String::new(),
         service: String::new(),
@@ -332,7 +341,7 @@ async fn keep(
 ) {
     let mut open: BTreeMap<NetworkId, Open> = BTreeMap::new();
     let (mut gateway, mut firewall) = (Gateway::default(), Firewall::default());
-    let mut is_clean = false;
+    let (mut uplinks, mut is_clean) = (Uplinks::default(), false);
     let (mut looks, mut has_looked) = (interval(LOOK_PERIOD), false);
     loop {
         let attached = told.borrow_and_update().clone();
@@ -345,13 +354,11 @@ async fn keep(
             }
             is_done = follow(&attached, &mut open, &told, &knows, &troubles).await;
             let running = runs.borrow_and_update().clone();
-            let subnets = subnets(&attached);
-            let mesh = attached.mesh.as_deref().map(|mesh| Told {
-                node: attached.node,
-                mesh,
-                subnets: &subnets,
-                underlay: attached.underlay(&mesh.network),
-            });
+            let error = uplinks.follow(&attached, &running).await.err();
+            is_done &= error.is_none();
+            let text = error.map(|error| format!("tasks have no IPv6 uplink: {error}"));
+            troubles.set(Topic::Uplinks, text);
+            let mesh = Told::of(&attached, uplinks.tasks());
             let error = gateway.follow(mesh, &running).await.err();
             is_done &= error.is_none();
             // A device that is set up again after a look must not cause a look every two seconds.
@@ -370,6 +377,7 @@ async fn keep(
             _ = looks.tick() => {
                 has_looked = true;
                 gateway.look().await;
+                uplinks.look();
                 firewall = look_at_machine(&told, troubles.clone(), firewall).await;
                 true
             }
@@ -394,6 +402,7 @@ async fn look_at_machine(
         }
         let has_mesh = attached.is_some_and(|attached| attached.mesh.is_some());
         troubles.set(Topic::Firewall, firewall.look(has_mesh));
+        troubles.set(Topic::BlockedMesh, firewall::blocked_mesh());
         Ok(firewall)
     };
     on_own_thread(look).await.unwrap_or(firewall)
@@ -473,13 +482,6 @@ async fn follow(
     }
     troubles.set(Topic::Networks, trouble);
     is_done
-}
-
-/// The addresses of the networks that this node is on.
-fn subnets(attached: &Attached) -> Vec<String> {
-    let networks = attached.networks.values();
-    let subnets = networks.filter_map(|directory| directory.network.subnet());
-    subnets.map(|subnet| subnet.subnet.clone()).collect()
 }
 
 async fn follow_one(

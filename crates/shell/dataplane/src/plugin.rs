@@ -44,6 +44,9 @@ pub const NETWORK_OPTION: &str = "swarmd.network";
 /// Endpoint option with the address of the task, in CIDR notation.
 pub const ADDRESS_OPTION: &str = "swarmd.address";
 
+/// The same for its IPv6 address, on a dual-stack network.
+pub const IPV6_ADDRESS_OPTION: &str = "swarmd.ipv6-address";
+
 /// Endpoint option with the id of the task. Containers of older versions lack it.
 pub const TASK_OPTION: &str = "swarmd.task";
 
@@ -71,6 +74,8 @@ pub struct Granted {
     pub task: TaskId,
     /// Its address in CIDR notation.
     pub address: String,
+    /// Likewise, on a dual-stack network.
+    pub ipv6_address: Option<String>,
 }
 
 /// Speaks to managers for containers that are no tasks, whoever starts and stops them.
@@ -301,18 +306,24 @@ impl Driver {
     async fn create(&self, endpoint: &str, request: &Value) -> Result<Value, String> {
         let options = &request["Options"];
         let attachment = options[ATTACHMENT_OPTION].as_str();
-        let (network, task, cidr) = match attachment {
+        let (network, task, cidr, ipv6) = match attachment {
             Some(_) if !text(&request["Interface"], "MacAddress").is_empty() => {
                 return Err(NO_OWN_MAC.into());
             }
             Some(option) => {
                 let given = self.attaching.begin(endpoint, option).await?;
-                (Some(given.network), Some(given.task), given.address)
+                (
+                    Some(given.network),
+                    Some(given.task),
+                    given.address,
+                    given.ipv6_address,
+                )
             }
             None => (
                 text(options, NETWORK_OPTION).parse().ok(),
                 text(options, TASK_OPTION).parse().ok(),
                 text(options, ADDRESS_OPTION).to_owned(),
+                options[IPV6_ADDRESS_OPTION].as_str().map(str::to_owned),
             ),
         };
         let (Some(network), Some(address)) = (network, plain_address(&cidr)) else {
@@ -327,7 +338,11 @@ impl Driver {
             is_attachment: attachment.is_some(),
         };
         self.places().insert(endpoint.to_owned(), place);
-        Ok(json!({ "Interface": { "Address": cidr, "MacAddress": mac(address) } }))
+        let mut interface = json!({ "Address": cidr, "MacAddress": mac(address) });
+        if let Some(ipv6) = ipv6 {
+            interface["AddressIPv6"] = ipv6.into();
+        }
+        Ok(json!({ "Interface": interface }))
     }
 
     async fn delete(&self, endpoint: &str) {

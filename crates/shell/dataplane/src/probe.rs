@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use overlay::Attached;
@@ -14,6 +14,7 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::family::Family;
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::script::{Reach, list, mac};
 use crate::segment::{self, device_of, namespace_of};
@@ -39,10 +40,23 @@ const NAMED_MAX: usize = 3;
 /// Who is probed, from where.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Peers {
-    own: Ipv4Addr,
+    own: IpAddr,
     vxlan_port: u16,
     /// With whether each is expected to answer.
-    hosts: BTreeMap<Ipv4Addr, bool>,
+    hosts: BTreeMap<IpAddr, bool>,
+}
+
+/// The address that a host has inside the segment of probes. An IPv6 host has a hash (FNV-1a) of
+/// its own in 240.0.0.0/5, on which all releases must agree.
+pub(crate) fn inner_address(host: IpAddr) -> Ipv4Addr {
+    match host {
+        IpAddr::V4(host) => host,
+        IpAddr::V6(host) => {
+            let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+            let hash = host.octets().into_iter().fold(0x811c_9dc5, mix);
+            Ipv4Addr::from_bits(0xf000_0000 | (hash & 0x07ff_ffff))
+        }
+    }
 }
 
 impl Peers {
@@ -76,9 +90,40 @@ impl Peers {
         })
     }
 
+    /// Those that a VXLAN device of this node can send to.
+    fn reachable(&self) -> impl Iterator<Item = (IpAddr, bool)> {
+        let hosts = self.hosts.iter().map(|(host, answers)| (*host, *answers));
+        hosts.filter(|(host, _)| Family::of(*host) == Family::of(self.own))
+    }
+
+    /// Whether each is expected to answer, by its inner address.
+    fn expected(&self) -> BTreeMap<Ipv4Addr, bool> {
+        let reachable = self.reachable();
+        reachable
+            .map(|(host, answers)| (inner_address(host), answers))
+            .collect()
+    }
+
+    /// What is wrong if a node that is up has an address of the other family.
+    fn mismatch(&self) -> Option<String> {
+        let is_other = |host: &IpAddr| Family::of(*host) != Family::of(self.own);
+        let (other, _) = self
+            .hosts
+            .iter()
+            .find(|(host, up)| **up && is_other(host))?;
+        Some(format!(
+            "this node sends the traffic of tasks from {}, which cannot reach {other}; give all \
+             nodes a --data-path-addr of one IP version",
+            self.own
+        ))
+    }
+
     fn reach(&self) -> Reach {
         Reach {
-            peers: self.hosts.keys().map(|host| (*host, *host)).collect(),
+            peers: self
+                .reachable()
+                .map(|(host, _)| (inner_address(host), host))
+                .collect(),
             ..Reach::default()
         }
     }
@@ -100,10 +145,10 @@ impl Prober {
             prepare(self.made.take(), &peers).await?;
             self.made = Some(peers.clone());
         }
-        for (host, has_answered) in probe(&namespace_of(VNI), self.due(&peers.hosts)).await? {
+        for (host, has_answered) in probe(&namespace_of(VNI), self.due(&peers.expected())).await? {
             self.note(host, has_answered);
         }
-        Ok(self.trouble(peers.vxlan_port))
+        Ok(peers.mismatch().or_else(|| self.trouble(&peers)))
     }
 
     /// Whose turn it is, given whether each host is expected to answer.
@@ -136,13 +181,15 @@ impl Prober {
         (!named.is_empty()).then(|| format!("{named}{more}"))
     }
 
-    fn trouble(&self, port: u16) -> Option<String> {
-        self.silent(|host| Some(host.to_string())).map(|named| {
-            format!(
-                "no answer from {named} at UDP port {port}, so tasks cannot reach those \
+    fn trouble(&self, peers: &Peers) -> Option<String> {
+        let (hosts, port) = (peers.reach().peers, peers.vxlan_port);
+        self.silent(|inner| Some(hosts.get(&inner)?.to_string()))
+            .map(|named| {
+                format!(
+                    "no answer from {named} at UDP port {port}, so tasks cannot reach those \
                  there; open {port}/udp between the nodes, in both directions"
-            )
-        })
+                )
+            })
     }
 }
 
@@ -158,13 +205,14 @@ async fn prepare(made: Option<Peers>, peers: &Peers) -> Result<(), CommandError>
     namespace_of(VNI).within(tell).await
 }
 
-async fn make(own: Ipv4Addr, port: u16) -> Result<(), CommandError> {
+async fn make(host: IpAddr, port: u16) -> Result<(), CommandError> {
+    let (own, options) = (inner_address(host), Family::of(host).vxlan_options());
     let (namespace, device, mac) = (namespace_of(VNI), device_of(VNI), mac(own));
     namespace.remove(device.clone()).await;
     let name = namespace.name().to_owned();
     let vxlan = format!(
         "link add {device} netns {name} address {mac} \
-         type vxlan id {VNI} dstport {port} nolearning\n"
+         type vxlan id {VNI} dstport {port} nolearning{options}\n"
     );
     let add = move || {
         Tool::Ip.run(&["netns", "add", &name])?;
@@ -208,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_silent_peer_among_many_is_found_in_bounded_rounds_unless_it_need_not_answer() {
-        let host = |n| Ipv4Addr::new(192, 0, 2, n);
+        let host = |n| IpAddr::from([192, 0, 2, n]);
         let mut peers = Peers {
             own: host(0),
             vxlan_port: 4789,
@@ -216,17 +264,17 @@ mod tests {
         };
         let mut prober = Prober::default();
         for round in 1..=12 {
-            let due = prober.due(&peers.hosts);
+            let due = prober.due(&peers.expected());
             assert!(due.len() <= 2 * TURNS_MAX);
             for peer in due {
-                prober.note(peer, peer != host(7) && peer != host(8));
+                prober.note(peer, host(7) != peer && host(8) != peer);
             }
-            assert!(round >= MISSES_MIN || prober.trouble(4789).is_none());
+            assert!(round >= MISSES_MIN || prober.trouble(&peers).is_none());
         }
-        let text = prober.trouble(4789).unwrap();
+        let text = prober.trouble(&peers).unwrap();
         assert!(text.starts_with("no answer from 192.0.2.7 at"), "{text}");
         peers.hosts.insert(host(7), false);
-        prober.due(&peers.hosts);
-        assert_eq!(prober.trouble(4789), None);
+        prober.due(&peers.expected());
+        assert_eq!(prober.trouble(&peers), None);
     }
 }

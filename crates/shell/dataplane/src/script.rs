@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use overlay::{Directory, Underlay};
 use types::NodeId;
+use types::dual_stack::DualStack;
+
+use crate::family::Family;
 
 /// The bridge of a network, in the network's own namespace.
 pub(crate) const BRIDGE: &str = "br0";
@@ -17,10 +20,15 @@ pub const MAC_PREFIX: &str = "02:0a:";
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Reach {
     /// Tasks on other nodes, and where packets to them are sent.
-    pub(crate) peers: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    pub(crate) peers: BTreeMap<Ipv4Addr, IpAddr>,
     /// Addresses that stand for services. The bridge has them, so that it is asked for them.
     pub(crate) virtual_ips: BTreeSet<Ipv4Addr>,
+    /// Gives each of those addresses an IPv6 twin.
+    pub(crate) dual_stack: Option<DualStack>,
 }
+
+/// The virtual addresses of a network, each with the tasks that it leads to.
+pub(crate) type Services = BTreeMap<IpAddr, Vec<IpAddr>>;
 
 /// What two programs are told.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -56,7 +64,36 @@ impl Reach {
                 })
                 .collect(),
             virtual_ips: directory.virtual_ips().into_keys().collect(),
+            dual_stack: directory.network.dual_stack(),
         }
+    }
+
+    fn twin(&self, address: Ipv4Addr) -> Option<IpAddr> {
+        self.dual_stack?.ipv6_of(address).map(IpAddr::V6)
+    }
+
+    /// The services of the network in a family, without the tasks that packets cannot reach.
+    pub(crate) fn services(&self, directory: &Directory, node: NodeId, family: Family) -> Services {
+        let of_family = |address: Ipv4Addr| match family {
+            Family::V4 => Some(address.into()),
+            Family::V6 => self.twin(address),
+        };
+        let is_here = |task: &Ipv4Addr| {
+            directory
+                .entries()
+                .get(task)
+                .is_some_and(|e| e.node == node)
+        };
+        let is_reached = |task: &Ipv4Addr| self.peers.contains_key(task) || is_here(task);
+        let service = |(address, tasks): (Ipv4Addr, Vec<Ipv4Addr>)| {
+            let tasks = tasks.into_iter().filter(is_reached).filter_map(of_family);
+            Some((of_family(address)?, tasks.collect()))
+        };
+        directory
+            .virtual_ips()
+            .into_iter()
+            .filter_map(service)
+            .collect()
     }
 
     /// What the kernel holds, as `bridge fdb show` and `ip -o addr show` print it.
@@ -70,6 +107,7 @@ impl Reach {
         Self {
             peers: forwarding.lines().filter_map(peer).collect(),
             virtual_ips: addresses.split_whitespace().filter_map(single).collect(),
+            dual_stack: None,
         }
     }
 
@@ -95,8 +133,14 @@ impl Reach {
             let mac = mac(*address);
             line(bridge, format_args!("fdb del {mac} dev {device}"));
             line(ip, format_args!("neigh del {address} dev {device}"));
+            if let Some(twin) = wanted.twin(*address) {
+                line(ip, format_args!("neigh del {twin} dev {device}"));
+            }
         }
         for gone in self.virtual_ips.difference(&wanted.virtual_ips) {
+            if let Some(twin) = wanted.twin(*gone) {
+                line(ip, format_args!("addr del {twin}/128 dev {BRIDGE}"));
+            }
             line(ip, format_args!("addr del {gone}/32 dev {BRIDGE}"));
         }
         changes
@@ -111,14 +155,23 @@ impl Reach {
                 continue;
             }
             let mac = mac(*address);
-            let neighbour = format_args!("{address} lladdr {mac} dev {device} nud permanent");
-            line(ip, format_args!("neigh replace {neighbour}"));
+            for address in [(*address).into()].into_iter().chain(wanted.twin(*address)) {
+                let neighbour = format_args!("{address} lladdr {mac} dev {device} nud permanent");
+                line(ip, format_args!("neigh replace {neighbour}"));
+            }
             line(
                 bridge,
                 format_args!("fdb replace {mac} dev {device} dst {host}"),
             );
         }
         for new in wanted.virtual_ips.difference(&self.virtual_ips) {
+            // First, because only the IPv4 address is read back.
+            if let Some(twin) = wanted.twin(*new) {
+                line(
+                    ip,
+                    format_args!("addr replace {twin}/128 dev {BRIDGE} nodad"),
+                );
+            }
             line(ip, format_args!("addr add {new}/32 dev {BRIDGE}"));
         }
         changes
@@ -136,17 +189,18 @@ pub(crate) fn line(script: &mut String, text: std::fmt::Arguments<'_>) {
 ///
 /// A task that reaches itself that way would answer itself directly, and not know the answer: it is
 /// made to think that the bridge asks.
-pub(crate) fn rules(services: &BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>) -> String {
+pub(crate) fn rules(services: &Services, family: Family) -> String {
+    let ip = family.nft();
     let serving: Vec<_> = services
         .iter()
         .filter(|(_, tasks)| !tasks.is_empty())
         .collect();
-    let mut text = "table ip swarmd\ndelete table ip swarmd\n".to_owned();
+    let mut text = format!("table {ip} swarmd\ndelete table {ip} swarmd\n");
     if serving.is_empty() {
         return text;
     }
-    let chain = |ip: &Ipv4Addr| format!("service_{}", ip.to_string().replace('.', "_"));
-    line(&mut text, format_args!("table ip swarmd {{"));
+    let chain = |ip: &IpAddr| format!("service_{}", ip.to_string().replace(['.', ':'], "_"));
+    line(&mut text, format_args!("table {ip} swarmd {{"));
     for (ip, tasks) in &serving {
         let count = tasks.len();
         let tasks = list(
@@ -172,14 +226,14 @@ pub(crate) fn rules(services: &BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>) -> String {
         &mut text,
         format_args!(
             "chain to_services {{ type nat hook prerouting priority dstnat; \
-             meta l4proto {{ tcp, udp, sctp }} ip daddr vmap {{ {services} }}; }}"
+             meta l4proto {{ tcp, udp, sctp }} {ip} daddr vmap {{ {services} }}; }}"
         ),
     );
     line(
         &mut text,
         format_args!(
             "chain to_self {{ type nat hook postrouting priority srcnat; \
-             ip saddr . ip daddr {{ {selves} }} masquerade; }}"
+             {ip} saddr . {ip} daddr {{ {selves} }} masquerade; }}"
         ),
     );
     // A packet that passes while the rules are replaced may miss both. Dropped, it is sent again.
@@ -188,7 +242,7 @@ pub(crate) fn rules(services: &BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>) -> String {
         &mut text,
         format_args!(
             "chain missed {{ type filter hook input priority 0; \
-             meta l4proto {{ tcp, udp, sctp }} ip daddr {{ {ips} }} drop; }}"
+             meta l4proto {{ tcp, udp, sctp }} {ip} daddr {{ {ips} }} drop; }}"
         ),
     );
     line(&mut text, format_args!("}}"));
@@ -208,8 +262,8 @@ mod tests {
         Ipv4Addr::new(10, 0, 1, n)
     }
 
-    fn host(n: u8) -> Ipv4Addr {
-        Ipv4Addr::new(192, 0, 2, n)
+    fn host(n: u8) -> IpAddr {
+        [192, 0, 2, n].into()
     }
 
     #[test]
@@ -217,10 +271,12 @@ mod tests {
         let had = Reach {
             peers: [(ip(5), host(1)), (ip(6), host(1)), (ip(7), host(1))].into(),
             virtual_ips: [ip(2), ip(3)].into(),
+            dual_stack: None,
         };
         let wanted = Reach {
             peers: [(ip(5), host(1)), (ip(6), host(2)), (ip(8), host(2))].into(),
             virtual_ips: [ip(3), ip(4)].into(),
+            dual_stack: None,
         };
         let (gone, new) = (had.without(&wanted, "vx7"), had.with(&wanted, "vx7"));
         assert_eq!(gone.bridge, "fdb del 02:0a:0a:00:01:07 dev vx7\n");
@@ -257,9 +313,13 @@ mod tests {
 
     #[test]
     fn services_without_tasks_that_serve_are_in_no_rule() {
-        let empty = rules(&[(ip(2), Vec::new())].into());
+        let ip = |n| IpAddr::V4(ip(n));
+        let empty = rules(&[(ip(2), Vec::new())].into(), Family::V4);
         assert_eq!(empty, "table ip swarmd\ndelete table ip swarmd\n");
-        let text = rules(&[(ip(2), vec![ip(5), ip(6)]), (ip(3), Vec::new())].into());
+        let text = rules(
+            &[(ip(2), vec![ip(5), ip(6)]), (ip(3), Vec::new())].into(),
+            Family::V4,
+        );
         let choice = "dnat to numgen random mod 2 map { 0 : 10.0.1.5, 1 : 10.0.1.6 };";
         assert!(text.contains(&format!("chain service_10_0_1_2 {{ {choice} }}")));
         assert!(text.contains("ip daddr vmap { 10.0.1.2 : goto service_10_0_1_2 }"));

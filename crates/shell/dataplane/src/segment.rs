@@ -8,11 +8,13 @@ use std::sync::Arc;
 
 use overlay::{Directory, Underlay};
 use socket2::{Domain, Socket, Type};
+use types::dual_stack::DualStack;
 use types::network::IpamConfig;
 use types::{Network, NodeId, Subnet};
 
+use crate::family::Family;
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
-use crate::script::{BRIDGE, Changes, Reach, mac, rules};
+use crate::script::{BRIDGE, Changes, Reach, Services, mac, rules};
 use crate::{answers, conntrack, wireguard};
 
 /// Begins the names of all namespaces of ours.
@@ -127,7 +129,7 @@ impl Segment {
             }
             segment.namespace.remove(segment.device.clone()).await;
         }
-        if let Err(error) = segment.make(prefix_len, network.mtu()).await {
+        if let Err(error) = segment.make(prefix_len, network).await {
             segment.close().await;
             return Err(error);
         }
@@ -144,7 +146,8 @@ impl Segment {
         }
     }
 
-    async fn make(&self, prefix_len: u8, mtu: u16) -> Result<(), CommandError> {
+    async fn make(&self, prefix_len: u8, network: &Network) -> Result<(), CommandError> {
+        let (mtu, dual_stack) = (network.mtu(), network.dual_stack());
         let add = self.namespace.name().to_owned();
         on_own_thread(move || Tool::Ip.run(&["netns", "add", &add])).await?;
         let bridge = format!(
@@ -160,32 +163,41 @@ impl Segment {
                 set(setting, value)?;
             }
             Tool::Ip.script(&bridge)?;
+            dual_stack.map_or(Ok(()), |dual| add_ipv6(gateway, dual))?;
             Tool::Ip.script(&format!("addr add {gateway}/{prefix_len} dev {BRIDGE}\n"))
         };
         self.namespace.within(prepare).await
     }
 
     /// Gives the bridge the VXLAN device of this underlay, and first removes that of the other.
-    async fn connect(&mut self, to: &Directory, is_encrypted: bool) -> Result<(), CommandError> {
+    async fn connect(&mut self, to: &Directory, underlay: &Underlay) -> Result<(), CommandError> {
+        let (is_encrypted, family) = (underlay.is_encrypted(), family_of(underlay));
         let (vni, mtu, port) = (self.vni, to.network.mtu(), to.vxlan_port);
         let (device, other) = match is_encrypted {
             true => (encrypted_device_of(vni), device_of(vni)),
             false => (device_of(vni), encrypted_device_of(vni)),
         };
         (self.device, self.reach) = (device.clone(), None);
-        let wanted = format!(": {device}");
+        let wanted = device.clone();
         let clear = move || {
             let links = Tool::Ip.run(&["-o", "link", "show"])?;
             if links.contains(&format!(": {other}")) {
                 Tool::Ip.run(&["link", "del", &other])?;
             }
-            Ok(links.contains(&wanted))
+            let Ok(shown) = Tool::Ip.run(&["-d", "link", "show", "dev", &wanted]) else {
+                return Ok(false);
+            };
+            match Family::of_vxlan(&shown) == family {
+                true => Ok(true),
+                false => Tool::Ip.run(&["link", "del", &wanted]).map(|_| false),
+            }
         };
         if !self.namespace.within(clear).await? {
             let vxlan = format!(
                 "link add {device} netns {} mtu {mtu} \
-                 type vxlan id {vni} dstport {port} nolearning proxy\n",
-                self.namespace.name()
+                 type vxlan id {vni} dstport {port} nolearning proxy{}\n",
+                self.namespace.name(),
+                family.vxlan_options()
             );
             add_vxlan(vxlan, is_encrypted).await?;
         }
@@ -208,9 +220,9 @@ impl Segment {
         node: NodeId,
         underlay: &Underlay,
     ) -> Result<(), CommandError> {
-        let was_encrypted = self.underlay.take().map(|had| had.is_encrypted());
-        if was_encrypted != Some(underlay.is_encrypted()) {
-            self.connect(directory, underlay.is_encrypted()).await?;
+        let kind = std::mem::discriminant::<Underlay>;
+        if self.underlay.take().as_ref().map(kind) != Some(kind(underlay)) {
+            self.connect(directory, underlay).await?;
         }
         let wanted = Reach::wanted(directory, node, underlay);
         let (gone, new) = match self.reach.take() {
@@ -231,8 +243,15 @@ impl Segment {
                 )
             }
         };
-        let services = directory.virtual_ips();
-        let rules = rules(&services);
+        let families = [Family::V4]
+            .into_iter()
+            .chain(wanted.dual_stack.map(|_| Family::V6));
+        let services = families.map(|family| (family, wanted.services(directory, node, family)));
+        let services: Vec<_> = services.collect();
+        let rules: String = services
+            .iter()
+            .map(|(family, of)| rules(of, *family))
+            .collect();
         let new_rules = (rules != self.rules).then(|| rules.clone());
         self.rules.clear();
         let moved = (!new.bridge.is_empty()).then(|| wanted.clone());
@@ -244,10 +263,9 @@ impl Segment {
             change(&gone, &new)?;
             if let Some(rules) = new_rules {
                 Tool::Nft.script(&rules)?;
-                conntrack::forget(|flow| {
-                    let serving = services.get(flow.asked.ip());
-                    serving.is_some_and(|serving| !serving.contains(flow.target.ip()))
-                });
+                services
+                    .iter()
+                    .for_each(|(family, of)| forget_flows(*family, of));
             }
             Ok(())
         };
@@ -275,6 +293,31 @@ impl Segment {
     pub(crate) async fn close(self) {
         self.namespace.remove(device_of(self.vni)).await;
     }
+}
+
+/// The family in which the VXLAN packets of an underlay travel.
+pub(crate) fn family_of(underlay: &Underlay) -> Family {
+    match underlay {
+        Underlay::PlainIpv6 => Family::V6,
+        Underlay::Plain | Underlay::Encrypted(_) => Family::V4,
+    }
+}
+
+/// Gives the bridge in the thread's new namespace its IPv6 half.
+fn add_ipv6(gateway: Ipv4Addr, dual: DualStack) -> Result<(), CommandError> {
+    answers::lead_back_ipv6(gateway, dual.subnet())?;
+    set("ipv6/conf/all/disable_ipv6", "0")?;
+    set("ipv6/conf/all/forwarding", "1")?;
+    let own = dual.cidr_of(gateway).unwrap_or_default();
+    Tool::Ip6.script(&format!("addr add {own} dev {BRIDGE} nodad\n"))
+}
+
+/// Deletes the UDP flows that lead to tasks which do not serve any more.
+fn forget_flows(family: Family, services: &Services) {
+    conntrack::forget(family, |flow| {
+        let serving = services.get(&flow.asked.ip());
+        serving.is_some_and(|serving| !serving.contains(&flow.target.ip()))
+    });
 }
 
 /// Opens the sockets at which the tasks of a network that was made here ask for names.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use overlay::{Attached, Backend};
 use types::Subnet;
-use types::service::Protocol;
+use types::service::{PortConfig, Protocol};
 
 use crate::host;
 use crate::mesh::is_local_resolver;
@@ -19,7 +19,9 @@ const TEXT_CHARS_MAX: usize = 400;
 pub(crate) enum Topic {
     WireGuard,
     EncryptedPeers,
+    BlockedMesh,
     Networks,
+    Uplinks,
     Mesh,
     Firewall,
     Peers,
@@ -32,6 +34,11 @@ pub(crate) enum Topic {
 pub(crate) struct Troubles(Arc<Mutex<BTreeMap<Topic, String>>>);
 
 impl Troubles {
+    pub(crate) fn has(&self, topic: Topic) -> bool {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.contains_key(&topic)
+    }
+
     /// Notes what is wrong about a topic now, if anything.
     pub(crate) fn set(&self, topic: Topic, text: Option<String>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -73,7 +80,8 @@ pub(crate) fn hidden_port(attached: &Attached) -> Option<String> {
     let backends = &attached.mesh.as_ref()?.backends;
     let hidden = |protocol: Protocol| {
         let ports = backends.values().flat_map(Backend::ports);
-        let ports = ports.filter(|port| port.protocol == protocol && !port.is_on_localhost());
+        let is_everywhere = |port: &PortConfig| !port.is_on_localhost() && !port.is_scoped();
+        let ports = ports.filter(|port| port.protocol == protocol && is_everywhere(port));
         let ports: BTreeSet<_> = ports.map(|port| port.published_port).collect();
         ports.first()?;
         let listening = host::listening(protocol).into_iter();

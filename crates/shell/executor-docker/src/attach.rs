@@ -158,7 +158,7 @@ impl Attachments {
         self.ask(MANAGERS_TIME_MAX, find).await
     }
 
-    async fn attach(&self, wanted: &Attachment) -> Result<(TaskId, String), ExecError> {
+    async fn attach(&self, wanted: &Attachment) -> Result<(TaskId, Vec<String>), ExecError> {
         let attach = |to: Arc<dyn Attacher>| async move { to.attach(wanted.clone()).await };
         self.ask(MANAGERS_TIME_MAX, attach).await
     }
@@ -199,13 +199,15 @@ impl Attachments {
         let row = self.listed("id", &wish.container).await;
         let wanted = wish.attachment(endpoint, row.as_ref().and_then(name_of));
         let wanted = wanted.ok_or_else(unreadable)?;
-        let (task, address) = self.attach(&wanted).await.map_err(|error| {
+        let (task, addresses) = self.attach(&wanted).await.map_err(|error| {
             if !error.is_temporary() {
                 return error.to_string();
             }
             self.put_off();
             format!("{error}; {TRY_AGAIN}")
         })?;
+        let mut addresses = addresses.into_iter();
+        let address = addresses.next().unwrap_or_default();
         if let Some(plain) = types::network::plain_address(&address)
             && self.engine.release().maps_addresses
         {
@@ -215,6 +217,7 @@ impl Attachments {
             network: wanted.network,
             task,
             address,
+            ipv6_address: addresses.next(),
         })
     }
 }

@@ -20,7 +20,7 @@ use types::network_status::{
     PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, SYSCTLS_PLUGIN, TROUBLE_LABEL,
 };
 use types::node::{EngineDescription, PluginDescription};
-use types::{Network, TaskId, data_path};
+use types::{Network, TaskId, data_path, dual_stack, port_scope};
 
 use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
@@ -118,15 +118,16 @@ impl Networks {
                 engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
                 engine.labels.insert(PROBES_LABEL.into(), "1".into());
                 engine.plugins.push(PluginDescription::of_networks());
-                engine
-                    .plugins
-                    .extend(plane.can_encrypt().then(data_path::plugin));
-                if of.api() >= API_INTERFACE_SYSCTLS {
-                    engine.plugins.push(PluginDescription {
-                        name: SYSCTLS_PLUGIN.to_owned(),
-                        ..PluginDescription::of_networks()
-                    });
-                }
+                let listed = [
+                    (data_path::PLUGIN, plane.can_encrypt()),
+                    (SYSCTLS_PLUGIN, of.api() >= API_INTERFACE_SYSCTLS),
+                    (dual_stack::PLUGIN, dataplane::has_ipv6()),
+                    (port_scope::PLUGIN, true),
+                    (data_path::MESH_BLOCKED_PLUGIN, plane.blocks_mesh()),
+                ];
+                let listed = listed.into_iter().filter(|(_, holds)| *holds);
+                let listed = listed.map(|(name, _)| data_path::network_plugin(name));
+                engine.plugins.extend(listed);
                 plane.trouble()
             }
         };

@@ -16,8 +16,9 @@ pub trait Attacher: Send + Sync + std::fmt::Debug {
     /// The attachable network that a name or an id means; `None` if it means none of the cluster.
     fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>>;
 
-    /// The record of a container on a network, and its address in CIDR notation.
-    fn attach(&self, wanted: Attachment) -> BoxFuture<'_, Result<(TaskId, String), ExecError>>;
+    /// The record of a container on a network, and its addresses in CIDR notation, IPv4 first.
+    fn attach(&self, wanted: Attachment)
+    -> BoxFuture<'_, Result<(TaskId, Vec<String>), ExecError>>;
 
     /// Gives up what an endpoint holds.
     fn detach<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, Result<(), ExecError>>;

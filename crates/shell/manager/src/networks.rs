@@ -186,9 +186,16 @@ impl pb::networks_server::Networks for NetworksApi {
             let detach = |draft: &mut _| attachment::detach(draft, node, &wanted.endpoint);
             let _or_the_reaper = self.control.edit(detach).await;
         }
+        let (addr, state) = (outcome.or_refuse()?, self.control.read().await?);
+        let dual = state
+            .networks()
+            .get(wanted.network)
+            .and_then(|n| n.dual_stack());
+        let ipv6 = dual.and_then(|dual| dual.cidr_of(types::network::plain_address(&addr)?));
         Ok(Response::new(pb::AttachContainerResponse {
             task_id: task.to_string(),
-            addr: outcome.or_refuse()?,
+            ipv6_addr: ipv6.unwrap_or_default(),
+            addr,
         }))
     }
 
@@ -208,7 +215,7 @@ impl pb::networks_server::Networks for NetworksApi {
         request: Request<pb::ReportDataPathRequest>,
     ) -> Result<Response<pb::ReportDataPathResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
-        let reported = <(Option<_>, Option<_>)>::try_from(request.into_inner());
+        let reported = types::data_path::DataPathReport::try_from(request.into_inner());
         let reported = reported.map_err(|e| refusal(e.into()))?;
         let report = |draft: &mut _| data_path::report(draft, node, &reported, crate::clock::now());
         self.control.edit(report).await?;

@@ -1,6 +1,7 @@
 //! The address that the traffic of tasks is sent to, and the report of it and of the node's
 //! WireGuard key to the managers.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
+use types::data_path::Links;
 use wire::swarm::v1::ReportDataPathRequest;
 use wire::swarm::v1::networks_client::NetworksClient;
 
@@ -28,19 +30,35 @@ const IDLE_PERIOD: Duration = Duration::from_secs(60);
 /// How often the executor is asked until it has heard of its networks.
 const START_PERIOD: Duration = Duration::from_millis(200);
 
-/// The IPv4 address of this machine that an address or the name of an interface stands for.
+/// The address of this machine that an address or the name of an interface stands for. Of an
+/// interface, that is an IPv4 address if it has one.
 fn local(given: &str) -> Option<IpAddr> {
     let all = if_addrs::get_if_addrs().ok()?.into_iter();
-    let mut own = all.filter(|interface| interface.ip().is_ipv4());
-    let found = own.find(|it| it.name == given || given.parse() == Ok(it.ip()));
-    found.map(|interface| interface.ip())
+    let usable = all.filter(|it| it.ip().is_ipv4() || !it.is_link_local());
+    let found = usable.filter(|it| it.name == given || given.parse() == Ok(it.ip()));
+    found
+        .map(|interface| interface.ip())
+        .min_by_key(IpAddr::is_ipv6)
+}
+
+/// The machine's own interfaces that have an address, and those addresses.
+fn links() -> Links {
+    let mut own = if_addrs::get_if_addrs().unwrap_or_default();
+    own.retain(|it| dataplane::is_own_interface(&it.name) && !it.is_link_local());
+    let names: BTreeSet<_> = own.iter().map(|it| it.name.clone()).collect();
+    let addresses = own.iter().filter(|it| !it.is_loopback());
+    let addresses: BTreeSet<_> = addresses.map(if_addrs::Interface::ip).collect();
+    Links {
+        interfaces: names.into_iter().collect(),
+        addresses: addresses.into_iter().collect(),
+    }
 }
 
 /// The advertised address, if the operator chose it and VXLAN can use it.
 pub(crate) fn advertised(addresses: &Addresses) -> Option<IpAddr> {
     let chosen = Some(&addresses.advertise).filter(|_| !addresses.guessed)?;
     let ip = chosen.parse().ok().map(|addr: SocketAddr| addr.ip());
-    ip.filter(|ip| ip.is_ipv4() && !ip.is_loopback())
+    ip.filter(|ip| !ip.is_loopback())
 }
 
 /// The addresses that the node could have advertised instead of the one that it chose by itself.
@@ -79,8 +97,7 @@ pub(crate) fn settle(
             return Err(NodeError::Address {
                 flag: "--data-path-addr",
                 value: given.to_owned(),
-                why: "it is not an IPv4 address of this machine or an interface that has one"
-                    .to_owned(),
+                why: "it is not an address of this machine or an interface that has one".to_owned(),
             });
         }
         None if matches!(config.start, Start::Run { .. }) && !has_moved(addresses, memory) => {}
@@ -96,7 +113,11 @@ fn has_moved(addresses: &Addresses, memory: &Memory) -> bool {
         memory.advertise_interface.as_ref(),
     ];
     let mut before = before.into_iter().flatten();
-    let is_saved = |addr: &String| addr.split(':').next() == memory.data_path_addr.as_deref();
+    let is_saved = |addr: &String| {
+        let host = addr.parse().map(|addr: SocketAddr| addr.ip().to_string());
+        let host = host.as_deref().ok().or(addr.split(':').next());
+        host == memory.data_path_addr.as_deref()
+    };
     addresses.advertise != memory.advertise_addr && before.any(is_saved)
 }
 
@@ -106,8 +127,9 @@ fn of_new_node(addresses: &Addresses) -> Option<String> {
     if addresses.guessed {
         return None;
     }
-    let mut resolved = addresses.advertise.to_socket_addrs().ok()?;
-    let ip = resolved.find_map(|addr| local(&addr.ip().to_string()));
+    let resolved = addresses.advertise.to_socket_addrs().ok()?;
+    let own = resolved.filter_map(|addr| local(&addr.ip().to_string()));
+    let ip = own.min_by_key(IpAddr::is_ipv6);
     let ip = ip.filter(|ip| !ip.is_loopback())?;
     let interface = addresses.interface.as_deref();
     let interface = interface.and_then(|named| named.split(':').next());
@@ -145,6 +167,7 @@ async fn announce(
         let request = ReportDataPathRequest {
             addr: ip.map(|ip| ip.to_string()).unwrap_or_default(),
             tunnel: report.as_ref().map(Into::into),
+            links: Some((&links()).into()),
         };
         match client.report_data_path(request).await {
             Ok(_) => {}

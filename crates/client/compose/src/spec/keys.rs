@@ -143,7 +143,7 @@ const KEYS: &[Key] = &[
     compose("pid", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
     both("pids_limit", deploy::pids, ""),
     compose("platform", deploy::platform, "chooses nodes of that platform; nothing is emulated"),
-    both("ports", ports::publish, "on all addresses or on 127.0.0.1, of every node"),
+    both("ports", ports::publish, "on every node; see [Ports](#ports)"),
     refused("post_start", HOOK_HINT),
     refused("pre_start", HOOK_HINT),
     refused("pre_stop", HOOK_HINT),

@@ -16,7 +16,12 @@ use super::{Network, STACK_LABEL, Service, names};
 use crate::error::Result;
 use crate::field::{Field, keyed};
 
-const IPV4_ONLY: &str = "the network has IPv4 addresses only";
+/// The options of the overlay driver.
+const OPTIONS: [&str; 2] = [MTU_OPTION, types::network::ENCRYPTED_OPTION];
+
+const IPV4_ONLY: &str = "without enable_ipv6, the network has IPv4 addresses only";
+
+const IPV6_FOLLOWS: &str = "has no effect, because IPv6 addresses follow from the IPv4 addresses";
 
 /// The services that one links to, each with the name by which it knows it.
 pub(super) fn links(service: &Field<'_>) -> Result<Vec<(String, String)>> {
@@ -185,8 +190,13 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
         flags.extend(pairs.iter().map(|pair| format!("--{flag}={pair}")));
         labels(&pairs).or_else(|why| value.fail(why))
     };
-    let configs = field.value["ipam"]["config"].as_array();
-    let drops_ipv6 = context.is_compose() || configs.is_some_and(|all| all.iter().any(is_ipv6));
+    let mut enabled = field
+        .map()?
+        .into_iter()
+        .filter(|(key, _)| *key == "enable_ipv6");
+    let has_ipv6 = enabled
+        .next()
+        .map_or(Ok(false), |(_, value)| value.truth())?;
     for (key, value) in field.map()? {
         match key {
             "driver" => match value.text()?.as_str() {
@@ -197,12 +207,11 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
             "driver_opts" => {
                 driver.options = pairs("opt", &value, &mut flags)?;
                 let options = value.named()?.into_iter().filter(|_| context.is_compose());
-                for (_, option) in options.filter(|(name, _)| name != MTU_OPTION) {
+                for (_, option) in options.filter(|(name, _)| !OPTIONS.contains(&name.as_str())) {
                     context.refuse(&option, REMOVE_HINT);
                 }
             }
             "labels" => annotations.labels = pairs("label", &value, &mut flags)?,
-            "enable_ipv6" if value.truth()? && drops_ipv6 => context.warn(&value, IPV4_ONLY),
             "internal" | "attachable" | "enable_ipv6" if value.truth()? => {
                 flags.push(format!("--{}", key.trim_start_matches("enable_")));
                 spec.internal |= key == "internal";
@@ -210,7 +219,7 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
                 spec.ipv6_enabled |= key == "enable_ipv6";
             }
             "enable_ipv4" if !value.truth()? => context.refuse(&value, REMOVE_HINT),
-            "ipam" => spec.ipam = ipam(context, &value, &mut flags)?,
+            "ipam" => spec.ipam = ipam(context, &value, has_ipv6, &mut flags)?,
             "name" | "external" | "internal" | "attachable" | "enable_ipv4" | "enable_ipv6" => {}
             _ if key.starts_with("x-") => {}
             _ => return value.fail("unknown key"),
@@ -234,6 +243,7 @@ fn is_ipv6(config: &Value) -> bool {
 fn ipam(
     context: &Context<'_>,
     field: &Field<'_>,
+    has_ipv6: bool,
     flags: &mut Vec<String>,
 ) -> Result<Option<IpamOptions>> {
     for (key, value) in field.map()? {
@@ -243,12 +253,16 @@ fn ipam(
     }
     let mut configs = Vec::new();
     for item in field.items_of("config")? {
-        if is_ipv6(item.value) {
+        if is_ipv6(item.value) && !has_ipv6 {
             context.warn(&item, IPV4_ONLY);
             continue;
         }
         let mut config = IpamConfig::default();
         for (key, value) in item.map()? {
+            if is_ipv6(item.value) && ["gateway", "ip_range", "aux_addresses"].contains(&key) {
+                context.warn(&value, IPV6_FOLLOWS);
+                continue;
+            }
             let (flag, texts) = match key {
                 "aux_addresses" => ("aux-address".to_owned(), value.pairs()?),
                 _ => (key.replace('_', "-"), vec![value.text()?]),

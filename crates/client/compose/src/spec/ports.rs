@@ -9,7 +9,7 @@ use super::service::Builder;
 use crate::error::Result;
 use crate::field::{Field, keyed};
 
-const ADDRESS_HINT: &str = "to keep the port on the node of its task, use `mode: host`";
+const ADDRESS_HINT: &str = "use another address, or remove it to open the port to everybody";
 
 pub(super) fn publish(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     if b.context.is_compose() && b.field.value["network_mode"] == "host" {
@@ -32,9 +32,9 @@ pub(super) fn publish(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Whether a port with this address is for localhost alone.
-fn is_localhost(b: &Builder<'_>, field: &Field<'_>, address: &str) -> bool {
-    port::is_localhost(address).unwrap_or_else(|why| {
+/// Whether a port with this address is open at that one alone.
+fn is_bound(b: &Builder<'_>, field: &Field<'_>, address: &str) -> bool {
+    port::is_bound(address).unwrap_or_else(|why| {
         b.context.refuse_because(field, why, ADDRESS_HINT);
         false
     })
@@ -43,7 +43,7 @@ fn is_localhost(b: &Builder<'_>, field: &Field<'_>, address: &str) -> bool {
 fn short(b: &Builder<'_>, field: &Field<'_>) -> Result<String> {
     let text = field.text()?;
     Ok(match text.rsplitn(3, ':').collect::<Vec<_>>()[..] {
-        [target, published, address] if !is_localhost(b, field, address) => match published {
+        [target, published, address] if !is_bound(b, field, address) => match published {
             "" => target.to_owned(),
             published => format!("{published}:{target}"),
         },
@@ -61,8 +61,12 @@ fn long(b: &Builder<'_>, field: &Field<'_>) -> Result<String> {
                 pairs.push((key, text.split('-').next().unwrap_or_default().to_owned()));
             }
             "target" | "published" | "protocol" | "mode" => pairs.push((key, value.text()?)),
-            "host_ip" if is_localhost(b, &value, &value.text()?) => {
-                pairs.push((key, value.text()?))
+            "host_ip" if is_bound(b, &value, &value.text()?) => pairs.push((key, value.text()?)),
+            "x-interface" => pairs.push(("interface", value.text()?)),
+            "x-constraints" => {
+                for constraint in value.items() {
+                    pairs.push(("constraint", constraint.text()?));
+                }
             }
             "name" | "app_protocol" | "host_ip" => {}
             _ if key.starts_with("x-") => {}

@@ -153,7 +153,7 @@ fn all_keys_without_the_same_meaning_are_refused_together_with_line_and_hint() {
         ("cgroup_parent: a", "cgroup_parent"),
         ("pid: 'container:db'", "pid"),
         ("network_mode: 'container:vpn'", "network_mode"),
-        ("ports: ['10.0.0.5:80:80']", "ports[0].host_ip"),
+        ("ports: ['[::1]:80:80']", "ports[0].host_ip"),
         (
             "deploy: {resources: {reservations: {devices: [{count: 1}]}}}",
             "deploy.resources.reservations.devices[0]",

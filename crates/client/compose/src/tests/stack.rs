@@ -479,11 +479,11 @@ fn mistakes_are_told_with_their_path_and_what_is_of_no_use_is_listed() {
 fn a_port_that_is_bound_to_one_address_is_not_opened_on_all() {
     for port in [
         "'[::1]:80:80/udp'",
-        "'10.0.0.5:80-81:80-81'",
-        "{target: 80, host_ip: 10.0.0.5}",
+        "'[fe80::1]:80-81:80-81'",
+        "{target: 80, host_ip: '::1'}",
     ] {
         let said = refused(&format!("services: {{a: {{image: a, ports: [{port}]}}}}"));
-        assert!(said.contains("alone; use 127.0.0.1"), "{said}");
+        assert!(said.contains("cannot be published on"), "{said}");
     }
 }
 
@@ -495,6 +495,11 @@ fn what_docker_takes_means_the_same() {
         (
             "ports: [{target: 80, host_ip: 127.0.0.1}]",
             "--publish=target=80,host_ip=127.0.0.1",
+        ),
+        ("ports: ['10.0.0.5:80:80']", "--publish=10.0.0.5:80:80"),
+        (
+            "ports: [{target: 80, x-interface: eth1, x-constraints: [node.role==worker]}]",
+            "--publish=target=80,interface=eth1,constraint=node.role==worker",
         ),
         ("pids_limit: 9", "--limit-pids=9"),
         (
@@ -663,8 +668,18 @@ networks:
             "--restart-condition=none"
         ]
     );
-    assert_eq!(stack.networks[1].flags, ["--subnet=10.9.0.0/24"]);
+    let flags = ["--ipv6", "--subnet=10.9.0.0/24", "--subnet=fd00::/64"];
+    assert_eq!(stack.networks[1].flags, flags);
     assert!(stack.declared.contains("shop_base"));
+}
+
+#[test]
+fn a_compose_file_can_encrypt_a_network() {
+    let file = "services: {a: {image: a}}\nnetworks: {default: {driver_opts: {encrypted: ''}}}";
+    assert_eq!(
+        stack(&[file]).unwrap().networks[0].flags,
+        ["--opt=encrypted="]
+    );
 }
 
 #[test]

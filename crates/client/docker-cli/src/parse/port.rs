@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use types::service::LOCALHOST_PORT;
+use types::port_scope::{Bind, PortScope};
 use wire::api::PortConfig;
 use wire::api::port_config::{Protocol, PublishMode};
 
@@ -14,8 +14,8 @@ type Result<T> = std::result::Result<T, String>;
 /// Reads published ports; a range gives one for each port.
 ///
 /// # Errors
-/// If a port is not from 1 to 65535, ranges differ in length, or the address is not
-/// localhost.
+/// If a port is not from 1 to 65535, ranges differ in length, or no port can be opened at the
+/// address.
 pub fn publish(text: &str) -> Result<Vec<PortConfig>> {
     if is_long(text) {
         long(text).map(|port| vec![port])
@@ -26,7 +26,7 @@ pub fn publish(text: &str) -> Result<Vec<PortConfig>> {
 
 fn long(text: &str) -> Result<PortConfig> {
     let mut config = PortConfig::default();
-    let mut bound = "";
+    let mut scope = PortScope::default();
     for (key, value) in pairs(text)? {
         match key.as_str() {
             "target" => config.target_port = port(&value)?,
@@ -34,15 +34,24 @@ fn long(text: &str) -> Result<PortConfig> {
             "published" => config.published_port = port(&value)?,
             "protocol" => config.protocol = protocol(&value)?.into(),
             "name" => config.name = value,
-            "host_ip" => bound = name_for(&value)?,
+            "host_ip" | "interface" if scope.bind != Bind::Any => {
+                return Err("a port has one host_ip or one interface".into());
+            }
+            "host_ip" => scope.bind = Bind::address(&value)?,
+            "interface" => scope.bind = Bind::interface(&value)?,
+            "constraint" => scope.constraints.push(value),
             "mode" => config.publish_mode = mode(&value)?.into(),
             _ => return Err(format!("unknown key \"{key}\"")),
         }
     }
-    match (bound, config.name.as_str()) {
-        ("", _) => {}
-        (_, "") => bound.clone_into(&mut config.name),
-        _ => return Err("a port on 127.0.0.1 cannot have a name".into()),
+    match (scope.name()?, config.name.is_empty()) {
+        (name, _) if name.is_empty() => {}
+        (name, true) => config.name = name,
+        (_, false) => {
+            return Err(
+                "a port with an address, interface or constraint cannot have a name".into(),
+            );
+        }
     }
     match config.target_port {
         0 => Err("target is required".into()),
@@ -50,27 +59,12 @@ fn long(text: &str) -> Result<PortConfig> {
     }
 }
 
-/// The name that says on which address a port is published.
-fn name_for(address: &str) -> Result<&'static str> {
-    Ok(match is_localhost(address)? {
-        true => LOCALHOST_PORT,
-        false => "",
-    })
-}
-
-/// Whether a port with this address is for localhost alone, and not for everybody.
+/// Whether a port with this address is open at that one alone, and not at all of a node's.
 ///
 /// # Errors
-/// If it is for neither: what is bound to one address must not be opened wider.
-pub fn is_localhost(address: &str) -> Result<bool> {
-    match address {
-        "" | "0.0.0.0" | "::" | "[::]" => Ok(false),
-        "127.0.0.1" => Ok(true),
-        _ => Err(format!(
-            "a port cannot be published on {address} alone; use 127.0.0.1, or remove the address \
-             to open it to everybody"
-        )),
-    }
+/// If no port can be opened there: what is bound to one address must not be opened wider.
+pub fn is_bound(address: &str) -> Result<bool> {
+    Ok(Bind::address(address)? != Bind::Any)
 }
 
 fn short(text: &str) -> Result<Vec<PortConfig>> {
@@ -78,7 +72,11 @@ fn short(text: &str) -> Result<Vec<PortConfig>> {
     let protocol = protocol(name)?;
     let mut parts = ports.rsplitn(3, ':');
     let (target, published, address) = (parts.next(), parts.next(), parts.next());
-    let name = name_for(address.unwrap_or_default())?;
+    let scope = PortScope {
+        bind: Bind::address(address.unwrap_or_default())?,
+        constraints: Vec::new(),
+    };
+    let name = scope.name()?;
     let published = match published {
         None | Some("0") => None,
         Some("") if address.is_some() => None,
@@ -86,7 +84,7 @@ fn short(text: &str) -> Result<Vec<PortConfig>> {
     };
     let target = range(target.unwrap_or_default())?;
     let config = |published_port, target_port| PortConfig {
-        name: name.to_owned(),
+        name: name.clone(),
         protocol: protocol.into(),
         target_port,
         published_port,
@@ -170,11 +168,12 @@ pub fn shown(port: &PortConfig) -> String {
         0 => "(per task)".to_owned(),
         chosen => chosen.to_string(),
     };
-    let address = match port.name == LOCALHOST_PORT {
-        true => "127.0.0.1",
-        false => "*",
+    let PortScope { bind, constraints } = PortScope::read(&port.name).unwrap_or_default();
+    let nodes = match constraints.is_empty() {
+        true => String::new(),
+        false => format!(" on {}", constraints.join(" and ")),
     };
-    format!("{address}:{published}->{}/{protocol}", port.target_port)
+    format!("{bind}:{published}->{}/{protocol}{nodes}", port.target_port)
 }
 
 #[cfg(test)]
@@ -225,6 +224,24 @@ mod tests {
     }
 
     #[test]
+    fn a_port_is_shown_with_its_scope() {
+        for (given, expected) in [
+            ("10.0.0.5:80:81", "10.0.0.5:80->81/tcp"),
+            ("[fd00::5]:80:81/udp", "[fd00::5]:80->81/udp"),
+            (
+                "published=80,target=81,host_ip=fd00::5",
+                "[fd00::5]:80->81/tcp",
+            ),
+            (
+                "published=80,target=81,interface=eth1,constraint=node.labels.edge==true",
+                "eth1:80->81/tcp on node.labels.edge==true",
+            ),
+        ] {
+            assert_eq!(shown(&publish(given).unwrap()[0]), expected);
+        }
+    }
+
+    #[test]
     fn several_published_ports_can_lead_to_one() {
         let ports = publish("8000-8001:80").unwrap();
         let ports: Vec<_> = ports
@@ -243,7 +260,10 @@ mod tests {
             "a:80",
             "1-2:3-5",
             "2-1",
-            "10.0.0.1:80:80",
+            "[::1]:80:80",
+            "example.com:80:80",
+            "target=80,host_ip=10.0.0.1,interface=eth0",
+            "target=80,constraint=a;b",
             "80/icmp",
         ] {
             assert!(publish(bad).is_err(), "{bad}");

@@ -68,7 +68,11 @@ impl World {
             answering: answering.iter().copied().map(id).collect(),
             is_pending: false,
         };
-        self.edit(|draft, now| report(draft, id(n), &(None, Some(tunnel)), now))?;
+        let said = DataPathReport {
+            tunnel: Some(tunnel),
+            ..DataPathReport::default()
+        };
+        self.edit(|draft, now| report(draft, id(n), &said, now))?;
         Ok(self.peer(n).key)
     }
 
@@ -153,7 +157,11 @@ fn a_rotation_waits_for_stopped_daemons_but_a_lost_key_does_not() {
     }
     assert!(!world.peer(1).is_key_due);
     world.mark(2, NodeState::Disconnected);
-    assert_eq!(world.report(1, 21, None, &[]).unwrap(), key(21));
+    assert_eq!(world.report(1, 1, None, &[]).unwrap(), key(1));
+    assert!(world.peer(1).is_key_due, "the old key has come back");
+    world.mark(2, NodeState::Ready);
+    assert_eq!(world.report(1, 1, Some(21), &[]).unwrap(), key(21));
+    assert!(!world.peer(1).is_key_due);
 
     let version = |world: &World| world.state.nodes().get(id(1)).unwrap().meta.version;
     let before = version(&world);
@@ -177,8 +185,14 @@ fn an_encrypted_network_has_no_destination_without_a_key_and_older_nodes_get_no_
         let sent = wire::convert::network_news((&news).into());
         attached.learn(sent.unwrap().unwrap());
     }
-    let (underlay, host) = (attached.underlay(&network), Some(Ipv4Addr::LOCALHOST));
-    assert_eq!(underlay.destination(id(1), host), Some(FIRST_ADDRESS));
+    let (underlay, host) = (
+        attached.underlay(&network),
+        Some(Ipv4Addr::LOCALHOST.into()),
+    );
+    assert_eq!(
+        underlay.destination(id(1), host),
+        Some(FIRST_ADDRESS.into())
+    );
     assert_eq!(underlay.destination(id(2), host), None);
 }
 
@@ -247,7 +261,7 @@ fn rotations_converge_despite_lost_nodes_restarts_and_new_leaders() {
                 }
             }
         }
-        for _ in 0..4 {
+        for _ in 0..6 {
             for machine in &mut machines {
                 world.mark(machine.n, NodeState::Ready);
                 world

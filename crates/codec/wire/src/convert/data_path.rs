@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use overlay::{EncryptionNews, EncryptionSettings, Peer};
-use types::data_path::{DataPath, PublicKey, TrafficEncryption, Tunnel, TunnelReport};
+use types::data_path::{
+    DataPath, DataPathReport, Links, PublicKey, TrafficEncryption, Tunnel, TunnelReport,
+};
 use types::{NodeId, Timestamp};
 
 use super::{ConvertError, Problem, Result, id, list};
@@ -67,12 +69,31 @@ impl From<&Tunnel> for v1::TunnelRecord {
     }
 }
 
+impl From<&Links> for v1::LinksRecord {
+    fn from(links: &Links) -> Self {
+        Self {
+            interfaces: links.interfaces.clone(),
+            addresses: links.addresses.iter().map(IpAddr::to_string).collect(),
+        }
+    }
+}
+
+fn links(record: v1::LinksRecord) -> Result<Links> {
+    let addresses = record.addresses.iter();
+    let addresses = addresses.filter_map(|text| ip("links.addresses", text).transpose());
+    Ok(Links {
+        addresses: addresses.collect::<Result<_>>()?,
+        interfaces: record.interfaces,
+    })
+}
+
 impl From<&DataPath> for v1::DataPathRecord {
     fn from(path: &DataPath) -> Self {
         Self {
             addr: ip_text(path.addr),
             must_encrypt: path.must_encrypt,
             tunnel: path.tunnel.as_deref().map(Into::into),
+            links: path.links.as_deref().map(Into::into),
         }
     }
 }
@@ -95,6 +116,7 @@ impl TryFrom<v1::DataPathRecord> for DataPath {
             addr: ip("addr", &record.addr)?,
             must_encrypt: record.must_encrypt,
             tunnel: record.tunnel.map(tunnel).transpose()?,
+            links: record.links.map(links).transpose()?.map(Box::new),
         })
     }
 }
@@ -110,7 +132,7 @@ impl From<&TunnelReport> for v1::TunnelReport {
     }
 }
 
-impl TryFrom<v1::ReportDataPathRequest> for (Option<IpAddr>, Option<TunnelReport>) {
+impl TryFrom<v1::ReportDataPathRequest> for DataPathReport {
     type Error = ConvertError;
 
     fn try_from(request: v1::ReportDataPathRequest) -> Result<Self> {
@@ -126,8 +148,11 @@ impl TryFrom<v1::ReportDataPathRequest> for (Option<IpAddr>, Option<TunnelReport
                 is_pending: false,
             })
         };
-        let addr = ip("addr", &request.addr)?;
-        Ok((addr, request.tunnel.map(tunnel).transpose()?))
+        Ok(Self {
+            addr: ip("addr", &request.addr)?,
+            tunnel: request.tunnel.map(tunnel).transpose()?,
+            links: request.links.map(links).transpose()?,
+        })
     }
 }
 

@@ -1,9 +1,10 @@
 //! What nodes are told of their networks.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use overlay::{Backend, Entry, Gate, MeshNews, News, Reservation, ReservedNames};
+use types::port_scope;
 use types::service::{Endpoint, LOCALHOST_PORT, PortConfig};
 use types::{Attachment, Network, NodeId, TaskId};
 
@@ -24,8 +25,14 @@ fn optional_addr(field: &str, text: &str) -> Result<Option<Ipv4Addr>> {
 }
 
 /// Writes an address that may be absent.
-fn addr_text(addr: Option<Ipv4Addr>) -> String {
+fn addr_text(addr: Option<impl ToString>) -> String {
     addr.map(|addr| addr.to_string()).unwrap_or_default()
+}
+
+/// Reads the address of a node, which is in the field of its family.
+fn host(ipv4: &str, ipv6: &str) -> Result<Option<IpAddr>> {
+    let text = [ipv4, ipv6].into_iter().find(|text| !text.is_empty());
+    text.map(|text| addr("host", text)).transpose()
 }
 
 impl TryFrom<v1::NetworkEntry> for (Ipv4Addr, Entry) {
@@ -34,7 +41,7 @@ impl TryFrom<v1::NetworkEntry> for (Ipv4Addr, Entry) {
     fn try_from(entry: v1::NetworkEntry) -> Result<Self> {
         let known = Entry {
             node: id("node_id", &entry.node_id)?,
-            host: optional_addr("host", &entry.host)?,
+            host: host(&entry.host, &entry.ipv6_host)?,
             task: id("task_id", &entry.task_id)?,
             name: entry.name,
             service: entry.service,
@@ -56,7 +63,8 @@ fn entry((addr, entry): &(Ipv4Addr, Entry)) -> v1::NetworkEntry {
     v1::NetworkEntry {
         addr: addr.to_string(),
         node_id: entry.node.to_string(),
-        host: addr_text(entry.host),
+        host: addr_text(entry.host.filter(IpAddr::is_ipv4)),
+        ipv6_host: addr_text(entry.host.filter(IpAddr::is_ipv6)),
         task_id: entry.task.to_string(),
         name: entry.name.clone(),
         service: entry.service.clone(),
@@ -112,9 +120,14 @@ impl TryFrom<mesh_changed::Gate> for (NodeId, Option<Gate>) {
         if gate.addr.is_empty() {
             return Ok((node, None));
         }
+        let ipv6 = gate
+            .ipv6_addresses
+            .iter()
+            .map(|a| addr("ipv6_addresses", a));
         let known = Gate {
             address: addr("addr", &gate.addr)?,
-            host: optional_addr("host", &gate.host)?,
+            host: host(&gate.host, &gate.ipv6_host)?,
+            ipv6_addresses: ipv6.collect::<Result<_>>()?,
             answers_probes: gate.answers_probes,
         };
         Ok((node, Some(known)))
@@ -131,21 +144,39 @@ impl TryFrom<mesh_changed::Backend> for (TaskId, Option<Backend>) {
         }
         let mut endpoint: Endpoint = message("endpoint", backend.endpoint)?;
         let on_localhost: Vec<PortConfig> = list("localhost_ports", backend.localhost_ports)?;
-        endpoint.ports.extend(on_localhost);
+        let scoped: Vec<PortConfig> = list("scoped_ports", backend.scoped_ports)?;
+        endpoint
+            .ports
+            .extend(on_localhost.into_iter().chain(scoped));
+        let matching = |sent: mesh_changed::Matching| {
+            let nodes = sent.node_ids.iter().map(|node| id("node_ids", node));
+            Ok((sent.port_name, nodes.collect::<Result<_>>()?))
+        };
         let known = Backend {
             node: id("node_id", &backend.node_id)?,
             endpoint: Arc::new(endpoint),
             serves: backend.serves,
+            has_ipv6: backend.has_ipv6,
+            matching: backend
+                .matching
+                .into_iter()
+                .map(matching)
+                .collect::<Result<_>>()?,
         };
         Ok((task, Some(known)))
     }
 }
 
 fn gate((node, gate): &(NodeId, Option<Gate>)) -> mesh_changed::Gate {
+    let gate = gate.as_ref();
+    let host = gate.and_then(|gate| gate.host);
+    let ipv6 = gate.iter().flat_map(|gate| &gate.ipv6_addresses);
     mesh_changed::Gate {
         node_id: node.to_string(),
         addr: addr_text(gate.map(|gate| gate.address)),
-        host: addr_text(gate.and_then(|gate| gate.host)),
+        host: addr_text(host.filter(IpAddr::is_ipv4)),
+        ipv6_host: addr_text(host.filter(IpAddr::is_ipv6)),
+        ipv6_addresses: ipv6.map(ToString::to_string).collect(),
         answers_probes: gate.is_some_and(|gate| gate.answers_probes),
     }
 }
@@ -153,9 +184,17 @@ fn gate((node, gate): &(NodeId, Option<Gate>)) -> mesh_changed::Gate {
 fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend {
     let known = backend.as_ref();
     let mut endpoint: Option<api::Endpoint> = known.map(|known| (&*known.endpoint).into());
-    let localhost_ports = endpoint.as_mut().map_or_else(Vec::new, |endpoint| {
-        let ports = endpoint.ports.extract_if(.., |p| p.name == LOCALHOST_PORT);
-        ports.collect()
+    let mut hide = |is_hidden: fn(&str) -> bool| {
+        let ports = endpoint.iter_mut().map(|endpoint| &mut endpoint.ports);
+        let hidden = ports.flat_map(|ports| ports.extract_if(.., |port| is_hidden(&port.name)));
+        hidden.collect()
+    };
+    let localhost_ports = hide(|name| name == LOCALHOST_PORT);
+    let scoped_ports = hide(|name| name.starts_with(port_scope::PREFIX));
+    let matching = known.iter().flat_map(|known| &known.matching);
+    let matching = matching.map(|(name, nodes)| mesh_changed::Matching {
+        port_name: name.clone(),
+        node_ids: nodes.iter().map(NodeId::to_string).collect(),
     });
     mesh_changed::Backend {
         task_id: task.to_string(),
@@ -164,6 +203,9 @@ fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend
             .unwrap_or_default(),
         endpoint,
         localhost_ports,
+        scoped_ports,
+        matching: matching.collect(),
+        has_ipv6: known.is_some_and(|known| known.has_ipv6),
         serves: known.is_some_and(|known| known.serves),
     }
 }
@@ -268,19 +310,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_on_localhost_is_kept_from_agents_that_would_open_it_to_everybody() {
+    fn a_port_with_a_scope_is_kept_from_agents_that_would_open_it_to_everybody() {
         let port = PortConfig {
             name: LOCALHOST_PORT.into(),
             published_port: 5432,
             ..PortConfig::default()
         };
+        let scoped = PortConfig {
+            name: "swarm.only:eth1;node.role==worker".into(),
+            ..PortConfig::default()
+        };
         let known = Backend {
             node: NodeId::MIN,
             endpoint: Arc::new(Endpoint {
-                ports: vec![PortConfig::default(), port],
+                ports: vec![PortConfig::default(), port, scoped.clone()],
                 ..Endpoint::default()
             }),
             serves: true,
+            has_ipv6: true,
+            matching: [(scoped.name, [NodeId::MIN].into())].into(),
         };
         let told = (TaskId::MIN, Some(known));
         let sent = backend(&told);
@@ -323,14 +371,19 @@ mod tests {
         let at = |n| Ipv4Addr::new(10, 0, 0, n);
         let gate = Gate {
             address: at(1),
-            host: Some(at(2)),
+            host: "fd00::2".parse().ok(),
+            ipv6_addresses: vec!["fd00::3".parse().unwrap()],
             answers_probes: true,
         };
         let backend = Backend {
             node: known.node,
             endpoint: Arc::default(),
             serves: true,
+            has_ipv6: false,
+            matching: <_>::default(),
         };
+        let sent = super::gate(&(known.node, Some(gate.clone())));
+        assert_eq!(sent.host, "", "earlier agents refuse an IPv6 address");
         for news in [
             News::Left(network.id),
             News::Mesh(MeshNews {

@@ -1432,6 +1432,17 @@ pub struct DataPathRecord {
     pub must_encrypt: bool,
     #[prost(message, optional, tag = "3")]
     pub tunnel: ::core::option::Option<TunnelRecord>,
+    /// Absent until the node has reported them.
+    #[prost(message, optional, tag = "4")]
+    pub links: ::core::option::Option<LinksRecord>,
+}
+/// The machine's own interfaces and addresses, without those of containers.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinksRecord {
+    #[prost(string, repeated, tag = "1")]
+    pub interfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The WireGuard interface of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6638,6 +6649,8 @@ pub struct ReportDataPathRequest {
     /// Absent while the node has no WireGuard interface.
     #[prost(message, optional, tag = "2")]
     pub tunnel: ::core::option::Option<TunnelReport>,
+    #[prost(message, optional, tag = "3")]
+    pub links: ::core::option::Option<LinksRecord>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TunnelReport {
@@ -10556,6 +10569,9 @@ pub struct AttachContainerResponse {
     /// In CIDR notation.
     #[prost(string, tag = "2")]
     pub addr: ::prost::alloc::string::String,
+    /// Likewise; empty unless the network is dual-stack.
+    #[prost(string, tag = "3")]
+    pub ipv6_addr: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DetachContainerRequest {
@@ -10682,6 +10698,9 @@ pub struct NetworkEntry {
     /// The engine's id of the endpoint of a container that is no task; empty for tasks.
     #[prost(string, tag = "90")]
     pub endpoint_id: ::prost::alloc::string::String,
+    /// In place of `host` if that is an IPv6 address, which earlier agents cannot read.
+    #[prost(string, tag = "91")]
+    pub ipv6_host: ::prost::alloc::string::String,
 }
 /// The ports that every node opens, and the tasks behind them.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10706,6 +10725,12 @@ pub mod mesh_changed {
         /// Whether it is up and answers probes of the UDP port.
         #[prost(bool, tag = "4")]
         pub answers_probes: bool,
+        /// In place of `host` if that is an IPv6 address, which earlier agents cannot read.
+        #[prost(string, tag = "5")]
+        pub ipv6_host: ::prost::alloc::string::String,
+        /// The IPv6 addresses from which the machine may connect.
+        #[prost(string, repeated, tag = "6")]
+        pub ipv6_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Backend {
@@ -10727,6 +10752,25 @@ pub mod mesh_changed {
         pub localhost_ports: ::prost::alloc::vec::Vec<
             super::super::super::docker::swarmkit::v1::PortConfig,
         >,
+        /// Likewise the ports for one address or interface, or for some nodes.
+        #[prost(message, repeated, tag = "51")]
+        pub scoped_ports: ::prost::alloc::vec::Vec<
+            super::super::super::docker::swarmkit::v1::PortConfig,
+        >,
+        /// For each of those with constraints.
+        #[prost(message, repeated, tag = "52")]
+        pub matching: ::prost::alloc::vec::Vec<Matching>,
+        /// Whether its ports are open to IPv6 clients.
+        #[prost(bool, tag = "53")]
+        pub has_ipv6: bool,
+    }
+    /// The nodes that match the constraints of the ports with a name.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Matching {
+        #[prost(string, tag = "1")]
+        pub port_name: ::prost::alloc::string::String,
+        #[prost(string, repeated, tag = "2")]
+        pub node_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
 }
 /// Generated client implementations.

@@ -70,6 +70,16 @@ fn data_path(g: &mut Gen) -> DataPath {
         addr: g.pick(&["", "192.0.2.1", "fd00::1"]).parse().ok(),
         must_encrypt: g.pick(&[false, true]),
         tunnel: g.maybe(tunnel).map(Box::new),
+        links: g.maybe(|g| {
+            Box::new(types::data_path::Links {
+                interfaces: vec!["eth0".to_owned()],
+                addresses: g
+                    .pick(&["", "192.0.2.1", "fd00::1"])
+                    .parse()
+                    .into_iter()
+                    .collect(),
+            })
+        }),
     }
 }
 

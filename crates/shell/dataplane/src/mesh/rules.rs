@@ -2,178 +2,81 @@
 //! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use overlay::Mesh;
+use types::port_scope::Bind;
 use types::service::Protocol;
-use types::{NodeId, TaskId};
 
-use super::tunnel::{BRIDGES, FAR_ENDS, MARK, MARK_MASK, TUNNEL, Tunnels, far_end, mark, tunnels};
-use crate::conntrack::Flow;
-use crate::plane::Stage;
+use super::Told;
+use super::tunnel::{BRIDGES, FAR_ENDS, MARK, MARK_MASK, TUNNEL, mark, tunnels};
+use super::ways::{DNS_PORT, Local, Port, Target, Ways};
+use crate::family::Family;
 use crate::script::{line, list, mac};
+use crate::uplink;
 
-const DNS_PORT: u32 = 53;
-
-/// A published port.
-pub(crate) type Port = (Protocol, u32);
-
-/// Where a connection is led: an address and a port.
-type Target = (Ipv4Addr, u32);
-
-/// The tasks that run here, with their addresses.
-pub(crate) type Local = BTreeMap<TaskId, (Ipv4Addr, Stage)>;
-
-/// Where connections to each port are led from a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Ways {
-    /// Those of clients.
-    pub(crate) clients: BTreeMap<Port, Vec<Target>>,
-    /// Those that another node sends here.
-    pub(crate) peers: BTreeMap<Port, Vec<Target>>,
-    /// Ports whose only client is the node itself, at 127.0.0.1. One task that says so is enough.
-    pub(crate) on_localhost: BTreeSet<Port>,
-}
-
-impl Ways {
-    pub(crate) fn find(mesh: &Mesh, node: NodeId, local: &Local) -> Self {
-        let mut ways = Self::default();
-        // Where none serves, others may send here for one that did until a moment ago, or that
-        // they heard of first.
-        let mut spare = BTreeMap::new();
-        let own = mesh.nodes.get(&node).map(|gate| gate.address);
-        for (task, backend) in &mesh.backends {
-            for port in backend.ports() {
-                let key = (port.protocol, port.published_port);
-                if port.is_on_localhost() {
-                    ways.on_localhost.insert(key);
-                }
-                let target = if backend.node == node {
-                    local.get(task).map(|(at, _)| (*at, port.target_port))
-                } else {
-                    let gate = mesh.nodes.get(&backend.node);
-                    let gate = gate.filter(|gate| gate.host.is_some());
-                    let end = own.zip(gate).map(|(own, gate)| far_end(own, gate.address));
-                    end.map(|end| (end, port.published_port))
-                };
-                let Some(target) = target else { continue };
-                if backend.serves {
-                    ways.clients
-                        .entry(key)
-                        .or_insert_with(Vec::new)
-                        .push(target);
-                }
-                if let Some((_, stage)) = local.get(task).filter(|_| backend.node == node) {
-                    let way = match backend.serves {
-                        true => ways.peers.entry(key).or_default(),
-                        false => spare.entry((rank(*stage), key)).or_insert_with(Vec::new),
-                    };
-                    way.push(target);
-                }
-            }
-        }
-        for ((_, port), targets) in spare {
-            ways.peers.entry(port).or_insert(targets);
-        }
-        ways
-    }
-
-    /// Those of UDP alone.
-    pub(crate) fn of_udp(mut self) -> Self {
-        for ways in [&mut self.clients, &mut self.peers] {
-            ways.retain(|(protocol, _), _| *protocol == Protocol::Udp);
-        }
-        self
-    }
-
-    /// Whether a flow leads where no new one would, on a machine with these addresses.
-    pub(crate) fn is_stale(&self, flow: &Flow, own: &[Ipv4Addr]) -> bool {
-        let port = (Protocol::Udp, flow.asked.port().into());
-        if flow.mark & MARK_MASK != MARK {
-            // It began while nobody served.
-            let is_open = match self.on_localhost.contains(&port) {
-                true => *flow.asked.ip() == Ipv4Addr::LOCALHOST,
-                false => own.contains(flow.asked.ip()),
-            };
-            let is_spared = is_local_resolver(*flow.asked.ip(), port.1);
-            return self.clients.contains_key(&port) && is_open && !is_spared;
-        }
-        let ways = match flow.mark {
-            MARK => &self.clients,
-            _ => &self.peers,
-        };
-        let target = (*flow.target.ip(), flow.target.port().into());
-        !ways.get(&port).is_some_and(|all| all.contains(&target))
-    }
-}
-
-/// The lower, the more likely a task answers.
-fn rank(stage: Stage) -> u8 {
-    match stage {
-        Stage::Listening => 0,
-        Stage::Starting => 1,
-        Stage::Stopping => 2,
-    }
-}
-
-/// The rules of a node, given the addresses of the other machines and the subnets of its networks.
-/// They replace all earlier ones in one step.
-pub(crate) fn rules(
-    mesh: &Mesh,
-    node: NodeId,
-    (hosts, subnets): (&Tunnels, &[String]),
-    local: &Local,
-) -> String {
-    let mut text = no_rules();
-    let ways = Ways::find(mesh, node, local);
-    line(&mut text, format_args!("table ip swarmd_mesh {{"));
+/// The rules of a node for one family, given what it was told and the mesh as it is routed. They
+/// replace all earlier ones in one step.
+pub(crate) fn rules(ways: &Ways, (told, mesh): (&Told<'_>, &Mesh), local: &Local) -> String {
+    let family = ways.family;
+    let mut text = no_rules(family);
+    line(
+        &mut text,
+        format_args!("table {} swarmd_mesh {{", family.nft()),
+    );
     guarded(&mut text);
-    if ways.clients.is_empty() && ways.peers.is_empty() {
-        line(&mut text, format_args!("}}"));
-        return text;
+    if told.underlay.is_encrypted() {
+        confined(&mut text, family);
     }
-    let all = ways.clients.iter().chain(&ways.peers);
-    let targets = all.flat_map(|((protocol, _), targets)| targets.iter().map(|t| (*protocol, *t)));
-    for (protocol, (address, port)) in targets.collect::<BTreeSet<_>>() {
-        let (name, protocol) = (target_chain(protocol, (address, port)), protocol.name());
-        line(
-            &mut text,
-            format_args!("chain {name} {{ meta l4proto {protocol} dnat to {address}:{port}; }}"),
-        );
+    if !ways.clients.is_empty() || !ways.peers.is_empty() {
+        targets(&mut text, ways);
+        entrances(&mut text, ways);
+        missed(&mut text, ways);
+        marking(&mut text, family, tunnels(mesh, told.node).keys());
+        leaving(&mut text, family, told, local);
     }
-    let set_mark = format!("ct mark set {MARK}; ");
-    let clients = choices(&mut text, ("client", &set_mark), &ways.clients);
-    // Theirs say where they came from.
-    let peers = choices(&mut text, ("peer", ""), &ways.peers);
-    let elsewhere = elsewhere(&ways.on_localhost);
-    entrances(&mut text, &clients, &peers, &elsewhere);
-    missed(&mut text, &ways, &elsewhere);
-    let tunnels = tunnels(mesh, node);
-    marking(&mut text, tunnels.keys());
-    let own = mesh.nodes.get(&node).map(|gate| gate.address);
-    leaving(&mut text, own, hosts.values(), subnets, local);
     line(&mut text, format_args!("}}"));
     text
 }
 
 /// Keeps the packets of an encrypted mesh off the default route while its own routes are missing.
-pub(crate) fn confined() -> String {
+fn confined(text: &mut String, family: Family) {
     let astray = format!("oifname != \"{TUNNEL}\" ct mark and {MARK_MASK} == {MARK}");
-    format!(
-        "table ip swarmd_mesh {{ chain confined {{ type filter hook postrouting priority -151; \
-         {astray} ip daddr {FAR_ENDS}/18 drop; \
-         {astray} ct mark != {MARK} ct direction reply drop; }}; }}\n"
-    )
+    let (ip, far_ends) = (family.nft(), family.subnet(FAR_ENDS, 18));
+    line(
+        text,
+        format_args!(
+            "chain confined {{ type filter hook postrouting priority -151; \
+             {astray} {ip} daddr {far_ends} drop; \
+             {astray} ct mark != {MARK} ct direction reply drop; }}"
+        ),
+    );
 }
 
 /// Takes the rules away.
-pub(crate) fn no_rules() -> String {
-    "table ip swarmd_mesh\ndelete table ip swarmd_mesh\n".to_owned()
+pub(crate) fn no_rules(family: Family) -> String {
+    let ip = family.nft();
+    format!("table {ip} swarmd_mesh\ndelete table {ip} swarmd_mesh\n")
 }
 
 fn target_chain(protocol: Protocol, (address, port): Target) -> String {
     let address = address.to_string().replace('.', "_");
     format!("to_{}_{address}_{port}", protocol.name())
+}
+
+/// Writes a chain for each target.
+fn targets(text: &mut String, ways: &Ways) {
+    let all = ways.clients.iter().chain(&ways.peers);
+    let targets = all.flat_map(|((protocol, _), targets)| targets.iter().map(|t| (*protocol, *t)));
+    for (protocol, (address, port)) in targets.collect::<BTreeSet<_>>() {
+        let (name, protocol) = (target_chain(protocol, (address, port)), protocol.name());
+        let port = u16::try_from(port).unwrap_or_default();
+        let to = SocketAddr::new(ways.family.address(address), port);
+        line(
+            text,
+            format_args!("chain {name} {{ meta l4proto {protocol} dnat to {to}; }}"),
+        );
+    }
 }
 
 /// Writes a chain for each port that chooses one of its targets, and returns which port has which.
@@ -206,46 +109,72 @@ fn about(rule: &str, members: impl Iterator<Item = impl ToString>, then: &str) -
     }
 }
 
-/// Whether an address and port belong to the machine's own resolver, such as systemd's at
-/// 127.0.0.53. A published DNS server must not take the place of that on every node.
-pub(crate) fn is_local_resolver(address: Ipv4Addr, port: u32) -> bool {
-    port == DNS_PORT && address.is_loopback() && address != Ipv4Addr::LOCALHOST
+/// For each address or interface that `unlike` has a test for, the rule that leaves a chain where
+/// one of its ports is asked for elsewhere.
+fn unbound(ways: &Ways, unlike: impl Fn(&Bind) -> Option<String>) -> String {
+    let mut ports: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for ((protocol, port), bind) in &ways.bound {
+        if let Some(test) = unlike(bind) {
+            let member = format!("{} . {port}", protocol.name());
+            ports.entry(test).or_default().push(member);
+        }
+    }
+    let rule = |(test, ports): (String, Vec<String>)| {
+        about(
+            &format!("{test} meta l4proto . th dport"),
+            ports.iter(),
+            "accept",
+        )
+    };
+    ports.into_iter().map(rule).collect()
 }
 
-/// The rules that leave a chain for connections that are none of the mesh's: those to the machine's
-/// resolver, and those to a port of localhost at another address.
-fn elsewhere(on_localhost: &BTreeSet<Port>) -> String {
-    let ports = on_localhost.iter();
-    let ports = ports.map(|(protocol, port)| format!("{} . {port}", protocol.name()));
-    let of_localhost = about(
-        "ip daddr != 127.0.0.1 meta l4proto . th dport",
-        ports,
-        "accept",
-    );
-    format!(
-        "ip daddr 127.0.0.2-127.255.255.255 meta l4proto {{ tcp, udp }} th dport {DNS_PORT} \
-         accept; {of_localhost}"
-    )
+/// The rules that leave a chain for connections that are none of the mesh's, by their addresses.
+fn other_addresses(ways: &Ways) -> String {
+    let ip = ways.family.nft();
+    let spared = match ways.family {
+        Family::V4 => format!(
+            "ip daddr 127.0.0.2-127.255.255.255 meta l4proto {{ tcp, udp }} th dport {DNS_PORT} \
+             accept; "
+        ),
+        // Neither can be routed. A client of `localhost` is refused, and tries 127.0.0.1.
+        Family::V6 => "ip6 saddr { ::1, fe80::/10 } accept; ".to_owned(),
+    };
+    let unlike = |bind: &Bind| match bind {
+        Bind::Address(address) => Some(format!("{ip} daddr != {address}")),
+        Bind::Any | Bind::Interface(_) => None,
+    };
+    spared + &unbound(ways, unlike)
+}
+
+/// The same by the interface at which they arrive.
+fn other_interfaces(ways: &Ways) -> String {
+    unbound(ways, |bind| match bind {
+        Bind::Interface(name) => Some(format!("iifname != \"{name}\"")),
+        Bind::Any | Bind::Address(_) => None,
+    })
 }
 
 /// The chains that new connections enter by, before those of the engine.
-fn entrances(text: &mut String, clients: &str, peers: &str, elsewhere: &str) {
+fn entrances(text: &mut String, ways: &Ways) {
+    let set_mark = format!("ct mark set {MARK}; ");
+    let clients = choices(text, ("client", &set_mark), &ways.clients);
+    // Theirs say where they came from.
+    let peers = choices(text, ("peer", ""), &ways.peers);
     for (name, first, ports) in [
-        ("from_clients", elsewhere, clients),
-        ("from_peers", "", peers),
+        ("from_clients", other_addresses(ways), clients),
+        ("from_peers", String::new(), peers),
     ] {
-        let ways = about(
-            "meta l4proto . th dport vmap",
-            [ports].iter().filter(|p| !p.is_empty()),
-            "",
-        );
+        let ports = [ports].into_iter().filter(|ports| !ports.is_empty());
+        let ways = about("meta l4proto . th dport vmap", ports, "");
         line(text, format_args!("chain {name} {{ {first}{ways}}}"));
     }
     line(
         text,
         format_args!(
             "chain arriving {{ type nat hook prerouting priority -101; \
-             iifname \"{TUNNEL}\" goto from_peers; fib daddr type local goto from_clients; }}"
+             iifname \"{TUNNEL}\" goto from_peers; {}fib daddr type local goto from_clients; }}",
+            other_interfaces(ways)
         ),
     );
     line(
@@ -259,48 +188,93 @@ fn entrances(text: &mut String, clients: &str, peers: &str, elsewhere: &str) {
 
 /// A connection that begins while the rules are replaced may miss both. Dropped and not refused, it
 /// is tried again.
-fn missed(text: &mut String, ways: &Ways, elsewhere: &str) {
+fn missed(text: &mut String, ways: &Ways) {
     let ports = ways.clients.keys().filter(|port| port.0 == Protocol::Tcp);
     let first = "tcp flags & (syn | ack) == syn ct status & dnat == 0 tcp dport";
     let drop = about(first, ports.map(|(_, port)| port), "drop");
+    let elsewhere = other_addresses(ways) + &other_interfaces(ways);
     line(
         text,
         format_args!("chain missed {{ type filter hook input priority -2; {elsewhere}{drop}}}"),
     );
 }
 
-/// Notes through which tunnel a connection came, and has answers go back there.
-fn marking<'a>(text: &mut String, peers: impl Iterator<Item = &'a Ipv4Addr>) {
+/// Notes through which tunnel a connection came, and has answers go back there. What goes to a task
+/// is marked too, for an engine that accepts packets by their mark.
+fn marking<'a>(text: &mut String, family: Family, peers: impl Iterator<Item = &'a Ipv4Addr>) {
     let marks = peers.map(|peer| format!("{} : {}", mac(*peer), mark(*peer)));
     let new = format!("iifname \"{TUNNEL}\" ct state new ct mark set ether saddr map");
-    let (came_through, bridges) = (about(&new, marks, ""), bridges());
+    let (came_through, tasks) = (about(&new, marks, ""), towards_tasks(family));
+    let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
     line(
         text,
         format_args!(
             "chain marking {{ type filter hook prerouting priority -150; {came_through}\
-             iifname {{ {bridges} }} ct direction reply ct mark and {MARK_MASK} == {MARK} \
-             meta mark set ct mark; }}"
+             iifname {tasks} ct direction reply {of_mesh} meta mark set ct mark; }}"
+        ),
+    );
+    line(
+        text,
+        format_args!(
+            "chain passing {{ type filter hook forward priority -2; \
+             oifname {tasks} ct direction original {of_mesh} meta mark set {MARK}; }}"
         ),
     );
 }
 
+/// The addresses of the other machines.
+fn machines(told: &Told<'_>, family: Family) -> BTreeSet<IpAddr> {
+    let others = told
+        .mesh
+        .nodes
+        .iter()
+        .filter(|(node, _)| **node != told.node);
+    let addresses = others.flat_map(|(_, gate)| {
+        let ipv6 = gate.ipv6_addresses.iter().copied().map(IpAddr::V6);
+        ipv6.chain(gate.host)
+    });
+    addresses.filter(|at| Family::of(*at) == family).collect()
+}
+
 /// Connections that this node has to seem to ask for itself, or the answer would go astray.
-fn leaving<'a>(
-    text: &mut String,
-    own: Option<Ipv4Addr>,
-    hosts: impl Iterator<Item = &'a Ipv4Addr>,
-    subnets: &[String],
-    local: &Local,
-) {
+fn leaving(text: &mut String, family: Family, told: &Told<'_>, local: &Local) {
+    let (ip, own) = (family.nft(), told.mesh.nodes.get(&told.node));
     // Masqueraded connections would end when the device is replaced to turn encryption on or off.
-    let as_own = own.map_or("masquerade".to_owned(), |own| format!("snat to {own}"));
+    let as_own = own.map(|own| format!("snat to {}", family.address(own.address)));
+    let as_own = as_own.unwrap_or_else(|| "masquerade".to_owned());
     // A node drops what seems to come from itself.
-    let to_peers = format!("oifname \"{TUNNEL}\" ip saddr");
-    let to_peers = about(&to_peers, hosts, &as_own);
+    let to_peers = format!("oifname \"{TUNNEL}\" {ip} saddr");
+    let to_peers = about(&to_peers, machines(told, family).iter(), &as_own);
     // A container looks for such a client on its own network.
     let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
-    let look_alike = format!("oifname {{ {} }} {of_mesh} ip saddr", bridges());
-    let look_alike = about(&look_alike, subnets.iter(), "masquerade");
+    let look_alike = format!("oifname {} {of_mesh} {ip} saddr", towards_tasks(family));
+    let subnets = told
+        .subnets
+        .iter()
+        .filter(|s| Family::of(s.base()) == family);
+    let look_alike = about(&look_alike, subnets, "masquerade");
+    let (first, last) = match family {
+        Family::V4 => (of_loopback(&as_own), between_containers(local)),
+        // All that tasks send is masqueraded; see `uplink`.
+        Family::V6 => <_>::default(),
+    };
+    line(
+        text,
+        format_args!(
+            "chain leaving {{ type nat hook postrouting priority 99; \
+             {first}{to_peers}{look_alike}{last} }}"
+        ),
+    );
+}
+
+fn of_loopback(as_own: &str) -> String {
+    format!(
+        "ip saddr 127.0.0.0/8 oifname \"{TUNNEL}\" {as_own}; \
+         ip saddr 127.0.0.0/8 oifname != \"lo\" masquerade; "
+    )
+}
+
+fn between_containers(local: &Local) -> String {
     // A task drops what comes from its own address. Bridged, that has no input device to match.
     let own: BTreeSet<_> = local.values().map(|(at, _)| *at).collect();
     let own = own.iter().map(|at| format!("{at} . {at}"));
@@ -309,15 +283,7 @@ fn leaving<'a>(
     let same = BRIDGES.map(|bridge| {
         format!("iifname \"{bridge}\" oifname \"{bridge}\" ct status dnat masquerade;")
     });
-    line(
-        text,
-        format_args!(
-            "chain leaving {{ type nat hook postrouting priority 99; \
-             ip saddr 127.0.0.0/8 oifname \"{TUNNEL}\" {as_own}; \
-             ip saddr 127.0.0.0/8 oifname != \"lo\" masquerade; {to_peers}{look_alike}{own}{} }}",
-            same.join(" ")
-        ),
-    );
+    own + &same.join(" ")
 }
 
 /// Tunnels carry connections to published ports and nothing else, in packets that fit.
@@ -349,8 +315,13 @@ fn guarded(text: &mut String) {
     );
 }
 
-fn bridges() -> String {
-    list(BRIDGES.iter().map(|bridge| format!("\"{bridge}\"")))
+/// Matches the names of the interfaces behind which tasks are.
+fn towards_tasks(family: Family) -> String {
+    let bridges = || list(BRIDGES.iter().map(|bridge| format!("\"{bridge}\"")));
+    match family {
+        Family::V4 => format!("{{ {} }}", bridges()),
+        Family::V6 => format!("\"{}*\"", uplink::PREFIX),
+    }
 }
 
 /// Keeps containers from what listens to this machine alone, once its own connections to

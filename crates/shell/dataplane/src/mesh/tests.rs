@@ -8,9 +8,11 @@ use overlay::{Attached, Backend, Gate, Mesh, MeshNews, News};
 use types::service::{Endpoint, PortConfig, Protocol};
 use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
-use super::rules::{Ways, rules};
+use super::Told;
 use super::tunnel::{MARK, far_end, open};
+use super::ways::{Local, Ways};
 use crate::conntrack::Flow;
+use crate::family::Family;
 use crate::plane::Stage;
 
 fn node(n: u128) -> NodeId {
@@ -24,7 +26,8 @@ fn task(n: u128) -> TaskId {
 fn gate(n: u8) -> Gate {
     Gate {
         address: Ipv4Addr::new(169, 254, 64, n),
-        host: Some(Ipv4Addr::new(192, 0, 2, n)),
+        host: Some([192, 0, 2, n].into()),
+        ipv6_addresses: Vec::new(),
         answers_probes: true,
     }
 }
@@ -45,6 +48,8 @@ fn mesh() -> Mesh {
             node: node(on),
             endpoint: endpoint.clone(),
             serves,
+            has_ipv6: false,
+            matching: BTreeMap::new(),
         })
     };
     let network = Arc::new(Network {
@@ -74,6 +79,47 @@ fn mesh() -> Mesh {
     Mesh::clone(attached.mesh.as_ref().unwrap())
 }
 
+/// The IPv4 rules of node 1, on which nothing runs.
+fn rules(mesh: &Mesh) -> String {
+    let told = Told {
+        node: node(1),
+        mesh,
+        subnets: Vec::new(),
+        underlay: overlay::Underlay::Plain,
+        uplinks: BTreeSet::new(),
+    };
+    let ways = Ways::find(mesh, node(1), &Local::new(), Family::V4);
+    super::rules::rules(&ways, (&told, mesh), &Local::new())
+}
+
+#[test]
+fn one_task_with_a_narrow_scope_narrows_its_port_for_all_tasks() {
+    let port = (Protocol::Tcp, 8080);
+    let with_scope = |name: &str, family| {
+        let mut mesh = mesh();
+        mesh.backends.get_mut(&task(20)).unwrap().has_ipv6 = true;
+        let idle = mesh.backends.get_mut(&task(30)).unwrap();
+        Arc::make_mut(&mut idle.endpoint).ports[0].name = name.to_owned();
+        let ways = Ways::find(&mesh, node(1), &Local::new(), family);
+        let bind = ways
+            .bound
+            .get(&port)
+            .map_or("*".to_owned(), ToString::to_string);
+        ways.clients.contains_key(&port).then_some(bind)
+    };
+    for (name, ipv4, ipv6) in [
+        ("web", Some("*"), Some("*")),
+        ("swarm.localhost", Some("127.0.0.1"), None),
+        ("swarm.only:[fd00::1]", None, Some("[fd00::1]")),
+        ("swarm.only:eth1", Some("eth1"), Some("eth1")),
+        ("swarm.only:*;node.role==manager", None, None),
+        ("swarm.only:no such", None, None),
+    ] {
+        assert_eq!(with_scope(name, Family::V4).as_deref(), ipv4, "{name}");
+        assert_eq!(with_scope(name, Family::V6).as_deref(), ipv6, "{name}");
+    }
+}
+
 #[test]
 fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
     let local = [
@@ -85,10 +131,10 @@ fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
     let port = (Protocol::Tcp, 8080);
     let here = (Ipv4Addr::new(172, 17, 0, 2), 80);
     let there = (Ipv4Addr::new(169, 254, 192, 3), 8080);
-    let ways = Ways::find(&mesh(), node(1), &local);
+    let ways = Ways::find(&mesh(), node(1), &local, Family::V4);
     assert_eq!(ways.clients, [(port, vec![here, there])].into());
     assert_eq!(ways.peers, [(port, vec![here])].into());
-    let ways = Ways::find(&mesh(), node(2), &local);
+    let ways = Ways::find(&mesh(), node(2), &local, Family::V4);
     assert_eq!(
         ways.peers,
         [(port, vec![(Ipv4Addr::new(172, 17, 0, 3), 80)])].into()
@@ -96,7 +142,7 @@ fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
     // What serves here is not known here yet, but to others.
     let mut news = mesh();
     news.backends.remove(&task(20));
-    let ways = Ways::find(&news, node(2), &local);
+    let ways = Ways::find(&news, node(2), &local, Family::V4);
     assert_eq!(
         ways.peers,
         [(port, vec![(Ipv4Addr::new(172, 17, 0, 4), 80)])].into()
@@ -114,7 +160,7 @@ fn peers_that_are_late_are_led_to_the_task_that_still_listens() {
             (task(20), (at(3), old)),
             (task(30), (at(4), Stage::Starting)),
         ];
-        let ways = Ways::find(&mesh, node(2), &local.into());
+        let ways = Ways::find(&mesh, node(2), &local.into(), Family::V4);
         assert_eq!(ways.peers[&(Protocol::Tcp, 8080)], [(at(expected), 80)]);
     }
 }
@@ -132,14 +178,14 @@ fn every_node_has_an_address_of_its_own_for_a_peer() {
 fn a_mesh_without_ports_lets_nothing_through_its_tunnels() {
     let mut idle = mesh();
     idle.backends.clear();
-    let text = rules(&idle, node(1), (&BTreeMap::new(), &[]), &BTreeMap::new());
+    let text = rules(&idle);
     assert!(text.contains("hook input") && text.contains("hook forward"));
     assert!(!text.contains("dnat to"), "{text}");
 }
 
 #[test]
 fn answers_go_back_through_the_tunnel_that_the_question_came_through() {
-    let text = rules(&mesh(), node(1), (&BTreeMap::new(), &[]), &BTreeMap::new());
+    let text = rules(&mesh());
     let mark = 0x5377_0000 + 64 * 256 + 2;
     assert!(
         text.contains(&format!("map {{ 02:0a:a9:fe:40:02 : {mark} }}")),
@@ -157,7 +203,7 @@ fn answers_go_back_through_the_tunnel_that_the_question_came_through() {
 fn only_flows_of_published_ports_that_lead_to_nobody_are_stale() {
     let ways = Ways {
         clients: [((Protocol::Udp, 53), vec![(Ipv4Addr::new(172, 17, 0, 2), 5)])].into(),
-        ..Ways::default()
+        ..Ways::none(Family::V4)
     };
     for (asked, target, mark, is_stale) in [
         ("192.0.2.1:53", "172.17.0.2:5", MARK, false),

@@ -6,11 +6,12 @@
 //! the task marks the connection with the tunnel that it came through.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use overlay::Mesh;
 use types::NodeId;
 
+use crate::family::{Family, mapped};
 use crate::host::word_after;
 use crate::script::{Changes, line, mac};
 
@@ -39,7 +40,12 @@ pub(crate) const FAR_ENDS: Ipv4Addr = Ipv4Addr::new(169, 254, 192, 0);
 const FAR_ENDS_MASK: u32 = (1 << 14) - 1;
 
 /// Where each tunnel of a node leads.
-pub(crate) type Tunnels = BTreeMap<Ipv4Addr, Ipv4Addr>;
+pub(crate) type Tunnels = BTreeMap<Ipv4Addr, IpAddr>;
+
+/// The marks of the mesh as `VALUE/MASK`.
+pub(crate) fn connection_mark() -> String {
+    format!("{MARK:#x}/{MARK_MASK:#x}")
+}
 
 /// The mark of what comes through the tunnel to a node, and the table that leads back there.
 pub(crate) fn mark(peer: Ipv4Addr) -> u32 {
@@ -117,7 +123,7 @@ pub(crate) fn clear_all(rules: &str) -> String {
 }
 
 /// Makes a tunnel, or has it lead elsewhere.
-pub(crate) fn open(own: Ipv4Addr, peer: Ipv4Addr, host: Ipv4Addr) -> Changes {
+pub(crate) fn open(own: Ipv4Addr, peer: Ipv4Addr, host: IpAddr) -> Changes {
     let (mark, mac, far_end) = (mark(peer), mac(peer), far_end(own, peer));
     Changes {
         bridge: format!("fdb replace {mac} dev {TUNNEL} dst {host}\n"),
@@ -128,4 +134,36 @@ pub(crate) fn open(own: Ipv4Addr, peer: Ipv4Addr, host: Ipv4Addr) -> Changes {
              route replace default via {peer} dev {TUNNEL} onlink table {mark}\n"
         ) + &way_back("add", peer),
     }
+}
+
+/// Adds IPv6 to a tunnel that has none, for `ip -6`.
+pub(crate) fn open_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
+    let (mark, mac, far_end) = (mark(peer), mac(peer), mapped(far_end(own, peer)));
+    let (way_back, peer) = (ipv6_way_back(peer), mapped(peer));
+    format!(
+        "neigh replace {peer} lladdr {mac} dev {TUNNEL} nud permanent\n\
+         route replace {peer}/128 dev {TUNNEL}\n\
+         route replace {far_end}/128 via {peer} dev {TUNNEL}\n\
+         route replace default via {peer} dev {TUNNEL} table {mark}\n\
+         rule add {way_back}\n"
+    )
+}
+
+/// Takes it away. Each line may fail.
+pub(crate) fn close_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
+    let (mark, far_end) = (mark(peer), mapped(far_end(own, peer)));
+    let (way_back, peer) = (ipv6_way_back(peer), mapped(peer));
+    format!(
+        "rule del {way_back}\n\
+         route del default table {mark}\n\
+         route del {far_end}/128 dev {TUNNEL}\n\
+         route del {peer}/128 dev {TUNNEL}\n\
+         neigh del {peer} dev {TUNNEL}\n"
+    )
+}
+
+/// Only for packets of tasks: the VXLAN packet around one has the same mark.
+fn ipv6_way_back(peer: Ipv4Addr) -> String {
+    let (tasks, mark) = (Family::V6.subnet(Ipv4Addr::UNSPECIFIED, 0), mark(peer));
+    format!("pref {RULE_PRIORITY} from {tasks} fwmark {mark} lookup {mark} protocol kernel")
 }

@@ -116,11 +116,14 @@ impl Attacher for Managers {
         Box::pin(async { Ok(None) })
     }
 
-    fn attach(&self, wanted: Attachment) -> BoxFuture<'_, Result<(TaskId, String), ExecError>> {
+    fn attach(
+        &self,
+        wanted: Attachment,
+    ) -> BoxFuture<'_, Result<(TaskId, Vec<String>), ExecError>> {
         self.record(&wanted.endpoint, Some(&wanted.name));
         let call = format!("attach {} as {}", wanted.endpoint, wanted.name);
         let _test_may_be_over = self.calls.send(call);
-        Box::pin(async { Ok((TaskId::MIN, "10.9.0.10/24".to_owned())) })
+        Box::pin(async { Ok((TaskId::MIN, vec!["10.9.0.10/24".to_owned()])) })
     }
 
     fn detach<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {

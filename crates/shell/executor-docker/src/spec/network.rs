@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bollard::models::{ContainerCreateBody, EndpointSettings, HostConfig, PortBinding};
-use dataplane::{ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
+use dataplane::{ADDRESS_OPTION, IPV6_ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
 use executor::{ExecError, TaskRun};
 use overlay::engine_network_name;
 use types::Network;
@@ -87,7 +87,13 @@ pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
             (ADDRESS_OPTION, address),
         ];
         let sysctls = sysctls(run, &attached.network).map(|value| (SYSCTLS_OPTION, value));
-        let options = options.into_iter().chain(sysctls);
+        let ipv6 = attached
+            .network
+            .dual_stack()
+            .zip(types::network::plain_address(address));
+        let ipv6 = ipv6.and_then(|(dual, address)| dual.cidr_of(address));
+        let ipv6 = ipv6.as_ref().map(|address| (IPV6_ADDRESS_OPTION, address));
+        let options = options.into_iter().chain(sysctls).chain(ipv6);
         let options = options.map(|(key, value)| (key.to_owned(), value.clone()));
         Ok(Endpoint {
             name: engine_network_name(&attached.network, service, has_hostname),

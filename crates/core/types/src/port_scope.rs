@@ -1,0 +1,183 @@
+//! Where the routing mesh opens a published port.
+//!
+//! SwarmKit's message has no field for that, so the scope is the port's name, which every client
+//! keeps: `swarm.only:ADDRESS_OR_INTERFACE;CONSTRAINT;CONSTRAINT`.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::service::{LOCALHOST_PORT, PortConfig};
+
+/// Begins the name of a port with any scope but "everywhere" and "127.0.0.1 of every node".
+pub const PREFIX: &str = "swarm.only:";
+
+/// The network plugin that a node lists if it knows such ports.
+pub const PLUGIN: &str = "swarmd-port-scopes";
+
+/// Longest name of a Linux interface.
+const INTERFACE_CHARS_MAX: usize = 15;
+
+/// Most constraints of one port.
+const CONSTRAINTS_MAX: usize = 8;
+
+/// The part of a node at which a port is open.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Bind {
+    /// All addresses.
+    #[default]
+    Any,
+    /// One address, on the nodes that have it.
+    Address(IpAddr),
+    /// What arrives at one interface, and the node's own connections.
+    Interface(String),
+}
+
+/// Where a port is open.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PortScope {
+    /// On each node.
+    pub bind: Bind,
+    /// The nodes must match all of them.
+    pub constraints: Vec<String>,
+}
+
+impl Bind {
+    /// Reads an address, with or without brackets. An empty or unspecified one is any.
+    ///
+    /// # Errors
+    /// If no port can be opened there.
+    pub fn address(text: &str) -> Result<Self, String> {
+        if text.is_empty() {
+            return Ok(Self::Any);
+        }
+        let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
+        let address = bare.unwrap_or(text).parse::<IpAddr>();
+        let address = address.map_err(|_| format!("{text:?} is not an IP address"))?;
+        match address.to_canonical() {
+            any if any.is_unspecified() => Ok(Self::Any),
+            IpAddr::V6(ip) if ip.is_loopback() => {
+                Err("a port cannot be published on ::1; use 127.0.0.1".to_owned())
+            }
+            IpAddr::V6(ip) if ip.is_unicast_link_local() => {
+                Err(format!("a port cannot be published on link-local {ip}"))
+            }
+            ip if ip.is_multicast() => Err(format!("{ip} is a multicast address")),
+            ip => Ok(Self::Address(ip)),
+        }
+    }
+
+    /// Reads the name of an interface.
+    ///
+    /// # Errors
+    /// If it is not one.
+    pub fn interface(name: &str) -> Result<Self, String> {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+        let is_name = (1..=INTERFACE_CHARS_MAX).contains(&name.len())
+            && name.chars().all(is_plain)
+            && name.parse::<IpAddr>().is_err();
+        match is_name {
+            true => Ok(Self::Interface(name.to_owned())),
+            false => Err(format!("{name:?} is not the name of an interface")),
+        }
+    }
+}
+
+impl fmt::Display for Bind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Any => f.write_str("*"),
+            Self::Address(IpAddr::V4(address)) => write!(f, "{address}"),
+            Self::Address(IpAddr::V6(address)) => write!(f, "[{address}]"),
+            Self::Interface(name) => f.write_str(name),
+        }
+    }
+}
+
+impl PortScope {
+    /// The scope of a port with this name.
+    ///
+    /// # Errors
+    /// If the name begins with [`PREFIX`] and is not a scope.
+    pub fn read(name: &str) -> Result<Self, String> {
+        let Some(text) = name.strip_prefix(PREFIX) else {
+            let bind = match name {
+                LOCALHOST_PORT => Bind::Address(Ipv4Addr::LOCALHOST.into()),
+                _ => Bind::Any,
+            };
+            let constraints = Vec::new();
+            return Ok(Self { bind, constraints });
+        };
+        let mut parts = text.split(';');
+        let bind = match parts.next().unwrap_or_default() {
+            "*" => Bind::Any,
+            at if at.starts_with('[') || at.parse::<IpAddr>().is_ok() => Bind::address(at)?,
+            at => Bind::interface(at)?,
+        };
+        let constraints: Vec<_> = parts.take(CONSTRAINTS_MAX + 1).map(str::to_owned).collect();
+        match constraints.len() <= CONSTRAINTS_MAX {
+            true => Ok(Self { bind, constraints }),
+            false => Err(format!("a port has at most {CONSTRAINTS_MAX} constraints")),
+        }
+    }
+
+    /// The name that gives a port this scope; empty for one that is open everywhere.
+    ///
+    /// # Errors
+    /// If [`Self::read`] would not return this scope.
+    pub fn name(&self) -> Result<String, String> {
+        let name = match (&self.bind, &self.constraints[..]) {
+            (Bind::Any, []) => String::new(),
+            (Bind::Address(IpAddr::V4(Ipv4Addr::LOCALHOST)), []) => LOCALHOST_PORT.to_owned(),
+            (bind, []) => format!("{PREFIX}{bind}"),
+            (bind, all) => format!("{PREFIX}{bind};{}", all.join(";")),
+        };
+        match Self::read(&name)? == *self {
+            true => Ok(name),
+            false => Err("the constraint of a port cannot contain a semicolon".to_owned()),
+        }
+    }
+}
+
+impl PortConfig {
+    /// Whether its name begins with [`PREFIX`]. Earlier releases would open it everywhere.
+    pub fn is_scoped(&self) -> bool {
+        self.name.starts_with(PREFIX)
+    }
+
+    /// Where it is open; `None` for nowhere.
+    pub fn scope(&self) -> Option<PortScope> {
+        PortScope::read(&self.name).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn what_would_break_out_of_a_firewall_rule_is_no_interface() {
+        for bad in ["", "a b", "a\"", "eth*", "10.0.0.1", "sixteen-letters0"] {
+            assert!(Bind::interface(bad).is_err(), "{bad}");
+        }
+        assert!(PortScope::read("swarm.only:eth0\" accept").is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn a_scope_is_read_back_from_its_name_or_has_none(
+            address: IpAddr,
+            interface in "[a-z0-9.]{0,17}",
+            constraints in proptest::collection::vec("[a-z=;:*]{0,6}", 0..10),
+        ) {
+            let binds = [Bind::address(&address.to_string()), Bind::interface(&interface)];
+            for bind in binds.into_iter().flatten().chain([Bind::Any]) {
+                let scope = PortScope { bind, constraints: constraints.clone() };
+                let fits = constraints.len() <= 8 && !constraints.concat().contains(';');
+                let read = scope.name().and_then(|name| PortScope::read(&name));
+                prop_assert_eq!(read.ok(), fits.then_some(scope));
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! IPv4 and IPv6. The routing mesh is planned in IPv4 addresses, and its IPv6 half is the same plan
+//! with each address mapped into one fixed prefix.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+
+use types::dual_stack::MESH_PREFIX;
+
+/// A version of IP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    pub(crate) fn of(address: IpAddr) -> Self {
+        match address {
+            IpAddr::V4(_) => Self::V4,
+            IpAddr::V6(_) => Self::V6,
+        }
+    }
+
+    /// What `nft` calls its tables and headers.
+    pub(crate) fn nft(self) -> &'static str {
+        match self {
+            Self::V4 => "ip",
+            Self::V6 => "ip6",
+        }
+    }
+
+    /// The address of the mesh in this family.
+    pub(crate) fn address(self, address: Ipv4Addr) -> IpAddr {
+        match self {
+            Self::V4 => address.into(),
+            Self::V6 => mapped(address).into(),
+        }
+    }
+
+    /// The same for a subnet, in CIDR notation.
+    pub(crate) fn subnet(self, base: Ipv4Addr, prefix_len: u8) -> String {
+        let prefix_len = prefix_len + if self == Self::V6 { 96 } else { 0 };
+        format!("{}/{prefix_len}", self.address(base))
+    }
+
+    /// What VXLAN adds to a packet when it travels in this family.
+    pub(crate) fn vxlan_bytes(self) -> u16 {
+        match self {
+            Self::V4 => 50,
+            Self::V6 => 70,
+        }
+    }
+
+    /// The arguments of `ip link add` that have a VXLAN device send in this family.
+    pub(crate) fn vxlan_options(self) -> String {
+        match self {
+            Self::V4 => String::new(),
+            Self::V6 => format!(" local :: {IPV6_MARKER}"),
+        }
+    }
+
+    /// The family of a VXLAN device, given what `ip -d link show` prints of it.
+    pub(crate) fn of_vxlan(shown: &str) -> Self {
+        match shown.split_whitespace().any(|word| word == IPV6_MARKER) {
+            true => Self::V6,
+            false => Self::V4,
+        }
+    }
+}
+
+/// `ip` does not show the family of a device without a local address, so those of IPv6 have this
+/// option. It also accepts packets without a checksum, as VXLAN over IPv4 does.
+const IPV6_MARKER: &str = "udp6zerocsumrx";
+
+/// The IPv6 address of the mesh that goes with an IPv4 address.
+pub(crate) fn mapped(address: Ipv4Addr) -> Ipv6Addr {
+    Ipv6Addr::from_bits(MESH_PREFIX.to_bits() | u128::from(address.to_bits()))
+}
+
+/// Whether the kernel has IPv6. It may be off on every interface of the machine.
+pub fn has_ipv6() -> bool {
+    Path::new("/proc/sys/net/ipv6").exists()
+}

@@ -1,0 +1,177 @@
+//! Where a node leads the connections to each published port. Asks nothing, runs nothing.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use overlay::{Backend, Mesh};
+use types::port_scope::Bind;
+use types::service::{PortConfig, Protocol};
+use types::{NodeId, TaskId};
+
+use super::tunnel::{MARK, MARK_MASK, far_end};
+use crate::conntrack::Flow;
+use crate::family::Family;
+use crate::plane::Stage;
+
+pub(crate) const DNS_PORT: u32 = 53;
+
+/// A published port.
+pub(crate) type Port = (Protocol, u32);
+
+/// Where a connection is led: an address, which [`Family::address`] maps, and a port.
+pub(crate) type Target = (Ipv4Addr, u32);
+
+/// The tasks that run here, with their addresses.
+pub(crate) type Local = BTreeMap<TaskId, (Ipv4Addr, Stage)>;
+
+/// Where connections of one family to each port are led from a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Ways {
+    pub(crate) family: Family,
+    /// Those of clients.
+    pub(crate) clients: BTreeMap<Port, Vec<Target>>,
+    /// Those that another node sends here.
+    pub(crate) peers: BTreeMap<Port, Vec<Target>>,
+    /// Ports that are open at one address or interface.
+    pub(crate) bound: BTreeMap<Port, Bind>,
+}
+
+/// Whether an address and port belong to the machine's own resolver, such as systemd's at
+/// 127.0.0.53. A published DNS server must not take the place of that on every node.
+pub(crate) fn is_local_resolver(address: Ipv4Addr, port: u32) -> bool {
+    port == DNS_PORT && address.is_loopback() && address != Ipv4Addr::LOCALHOST
+}
+
+/// Where a node opens each port that is not open everywhere; `None` for nowhere.
+///
+/// During an update, the tasks behind a port may have different scopes. Any task that narrows the
+/// port does so for all, so that none is reached from where it must not be. Of two narrow scopes,
+/// either is one that the user has asked for.
+fn scopes(mesh: &Mesh, node: NodeId) -> BTreeMap<Port, Option<Bind>> {
+    let mut scopes = BTreeMap::new();
+    for backend in mesh.backends.values() {
+        for port in backend
+            .ports()
+            .filter(|p| p.is_scoped() || p.is_on_localhost())
+        {
+            let known = scopes.entry(key(port)).or_insert(Some(Bind::Any));
+            match backend.bind(port, node) {
+                Some(bind) if *known == Some(Bind::Any) => *known = Some(bind),
+                Some(_) => {}
+                None => *known = None,
+            }
+        }
+    }
+    scopes
+}
+
+fn key(port: &PortConfig) -> Port {
+    (port.protocol, port.published_port)
+}
+
+impl Ways {
+    /// No port is open.
+    pub(crate) fn none(family: Family) -> Self {
+        Self {
+            family,
+            clients: BTreeMap::new(),
+            peers: BTreeMap::new(),
+            bound: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn find(mesh: &Mesh, node: NodeId, local: &Local, family: Family) -> Self {
+        let mut ways = Self::none(family);
+        // Where none serves, others may send here for one that did until a moment ago, or that
+        // they heard of first.
+        let mut spare = BTreeMap::new();
+        let has_family = |(_, backend): &(_, &Backend)| family == Family::V4 || backend.has_ipv6;
+        for (task, backend) in mesh.backends.iter().filter(has_family) {
+            let here = local.get(task).filter(|_| backend.node == node);
+            for port in backend.ports() {
+                let target = match backend.node == node {
+                    true => here.map(|(at, _)| (*at, port.target_port)),
+                    false => way_to(mesh, node, backend.node).map(|at| (at, port.published_port)),
+                };
+                let Some(target) = target else { continue };
+                if backend.serves {
+                    ways.clients.entry(key(port)).or_default().push(target);
+                }
+                if let Some((_, stage)) = here {
+                    let way = match backend.serves {
+                        true => ways.peers.entry(key(port)).or_default(),
+                        false => spare
+                            .entry((rank(*stage), key(port)))
+                            .or_insert_with(Vec::new),
+                    };
+                    way.push(target);
+                }
+            }
+        }
+        for ((_, port), targets) in spare {
+            ways.peers.entry(port).or_insert(targets);
+        }
+        ways.narrow(scopes(mesh, node));
+        ways
+    }
+
+    fn narrow(&mut self, scopes: BTreeMap<Port, Option<Bind>>) {
+        for (port, bind) in scopes {
+            match bind {
+                Some(Bind::Any) => {}
+                Some(Bind::Address(at)) if Family::of(at) != self.family => {
+                    self.clients.remove(&port);
+                }
+                Some(bind) => drop(self.bound.insert(port, bind)),
+                None => drop(self.clients.remove(&port)),
+            }
+        }
+    }
+
+    /// Those of UDP alone.
+    pub(crate) fn of_udp(mut self) -> Self {
+        for ways in [&mut self.clients, &mut self.peers] {
+            ways.retain(|(protocol, _), _| *protocol == Protocol::Udp);
+        }
+        self
+    }
+
+    /// Whether a flow leads where no new one would, on a machine with these addresses.
+    pub(crate) fn is_stale(&self, flow: &Flow, own: &[IpAddr]) -> bool {
+        let (address, port) = (flow.asked.ip(), (Protocol::Udp, flow.asked.port().into()));
+        let is_bound_here = match self.bound.get(&port) {
+            Some(Bind::Address(bound)) => address == *bound,
+            _ => true,
+        };
+        if flow.mark & MARK_MASK != MARK {
+            // It began while nobody served.
+            let is_spared = matches!(address, IpAddr::V4(at) if is_local_resolver(at, port.1));
+            let is_open = is_bound_here && own.contains(&address) && !is_spared;
+            return self.clients.contains_key(&port) && is_open;
+        }
+        let ways = match flow.mark {
+            MARK if !is_bound_here => return true,
+            MARK => &self.clients,
+            _ => &self.peers,
+        };
+        let is_its = |(at, port): &Target| {
+            self.family.address(*at) == flow.target.ip() && *port == u32::from(flow.target.port())
+        };
+        !ways.get(&port).is_some_and(|all| all.iter().any(is_its))
+    }
+}
+
+/// The address by which a node sends connections to another; `None` if it has no tunnel there.
+fn way_to(mesh: &Mesh, node: NodeId, other: NodeId) -> Option<Ipv4Addr> {
+    let other = mesh.nodes.get(&other).filter(|gate| gate.host.is_some())?;
+    Some(far_end(mesh.nodes.get(&node)?.address, other.address))
+}
+
+/// The lower, the more likely a task answers.
+fn rank(stage: Stage) -> u8 {
+    match stage {
+        Stage::Listening => 0,
+        Stage::Starting => 1,
+        Stage::Stopping => 2,
+    }
+}

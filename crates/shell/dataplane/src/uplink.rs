@@ -1,0 +1,203 @@
+//! Connects the tasks of dual-stack networks to the world outside over IPv6.
+//!
+//! The engine's bridges have IPv4 only, and cannot be changed while containers use them. So each
+//! such task gets a routed veth pair of its own, which ends with its container. Its address there is
+//! the mapped one of its IPv4 address on the engine's bridge, which is unique on the node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::Ipv4Addr;
+
+use overlay::Attached;
+use types::TaskId;
+
+use crate::family::{Family, mapped};
+use crate::host::word_after;
+use crate::mesh::{TUNNEL, address_of, connection_mark};
+use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+use crate::plane::Running;
+use crate::segment::set;
+
+/// Begins the names of the ends on the machine.
+pub(crate) const PREFIX: &str = "swarmd6";
+
+/// The end in the container.
+const INNER: &str = "gw6";
+
+/// The machine's address on each pair.
+const ROUTER: &str = "fe80::1";
+
+const TABLE: &str = "swarmd_uplink";
+
+/// The uplinks of this node.
+#[derive(Debug, Default)]
+pub(crate) struct Uplinks {
+    /// With the process that each was made for.
+    made: BTreeMap<TaskId, i32>,
+    is_prepared: bool,
+}
+
+impl Uplinks {
+    /// The tasks that have one.
+    pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
+        self.made.keys().copied().collect()
+    }
+
+    /// Gives one to each running task that needs it. One that fails does not hold up the others.
+    pub(crate) async fn follow(
+        &mut self,
+        attached: &Attached,
+        running: &Running,
+    ) -> Result<(), CommandError> {
+        let wanted = wanted(attached, running);
+        self.made.retain(|task, pid| wanted.get(task) == Some(pid));
+        if !wanted.is_empty() && !self.is_prepared {
+            on_own_thread(prepare_machine).await?;
+            self.is_prepared = true;
+        }
+        let mut result = Ok(());
+        for (task, pid) in wanted {
+            if self.made.contains_key(&task) {
+                continue;
+            }
+            // Without an address it has ended.
+            let Some(address) = address_of(pid).await else {
+                continue;
+            };
+            match connect(pid, address).await {
+                Ok(()) => drop(self.made.insert(task, pid)),
+                Err(error) if address_of(pid).await.is_some() => result = Err(error),
+                Err(_it_has_ended) => {}
+            }
+        }
+        result
+    }
+
+    /// Has the next [`follow`](Self::follow) restore what a firewall may have removed.
+    pub(crate) fn look(&mut self) {
+        self.is_prepared = false;
+    }
+}
+
+fn wanted(attached: &Attached, running: &Running) -> BTreeMap<TaskId, i32> {
+    let networks = attached.networks.values();
+    let networks = networks.filter(|directory| directory.network.has_external_ipv6());
+    let entries = networks.flat_map(|directory| directory.entries().values());
+    let process = |task: TaskId| Some((task, running.get(&task)?.0));
+    entries.filter_map(|entry| process(entry.task)).collect()
+}
+
+/// Makes the pair of a container, unless an earlier process has finished it.
+async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
+    let (container, own) = (Namespace::of_process(pid), mapped(address));
+    let routes = || Tool::Ip6.run(&["route", "show", "default"]);
+    if word_after(&container.within(routes).await?, "dev") == Some(INNER) {
+        return Ok(());
+    }
+    let outer = format!("{PREFIX}{:08x}", address.to_bits());
+    on_own_thread(move || {
+        // Left half made, or by a container whose namespace is still being removed.
+        Tool::Ip.try_script(&format!("link del {outer}\n"));
+        let pair = format!("link add {outer} type veth peer name {INNER} netns {pid}\n");
+        Tool::Ip.script(&pair)?;
+        set(&format!("ipv6/conf/{outer}/accept_ra"), "0")?;
+        set(&format!("ipv6/conf/{outer}/disable_ipv6"), "0")?;
+        Tool::Ip6.script(&format!(
+            "addr add {ROUTER}/64 dev {outer} nodad\n\
+             link set {outer} up\n\
+             route replace {own}/128 dev {outer}\n"
+        ))
+    })
+    .await?;
+    let inside = move || {
+        set(&format!("ipv6/conf/{INNER}/disable_ipv6"), "0")?;
+        Tool::Ip6.script(&format!(
+            "addr add {own}/128 dev {INNER} nodad\n\
+             link set {INNER} up\n\
+             route replace default via {ROUTER} dev {INNER}\n"
+        ))
+    };
+    container.within(inside).await
+}
+
+/// Has the machine forward IPv6 for tasks and for the routing mesh. May be repeated.
+pub(crate) fn prepare_machine() -> Result<(), CommandError> {
+    Tool::Nft.script(&rules())?;
+    for rule in passes() {
+        let rule = |verb| Tool::Ip6tables.run(&iptables(verb, &rule));
+        // At the end, so that the engine's rules still protect its own networks.
+        if let Err(CommandError::Failed { .. }) = rule("-C") {
+            rule("-A")?;
+        }
+    }
+    let forwarding = fs::read_to_string("/proc/sys/net/ipv6/conf/all/forwarding")?;
+    match forwarding.trim() {
+        "0" => start_forwarding(),
+        _ => Ok(()),
+    }
+}
+
+/// Tasks get only what belongs to their own connections or came in at a published port.
+fn rules() -> String {
+    let (all, tunnels) = (Ipv4Addr::UNSPECIFIED, Ipv4Addr::new(169, 254, 0, 0));
+    let (all, tunnels) = (Family::V6.subnet(all, 0), Family::V6.subnet(tunnels, 16));
+    format!(
+        "table ip6 {TABLE}\ndelete table ip6 {TABLE}\ntable ip6 {TABLE} {{\n\
+         chain forward {{ type filter hook forward priority -1; \
+         iifname \"{PREFIX}*\" fib saddr . iif oif missing drop; \
+         oifname != \"{PREFIX}*\" accept; ct state established,related accept; \
+         ct status dnat accept; drop; }}\n\
+         chain leaving {{ type nat hook postrouting priority 100; \
+         ip6 saddr {all} ip6 saddr != {tunnels} masquerade; }}\n\
+         chain redirects {{ type filter hook output priority 0; \
+         oifname \"{PREFIX}*\" icmpv6 type nd-redirect drop; }}\n\
+         }}\n"
+    )
+}
+
+/// What must pass where the policy of the chain `FORWARD` is to drop.
+fn passes() -> [String; 3] {
+    [
+        format!("-i {PREFIX}+"),
+        format!("-o {PREFIX}+"),
+        format!("-m connmark --mark {}", connection_mark()),
+    ]
+}
+
+fn iptables<'a>(verb: &'a str, rule: &'a str) -> Vec<&'a str> {
+    let words = ["-w", verb, "FORWARD"].into_iter().chain(rule.split(' '));
+    words.chain(["-j", "ACCEPT"]).collect()
+}
+
+/// Turns forwarding on without making the machine a router between its own links, and without
+/// costing it the default route that it has from router advertisements.
+fn start_forwarding() -> Result<(), CommandError> {
+    let ours = [&format!("{PREFIX}*"), TUNNEL, "docker*", "br-*"];
+    let ours = ours.map(|name| format!("iifname \"{name}\" accept; oifname \"{name}\" accept;"));
+    Tool::Nft.script(&format!(
+        "table ip6 swarmd_no_router\ndelete table ip6 swarmd_no_router\n\
+         table ip6 swarmd_no_router {{ chain forward {{ type filter hook forward priority 0; \
+         {} drop; }}; }}\n",
+        ours.join(" ")
+    ))?;
+    let routes = Tool::Ip6.run(&["route", "show", "default"])?;
+    for device in routes.lines().filter_map(|line| word_after(line, "dev")) {
+        let setting = format!("ipv6/conf/{device}/accept_ra");
+        if fs::read_to_string(format!("/proc/sys/net/{setting}")).is_ok_and(|v| v.trim() == "1") {
+            set(&setting, "2")?;
+        }
+    }
+    set("ipv6/conf/all/forwarding", "1")
+}
+
+/// Removes the rules. Forwarding and its guard stay, because others may rely on it by now.
+pub(crate) async fn remove() {
+    let remove = || {
+        Tool::Nft.run(&["delete", "table", "ip6", TABLE])?;
+        for rule in passes() {
+            Tool::Ip6tables.run(&iptables("-D", &rule))?;
+        }
+        Ok(())
+    };
+    let _they_were_not_there = on_own_thread(remove).await;
+}

@@ -1,0 +1,154 @@
+//! Ports that are open in some places only, and nodes whose engine drops the routing mesh.
+
+use anyhow::{Result, ensure};
+use integration::Cluster;
+
+use crate::backups::{ctl, file, has};
+use crate::ipv6::add_ipv6;
+use crate::overlay::{SERVER, create};
+use crate::support::{SOON, cluster, prepared};
+
+const PROJECT: &str = r#"
+services:
+  web:
+    image: busybox:latest
+    command: [sh, -c, "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www"]
+    stop_signal: SIGKILL
+    deploy: {placement: {constraints: [node.hostname==n2]}}
+    ports:
+      - 198.18.0.101:8001:80
+      - "[2001:2::1]:8002:80"
+      - {published: 8003, target: 80, x-interface: eth0}
+      - {published: 8004, target: 80, x-interface: eth9}
+      - {published: 8005, target: 80, x-constraints: [node.labels.edge==true]}
+      - 198.18.0.77:8006:80
+networks:
+  default: {enable_ipv6: true}
+"#;
+
+/// The addresses of the two hosts.
+const ADDRESSES: [&str; 5] = [
+    "198.18.0.1",
+    "198.18.0.101",
+    "[2001:2::1]",
+    "198.18.0.2",
+    "[2001:2::2]",
+];
+
+/// Waits until a port answers the client at exactly these of [`ADDRESSES`], and is refused at the
+/// others.
+fn is_open_at(cluster: &Cluster, port: u16, open: &[usize]) -> Result<()> {
+    let ask = |at: &str| format!("curl -so /dev/null -m 3 'http://{at}:{port}/'; echo $?; ");
+    let script: String = ADDRESSES.map(ask).concat();
+    let code = |n| if open.contains(&n) { "0\n" } else { "7\n" };
+    let expected: String = (0..ADDRESSES.len()).map(code).collect();
+    cluster.wait(&format!("port {port} at {open:?}"), SOON, |cluster| {
+        let codes = cluster.rig()?.client(&["sh", "-c", &script])?;
+        ensure!(codes == expected, "{codes:?}");
+        Ok(Some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()> {
+    let Some(mut cluster) = prepared(2)? else {
+        return Ok(());
+    };
+    add_ipv6(&cluster, 2)?;
+    let add = |cluster: &Cluster, address: &str| {
+        let line = ["ip", "addr", "add", address, "dev", "eth0"];
+        cluster.rig()?.on(1, &line)
+    };
+    add(&cluster, "198.18.0.101/24")?;
+    cluster.form(1, 1)?;
+    let project = file(&cluster, "compose.yaml", PROJECT)?;
+    let deploy = format!("stack deploy --resolve-image=never -c {project} shop");
+    let done = ctl(&cluster, 0, &deploy)?;
+    for warning in [
+        "port 8004 is closed: no node has eth9",
+        "port 8005 is closed: no node matches node.labels.edge==true",
+        "port 8006 is closed: no node has 198.18.0.77",
+    ] {
+        has(&done.err, warning);
+    }
+    assert_eq!(done.err.matches("is closed").count(), 3);
+    done.ok()?;
+    is_open_at(&cluster, 8001, &[1])?;
+    is_open_at(&cluster, 8002, &[2])?;
+    is_open_at(&cluster, 8003, &[0, 1, 2, 3, 4])?;
+    for closed in [8004, 8005, 8006] {
+        is_open_at(&cluster, closed, &[])?;
+    }
+    for (change, open) in [
+        ("--label-add edge=true n1", &[0, 1, 2][..]),
+        ("--label-add edge=true n2", &[0, 1, 2, 3, 4]),
+        ("--label-rm edge n1", &[3, 4]),
+    ] {
+        ctl(&cluster, 0, &format!("node update {change}"))?.ok()?;
+        is_open_at(&cluster, 8005, open)?;
+    }
+    // A floating address needs no change in the cluster.
+    add(&cluster, "198.18.0.77/24")?;
+    cluster
+        .rig()?
+        .client(&["curl", "-sSm", "10", "http://198.18.0.77:8006/"])?;
+    has(
+        ctl(&cluster, 0, "service ls")?.ok()?,
+        "198.18.0.101:8001->80/tcp",
+    );
+    Ok(())
+}
+
+/// What Docker 29 does with its nftables backend, which no engine of the rig has: it drops what
+/// enters a bridge for a port that it has not published.
+fn imitate_nftables_backend(cluster: &Cluster, accept: &str) -> Result<()> {
+    let table = format!(
+        "table ip docker-bridges; delete table ip docker-bridges; table ip docker-bridges {{ \
+         chain forward {{ type filter hook forward priority 0; oifname != \"docker*\" accept; \
+         ct state established,related accept; {accept} \
+         counter drop comment \"UNPUBLISHED PORT DROP\"; }}; }}"
+    );
+    cluster.rig()?.on(2, &["nft", &table]).map(drop)
+}
+
+/// Waits until 30 requests in a row to each host are answered by so many tasks.
+fn all_are_answered_by(cluster: &Cluster, tasks: usize) -> Result<()> {
+    let ask = "for i in $(seq 30); do for host in 1 2; do \
+               curl -sSm 2 http://198.18.0.$host:8080/ || exit 1; done; done";
+    cluster.wait(&format!("answers of {tasks} tasks"), SOON * 3, |cluster| {
+        let said = cluster.rig()?.client(&["sh", "-c", ask])?;
+        let names: std::collections::BTreeSet<_> = said.lines().collect();
+        ensure!(names.len() == tasks, "{names:?}");
+        Ok(Some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: waits for nodes to look at their firewalls"]
+fn a_node_whose_engine_drops_the_mesh_gets_no_connections_until_it_accepts_them() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    create(
+        &cluster,
+        "web",
+        &["--replicas=2", "--publish=8080:80"],
+        SERVER,
+    )?;
+    all_are_answered_by(&cluster, 2)?;
+
+    imitate_nftables_backend(&cluster, "")?;
+    all_are_answered_by(&cluster, 1)?;
+    let fix = "\"bridge-accept-fwmark\": \"0x53770000/0xffff0000\"";
+    has(ctl(&cluster, 0, "node ls")?.err, fix);
+    ctl(&cluster, 0, "service scale -q web=4")?.ok()?;
+    assert_eq!(cluster.rig()?.containers(1, "web")?.len(), 3);
+
+    let accept = format!(
+        "meta mark and {} == {} accept;",
+        0xffff_0000_u32, 0x5377_0000
+    );
+    imitate_nftables_backend(&cluster, &accept)?;
+    all_are_answered_by(&cluster, 4)
+}
