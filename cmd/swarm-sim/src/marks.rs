@@ -145,6 +145,8 @@ pub const MARKS: &[&str] = &[
     "update during an update",
     "update paused by failures",
     "volume backed up",
+    "traffic key rotated",
+    "report of a traffic key lost",
     "volume moved",
     "volume restored",
     "watch goes on at another manager",

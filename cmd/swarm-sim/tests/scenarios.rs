@@ -58,6 +58,15 @@ fn volumes_arrive_or_stay_whatever_happens_in_each_phase() {
     }
 }
 
+/// The run itself checks that each node ends with a key that is newer than the last rotation.
+#[test]
+fn traffic_keys_are_rotated_whoever_leads() {
+    let text = scenario!(traffic_keys_rotate_despite_lost_nodes_and_new_leaders);
+    let marks = run(text, text);
+    assert!(marks.get("traffic key rotated") > Some(&15), "{marks:?}");
+    assert!(marks.contains_key("agent lost for good"), "{marks:?}");
+}
+
 /// Each of the two managers is told by the leader, before anybody asks it for a vote.
 #[test]
 fn managers_that_were_restored_from_old_copies_are_told_by_their_leader() {

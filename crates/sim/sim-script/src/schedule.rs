@@ -185,6 +185,8 @@ acts! {
     BackUpVolume = "back-up-volume",
     /// Some volume is restored on some node. Its own node is abandoned if it is down.
     RestoreVolume = "restore-volume",
+    /// All traffic is encrypted; if it is already, the nodes rotate their keys.
+    RotateTrafficKeys = "rotate-traffic-keys",
 }
 
 /// Something that is done at a moment.

@@ -50,6 +50,16 @@ const VOLUMES: &[Part] = &[
     (Act::MoveVolume, 9_000, 10_000, 0),
 ];
 
+const TRAFFIC_KEYS: &[Part] = &[
+    (Act::RotateTrafficKeys, 10_000, 0, 0),
+    (Act::CutAgent, 3_000, 4_000, 20_000),
+    (Act::RotateTrafficKeys, 10_000, 4_000, 0),
+    (Act::CrashManager, 5_000, 3_000, 5_000),
+    (Act::RebootNode, 3_000, 2_000, 20_000),
+    (Act::KillAgent, 5_000, 2_000, 3_000),
+    (Act::Mend, 10_000, 10_000, 0),
+];
+
 /// Seeds, of ten thousand, that have episodes of one kind.
 const SHARE: u64 = 3_000;
 
@@ -61,7 +71,7 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     let mut steps = Vec::new();
     // A manager that is no agent reports nothing, and so holds a rotation back for ever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
-    for parts in [rotation, LOCK, BACKUP, VOLUMES] {
+    for parts in [rotation, LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS] {
         let (is_played, mut at) = (rng.chance(SHARE), 0);
         while is_played && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));

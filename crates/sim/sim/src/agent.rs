@@ -157,7 +157,7 @@ impl World {
                 os: "linux".into(),
             },
             resources,
-            engine: own_engine(),
+            engine: own_engine(self.traffic_keys.is_played),
             tls_info: self.identities.trust.as_ref().and_then(|t| t.report(node)),
             ..NodeDescription::default()
         };
@@ -638,11 +638,14 @@ impl World {
 }
 
 /// What an engine says of itself under our agent.
-fn own_engine() -> EngineDescription {
+fn own_engine(can_encrypt: bool) -> EngineDescription {
     let mut engine = EngineDescription::default();
     let label = types::node::OWN_AGENT_LABEL.into();
     engine.labels.insert(label, "true".into());
     engine.plugins.push(PluginDescription::of_networks());
+    engine
+        .plugins
+        .extend(can_encrypt.then(types::data_path::plugin));
     engine
 }
 

@@ -34,6 +34,7 @@ mod scaling;
 mod serving;
 mod snapshot;
 mod told;
+mod traffic_keys;
 mod upgrades;
 mod world;
 

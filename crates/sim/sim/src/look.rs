@@ -179,6 +179,7 @@ impl World {
         self.members_settled()?;
         self.roots_settled()?;
         self.keys_settled()?;
+        self.traffic_keys_settled()?;
         for (at, agent) in self.agents.iter().enumerate() {
             if agent.removed || agent.lost {
                 continue;

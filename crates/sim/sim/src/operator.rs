@@ -115,6 +115,7 @@ impl World {
             Act::MoveVolume | Act::BackUpVolume | Act::RestoreVolume => {
                 self.start_operation(at, step)
             }
+            Act::RotateTrafficKeys => self.rotate_traffic_keys(at),
             Act::Rotate => self.rotate_tokens(at, &mut rng),
             Act::RotateAll => self.rotate_everything(at, &mut rng),
             Act::RotateRoot | Act::AbortRotation => {

@@ -26,6 +26,7 @@ use crate::operator::Operator;
 use crate::queue::Queue;
 use crate::restores::Recovery;
 use crate::snapshot::SnapshotFile;
+use crate::traffic_keys::{KeyReport, TrafficKeys};
 
 /// When simulated time begins: a moment of 2023.
 pub(crate) const EPOCH_SECS: u64 = 1_700_000_000;
@@ -62,6 +63,8 @@ pub(crate) enum Event {
     Act(Box<Step>),
     /// A node's report of an operation arrives at a manager.
     OperationReport(usize, NodeId, types::OperationId, types::operation::Phase),
+    /// The same for its WireGuard key.
+    KeyReport(Box<KeyReport>),
     /// A client reads.
     Read,
     /// A client that watches looks for what is new.
@@ -138,6 +141,7 @@ pub(crate) struct World {
     pub(crate) oracle: Oracle,
     pub(crate) operator: Operator,
     pub(crate) operations: Operations,
+    pub(crate) traffic_keys: TrafficKeys,
     pub(crate) clients: Clients,
     pub(crate) identities: Identities,
     pub(crate) recovery: Recovery,
@@ -182,6 +186,7 @@ impl World {
             oracle: Oracle::default(),
             operator: Operator::default(),
             operations: Operations::default(),
+            traffic_keys: TrafficKeys::default(),
             clients: Clients::default(),
             identities: Identities::new(ClusterId::MAX, None),
             recovery: Recovery::default(),
@@ -210,6 +215,8 @@ impl World {
     fn populate(&mut self, scenario: &Scenario) {
         // Only a rotation looks at signatures.
         let rotates = scenario.steps.iter().any(|s| s.act == Act::RotateRoot);
+        let encrypts = |step: &Step| step.act == Act::RotateTrafficKeys;
+        self.traffic_keys.is_played = scenario.steps.iter().any(encrypts);
         let trust = rotates.then(|| Trust::new(self.seed, self.bug));
         self.identities = Identities::new(ClusterId::random(&mut self.rng), trust);
         let (life, tables) = (self.certificate_life(), State::default());
@@ -379,6 +386,7 @@ impl World {
             Event::Exit(at, task, run, code) => self.exit(at, task, run, code),
             Event::Act(step) => self.act(&step),
             Event::OperationReport(at, node, id, to) => self.operation_report(at, node, (id, to)),
+            Event::KeyReport(report) => self.key_report(*report),
             Event::Read => self.client_reads(),
             Event::Watch(at) => self.watch(at),
             Event::Look => {
@@ -387,6 +395,7 @@ impl World {
                 self.look_after_roots();
                 self.tidy_up_after_restore();
                 self.work_on_operations();
+                self.work_on_traffic_keys();
                 self.check_files();
                 self.check_copies();
                 self.check_pipeline();
