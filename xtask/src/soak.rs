@@ -105,6 +105,11 @@ fn commands(area: &Area, step: Step, suites: &[Suite]) -> Vec<(String, Command)>
     let line = match step {
         Step::Build(line) | Step::Cargo(line) => line.to_owned(),
         Step::FreshSeeds(line) => format!("{line} --seed {}", areas::fresh_seed()),
+        Step::Script(line) => {
+            let mut command = Command::new("bash");
+            command.args(line.split(' ')).current_dir(root());
+            return vec![(line.to_owned(), command)];
+        }
         Step::Tests => {
             let select = |suite: &Suite| {
                 let is_here = |test: &&Test| areas::of_test(suite, test) == Some(area.name);

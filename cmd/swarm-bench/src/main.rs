@@ -9,6 +9,7 @@ mod backup;
 mod cluster;
 mod converge;
 mod docker;
+mod encryption;
 mod etcd;
 mod failover;
 mod figures;
@@ -80,6 +81,8 @@ enum Benchmark {
     Snapshot(snapshot::Args),
     /// Pushes images to the cluster, beside `docker save | docker load`. Needs root.
     Push(push::Args),
+    /// Sends data over an encrypted network, beside a bare WireGuard tunnel. Needs root and iperf3.
+    Encryption(encryption::Args),
     /// Replaces the managers of the last release one at a time: how long writes pause.
     Upgrade(upgrade::Args),
     /// Asks Docker's Engine API of a large cluster, as many docker commands do.
@@ -100,6 +103,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Move(args) => moves::run(&args, cli.format),
         Benchmark::Snapshot(args) => snapshot::run(&args, cli.format),
         Benchmark::Push(args) => push::run(&args, cli.format),
+        Benchmark::Encryption(args) => encryption::run(&args, cli.format),
         Benchmark::Sealing(args) => sealing::run(&args, cli.format),
         Benchmark::Writes(args) => runtime.block_on(Box::pin(writes::run(&args, cli.format))),
         Benchmark::Converge(args) => runtime.block_on(Box::pin(converge::run(&args, cli.format))),

@@ -13,7 +13,7 @@ pub(super) struct Area {
     pub(super) steps: &'static [Step],
 }
 
-/// One step of an area. The strings are arguments of cargo.
+/// One step of an area. The strings are arguments of cargo, except that of a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// A command that only builds, so its time is not counted.
@@ -22,12 +22,14 @@ pub(super) enum Step {
     Cargo(&'static str),
     /// A run of the simulator, which gets a first seed that no earlier soak had.
     FreshSeeds(&'static str),
+    /// A script of the repository with its arguments, which must succeed.
+    Script(&'static str),
     /// The tests that [`of_test`] assigns to the area.
     Tests,
 }
 
 /// Modules of the rig's tests that are in `rig-networks`.
-const NETWORK_MODULES: [&str; 9] = [
+const NETWORK_MODULES: [&str; 11] = [
     "addresses",
     "attachable",
     "connections",
@@ -35,8 +37,10 @@ const NETWORK_MODULES: [&str; 9] = [
     "encryption",
     "hosts",
     "ingress",
+    "ipv6",
     "network",
     "overlay",
+    "publishing",
 ];
 
 /// Modules of the rig's tests that are in `rig-docker`.
@@ -96,6 +100,14 @@ pub(super) const AREAS: &[Area] = &[
         "rig-machines",
         "those that set up and upgrade machines over SSH",
     ),
+    Area {
+        name: "machines",
+        about: "two emulated machines with systemd, through an upgrade and a reboot",
+        steps: &[
+            Step::Build("build --locked --release -p swarmd -p swarmctl"),
+            Step::Script("integration/rig/cluster.sh target/release"),
+        ],
+    },
     tests("requests", "100,000 requests while tasks are replaced"),
     tests(
         "shell-sim",
