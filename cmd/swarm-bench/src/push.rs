@@ -3,13 +3,13 @@
 //! The first host has the images and runs the manager. The second one has only an engine.
 
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::ensure;
-use integration::{Cluster, Rig, peak_resident_bytes};
+use integration::{Cluster, Rig, peak_resident_bytes, wait_for};
 use serde::Serialize;
 
-use crate::volume::{peak_mib, sh};
+use crate::volume::{PATIENCE, peak_mib, sh};
 use crate::{Format, figures};
 
 /// Arguments.
@@ -96,12 +96,10 @@ fn push(cluster: &Cluster, image: &str) -> anyhow::Result<Command> {
 fn peak_of(mut command: Command) -> anyhow::Result<f64> {
     let mut child = command.stdout(Stdio::null()).spawn()?;
     let (pid, mut peak) = (i32::try_from(child.id())?, 0);
-    loop {
+    let status = wait_for("the push to end", PATIENCE, || {
         peak = peak_resident_bytes(pid).unwrap_or(peak);
-        if let Some(status) = child.try_wait()? {
-            ensure!(status.success(), "the push failed: {status}");
-            return Ok(figures::mib(peak));
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+        Ok(child.try_wait()?)
+    })?;
+    ensure!(status.success(), "the push failed: {status}");
+    Ok(figures::mib(peak))
 }

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Cluster, Output, S3Server, program_or_skip};
+use integration::{Cluster, Output, S3Server, program_or_skip, wait_for};
 use nix::sys::signal::Signal;
 
 use crate::support::{IMAGE, cluster, prepared};
@@ -453,7 +453,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     Ok(())
 }
 
-/// Starts backups until one is seen pausing the task, and returns the file with its freezer's state.
+/// Starts backups until one is seen pausing the task, and returns its freezer's file.
 fn catch_a_pause(cluster: &Cluster) -> Result<String> {
     let (rig, daemon) = (cluster.rig()?, cluster.pid(1)?);
     let id = rig.docker(2, &["ps", "-q", "--no-trunc"])?.ok()?;
@@ -461,14 +461,11 @@ fn catch_a_pause(cluster: &Cluster) -> Result<String> {
     let seen_from_here = format!("/proc/{daemon}/root{group}");
     cluster.wait("a pause", SLOW, |cluster| {
         ctl(cluster, 0, "volume backup -d shop_files")?;
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_secs(20) {
-            if std::fs::read_to_string(&seen_from_here)?.trim() == "FROZEN" {
-                return Ok(Some(group.clone()));
-            }
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        Ok(None)
+        let is_frozen = || {
+            let state = std::fs::read_to_string(&seen_from_here)?;
+            Ok((state.trim() == "FROZEN").then(|| group.clone()))
+        };
+        wait_for("the freezer", Duration::from_secs(20), is_frozen).map(Some)
     })
 }
 

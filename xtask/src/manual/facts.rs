@@ -10,8 +10,9 @@ const LIMITS: &str = "docs/reference/limits.md";
 const EXIT_CODES: &str = "docs/reference/exit-codes.md";
 
 /// Keys that look like labels, but that users neither set nor need to read.
-const INTERNAL_KEYS: [&str; 5] = [
+const INTERNAL_KEYS: [&str; 6] = [
     "swarm.localhost",
+    "swarm.only:",
     "swarmd.endpoint",
     "swarmd.hostname",
     "swarmd.internal/",
@@ -29,6 +30,7 @@ Size of one change to the cluster state | leadership/ | TRANSACTION_BYTES_MAX
 Entries in one list or map, such as labels, variables or mounts | validate/ | ENTRIES_MAX
 Entries in all lists and maps of an object | validate/ | TOTAL_MAX
 Published ports of a service | validate/ | PORTS_MAX
+Constraints of a published port | types/src/port_scope | CONSTRAINTS_MAX
 Constraints of a service | validate/ | CONSTRAINTS_MAX
 Stored images | types/src/image | IMAGES_MAX
 Layers of a stored image | types/src/image | LAYERS_MAX

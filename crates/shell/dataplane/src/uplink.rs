@@ -1,8 +1,8 @@
 //! Connects the tasks of dual-stack networks to the world outside over IPv6.
 //!
 //! The engine's bridges have IPv4 only, and cannot be changed while containers use them. So each
-//! such task gets a routed veth pair of its own, which ends with its container. Its address there is
-//! the mapped one of its IPv4 address on the engine's bridge, which is unique on the node.
+//! such task gets a routed veth pair of its own, which ends with its container. Its address there
+//! is the mapped one of its IPv4 address on the engine's bridge, which is unique on the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,7 +1,7 @@
 //! The WireGuard keys of nodes, and their rotation.
 //!
-//! A node acts on the committed tables of the manager that it has a session with, as the daemon acts
-//! on its news. It sends one report at a time, which arrives late or is lost with its connection.
+//! A node acts on the committed tables of the manager that it has a session with, as the daemon
+//! acts on its news. It sends one report at a time, which may be late or lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
