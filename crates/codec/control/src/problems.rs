@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use store::State;
-use types::service::UpdateState;
+use types::service::{CanaryPhase, UpdateState};
 use types::{NodeId, NodeState, Service, Timestamp};
 use wire::swarm::v1::{self as pb, Problem};
 
@@ -147,17 +147,11 @@ fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> 
             "has tasks that keep failing".to_owned(),
         );
     }
-    match service
-        .update_status
-        .as_ref()
-        .map(|s| (s.state, now.since(s.started_at)))
-    {
-        Some((UpdateState::Paused | UpdateState::RollbackPaused, _)) => {
+    match service.update_status.as_ref().map(|status| status.state) {
+        Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
             add("update-paused", false, "has a paused update".to_owned());
         }
-        Some((UpdateState::Updating | UpdateState::RollbackStarted, age))
-            if age > UPDATE_TIME_MAX =>
-        {
+        _ if working_since(service).is_some_and(|at| now.since(at) > UPDATE_TIME_MAX) => {
             add(
                 "update-stuck",
                 false,
@@ -167,6 +161,18 @@ fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> 
         _ => {}
     }
     all
+}
+
+/// Since when an update replaces tasks. The time in which a canary waits for a person does not
+/// count. When that ended is not stored, but it was a change of the service.
+fn working_since(service: &Service) -> Option<Timestamp> {
+    let status = service.update_status.as_ref()?;
+    match (status.state, status.canary) {
+        (UpdateState::Updating, CanaryPhase::Held) => None,
+        (UpdateState::Updating, CanaryPhase::Promoted) => Some(service.meta.updated_at),
+        (UpdateState::Updating | UpdateState::RollbackStarted, _) => Some(status.started_at),
+        _ => None,
+    }
 }
 
 fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
@@ -239,4 +245,33 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use types::service::UpdateStatus;
+    use types::{ServiceId, ServiceSpec};
+
+    use super::*;
+
+    #[test]
+    fn the_time_in_which_a_canary_waits_does_not_make_its_update_stuck() {
+        let minute = |minutes: u64| Timestamp::from_secs(60 * minutes);
+        let is_stuck = |canary, now| {
+            let mut service = Service::new(ServiceId::MIN, ServiceSpec::default());
+            service.meta.updated_at = minute(100);
+            service.update_status = Some(UpdateStatus {
+                state: UpdateState::Updating,
+                started_at: minute(1),
+                canary,
+                ..UpdateStatus::default()
+            });
+            let found = of_service(&State::default(), &service, minute(now));
+            found.iter().any(|problem| problem.kind == "update-stuck")
+        };
+        assert!(is_stuck(CanaryPhase::Starting, 101));
+        assert!(!is_stuck(CanaryPhase::Held, 10_000));
+        assert!(!is_stuck(CanaryPhase::Promoted, 129));
+        assert!(is_stuck(CanaryPhase::Promoted, 131));
+    }
 }
