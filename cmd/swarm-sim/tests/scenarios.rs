@@ -97,6 +97,21 @@ fn the_autoscaler_adds_no_canary_and_does_not_flap_whoever_leads() {
     );
 }
 
+/// Orders are lost with their leaders, but only before the CA has issued anything for them.
+#[test]
+fn each_host_gets_one_certificate_although_leaders_die_at_each_step() {
+    let text = scenario!(leaders_die_while_they_order_certificates);
+    for seed in 0..3 {
+        let text = text.replace("\nseed 2\n", &format!("\nseed {}\n", 2 + seed));
+        let marks = run(&text, &text);
+        let count = |mark| marks.get(mark).copied().unwrap_or(0);
+        let certificates = ["CA issues a certificate", "certificate of a host stored"];
+        assert_eq!(certificates.map(count), [12, 12], "{marks:?}");
+        assert!(count("CA takes an order") > 12, "{marks:?}");
+        assert!(count("CA hands out a certificate again") > 0, "{marks:?}");
+    }
+}
+
 /// Six tasks before the backup and four after it; only the three on lost managers are placed again.
 #[test]
 fn workers_keep_the_tasks_that_a_restored_backup_knows() {
@@ -234,6 +249,7 @@ scenarios! {
     jobs_on_nodes_that_were_given_up_are_not_run_twice,
     jobs_run_as_often_as_asked_whoever_leads,
     leader_changes_leave_tasks_and_ports_alone,
+    leaders_die_while_they_order_certificates,
     managers_that_cannot_be_spared_go_on_leading,
     nodes_change_while_another_spec_holds,
     nodes_that_were_away_follow_an_update_one_after_another,

@@ -7,11 +7,13 @@ use std::time::Duration;
 use store::{Draft, State};
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
+use types::ingress::Settings;
 use types::service::{
     EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig, UpdateOrder,
 };
 use types::task::{Placement, RestartCondition};
 use types::{Annotations, Resources, ServiceMode, ServiceSpec, Timestamp};
+use wire::swarm::v1::ProxyReport;
 
 use crate::edits::{Edited, change, config_reference, reference, roll_back};
 use crate::rng::Rng;
@@ -58,10 +60,36 @@ pub fn edit(
     {
         return Ok(Err(refusal));
     }
+    if text.contains(" route=")
+        && let Err(refusal) = enable_ingress(draft, rng)
+    {
+        return Ok(Err(refusal));
+    }
     Ok(match known {
         Some(service) => change(draft, &service, spec, now),
         None => control::service::create(draft, spec, now, rng).map(drop),
     })
+}
+
+/// Enables the ingress with an ACME CA, and reports a proxy that can answer its challenges.
+fn enable_ingress(draft: &mut Draft, rng: &mut Rng) -> Edited {
+    let node = draft.state().nodes().iter().next().map(|node| node.id);
+    let (None, Some(node)) = (draft.state().ingress(), node) else {
+        return Ok(());
+    };
+    let settings = Settings {
+        http_port: 80,
+        https_port: 443,
+        acme_directory: "https://acme.test".to_owned(),
+        ..Settings::default()
+    };
+    control::ingress::enable(draft, settings, rng)?;
+    let report = ProxyReport {
+        address: "127.0.0.1:2378".to_owned(),
+        fingerprint: "simulated".to_owned(),
+        problems: Vec::new(),
+    };
+    control::ingress::report(draft, node, report)
 }
 
 fn number(key: &str, value: &str) -> Result<u64, String> {
@@ -75,6 +103,10 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
     match key {
         "replicas" => spec.mode = ServiceMode::Replicated { replicas: count()? },
         "autoscale" => spec.options.autoscale = Some(value.parse()?),
+        "route" => {
+            let routes = &mut spec.options.routes;
+            routes.insert(routes.len().to_string(), value.parse()?);
+        }
         "canary" => spec.options.canary = u32::try_from(count()?).unwrap_or(0),
         "load" => drop(
             spec.annotations

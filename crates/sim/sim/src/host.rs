@@ -400,6 +400,7 @@ impl World {
             self.drive_rotation(at);
         }
         self.autoscale(at);
+        self.order_certificates(at);
         let full = self.hosts[at].full_until > self.now;
         if full && (self.now / TICK).is_multiple_of(10) && self.leads(at) {
             // Nothing can be accepted here: somebody else should lead.

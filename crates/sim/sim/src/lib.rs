@@ -10,6 +10,7 @@
 //! Nothing here reads a clock or draws a number that does not follow from the seed.
 
 mod agent;
+mod certificates;
 mod clients;
 mod clock;
 mod damage;

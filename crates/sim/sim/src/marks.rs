@@ -11,6 +11,10 @@ impl World {
     /// Notes what a committed change shows.
     pub(crate) fn mark_change(&mut self, change: &Change) {
         match change {
+            Change::HostCertificate(diff) => {
+                let is_issued = diff.new.as_ref().is_some_and(|row| row.issued.is_some());
+                self.mark_if(is_issued, "certificate of a host stored");
+            }
             Change::Task(diff) => {
                 let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
                     return;

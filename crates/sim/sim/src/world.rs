@@ -16,6 +16,7 @@ use types::{ClusterId, NodeId, NodeRole, Timestamp, defaults};
 use crate::agent::{Agent, ToAgent, ToManager};
 use crate::bugs::Bug;
 use crate::bugs::planted::Leadership;
+use crate::certificates::AcmeCa;
 use crate::clients::Clients;
 use crate::clock::Clock;
 use crate::host::{Host, ProposalOutcome, Waiter};
@@ -141,6 +142,7 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) identities: Identities,
     pub(crate) recovery: Recovery,
+    pub(crate) acme: AcmeCa,
     /// Pairs of managers between which nothing passes in this direction.
     pub(crate) cut: BTreeSet<(usize, usize)>,
     /// Pairs of agent and manager between which nothing passes.
@@ -185,6 +187,7 @@ impl World {
             clients: Clients::default(),
             identities: Identities::new(ClusterId::MAX, None),
             recovery: Recovery::default(),
+            acme: AcmeCa::default(),
             cut: BTreeSet::new(),
             agent_cut: BTreeSet::new(),
             dead_links: BTreeSet::new(),

@@ -1,11 +1,14 @@
-//! Which certificates the leader is to get, and how it stores each step.
+//! Which certificates the leader is to get, what the next step is for each, and how it is stored.
+//!
+//! The manager and the simulator carry out a step, commit its result and ask again. So an order and
+//! its key are committed before the CA issues anything, and a new leader completes the same order.
 
 use std::time::Duration;
 
 use routes::certificate::is_private;
 use store::{Action, Draft, Key, State};
 use types::ingress::{Attempts, HostCertificate, Ingress, Issued};
-use types::{Annotations, CertificateId, Entropy, Meta, Timestamp};
+use types::{Annotations, CertificateId, Entropy, Meta, SecretBytes, Timestamp};
 
 use super::table::is_entry;
 use super::{Result, hosts};
@@ -26,11 +29,29 @@ const RESUMPTIONS_MAX: u32 = 8;
 
 /// Who signs the certificate of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub(super) enum Source {
     /// The local CA.
     Local,
     /// The ACME CA.
     Acme,
+}
+
+/// What the leader does next for a host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Signs a certificate with the local CA.
+    IssueLocally,
+    /// Creates the account at the ACME CA.
+    Register,
+    /// Places an order, for which the CA issues nothing yet.
+    Place,
+    /// Has the CA validate the stored order, and fetches its certificate.
+    Complete {
+        /// The URL of the order.
+        url: String,
+        /// The private key of the certificate.
+        key: SecretBytes,
+    },
 }
 
 /// Who signs for a host without a secret, or why nobody does.
@@ -65,8 +86,22 @@ fn renewal(issued: &Issued, directory: &str) -> Timestamp {
     }
 }
 
-/// The hosts that need a new certificate, each with the time from which to get it.
-pub fn schedule(state: &State) -> Vec<(Timestamp, String, Source)> {
+fn step(ingress: &Ingress, source: Source, row: Option<&HostCertificate>) -> Step {
+    let attempts = row.map(|row| &row.attempts);
+    match (source, attempts.filter(|a| !a.order_url.is_empty())) {
+        (Source::Local, _) => Step::IssueLocally,
+        _ if ingress.account.is_empty() => Step::Register,
+        (Source::Acme, None) => Step::Place,
+        (Source::Acme, Some(begun)) => Step::Complete {
+            url: begun.order_url.clone(),
+            key: begun.order_key.clone(),
+        },
+    }
+}
+
+/// The hosts that need a new certificate, each with its next step and the time from which to take
+/// it. `state` must be committed.
+pub fn schedule(state: &State) -> Vec<(Timestamp, String, Step)> {
     let Some(ingress) = state.enabled_ingress() else {
         return Vec::new();
     };
@@ -85,11 +120,12 @@ pub fn schedule(state: &State) -> Vec<(Timestamp, String, Source)> {
             Source::Acme if can_answer => &ingress.settings.acme_directory,
             Source::Acme => return None,
         };
-        let at = row(state, host).map_or(Timestamp::ZERO, |row| {
+        let row = row(state, host);
+        let at = row.map_or(Timestamp::ZERO, |row| {
             let renewal = row.issued.as_ref().map(|issued| renewal(issued, directory));
             renewal.unwrap_or_default().max(row.attempts.next)
         });
-        Some((at, host.to_owned(), source))
+        Some((at, host.to_owned(), step(ingress, source, row)))
     });
     let mut due: Vec<_> = due.collect();
     due.sort_by_key(|(at, ..)| *at);
@@ -114,6 +150,16 @@ pub fn obsolete(state: &State, now: Timestamp) -> Vec<Key> {
     let keys = certificates.map(|row| Key::HostCertificate(row.id));
     keys.chain(proxies.map(|proxy| Key::Proxy(proxy.id)))
         .collect()
+}
+
+/// Stores the result of [`Step::Place`].
+pub fn placed(row: &mut HostCertificate, url: String, key: SecretBytes) {
+    (row.attempts.order_url, row.attempts.order_key) = (url, key);
+}
+
+/// Stores a new certificate, which ends the attempts.
+pub fn obtained(row: &mut HostCertificate, issued: Issued) {
+    (row.issued, row.attempts) = (Some(issued), Attempts::default());
 }
 
 /// The attempts after one more failure. The order is kept if it `is_transient`.

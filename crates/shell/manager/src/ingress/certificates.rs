@@ -1,7 +1,4 @@
-//! Gets the certificates that `control::ingress::certificates` asks for, on the leader.
-//!
-//! An order and its key are committed before the CA is asked to validate it, so the next leader
-//! completes that order instead of placing another.
+//! Carries out the steps that `control::ingress::certificates` asks for, on the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,14 +6,14 @@ use std::time::Duration;
 
 use acme::local::Root;
 use acme::{Account, Error, Order};
-use control::ingress::certificates::{self as rules, Source};
+use control::ingress::certificates::{self as rules, Step};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use routes::certificate::{PRIVATE_DOMAINS, inspect};
 use store::{Action, Change, Draft};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use types::ingress::{Attempts, HostCertificate, Ingress, Issued};
+use types::ingress::{HostCertificate, Ingress, Issued};
 use types::{SecretBytes, Timestamp};
 
 use crate::clock;
@@ -53,7 +50,7 @@ pub(crate) async fn run(ledger: Arc<Ledger>) {
             if !upkeep(&ledger, ingress, obsolete).await {
                 pause = PAUSE;
             }
-            for (at, host, source) in schedule {
+            for (at, host, step) in schedule {
                 if at > now {
                     pause = pause.min(at.since(now));
                 } else if busy.len() < HOSTS_IN_FLIGHT_MAX && busy.insert(host.clone()) {
@@ -63,7 +60,7 @@ pub(crate) async fn run(ledger: Arc<Ledger>) {
                         ingress: ingress.clone(),
                         host,
                     };
-                    jobs.push(Box::pin(job.run(source)));
+                    jobs.push(Box::pin(job.run(step)));
                 }
             }
         }
@@ -119,7 +116,7 @@ fn unstored<E>(_: E) -> Error {
     Error::transient("the cluster did not store a step of the order")
 }
 
-/// One attempt to get the certificate of a host.
+/// One step toward the certificate of a host.
 struct Job<'a> {
     ledger: &'a Ledger,
     /// Held while the account is created, so that there is only one.
@@ -130,12 +127,14 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run(self, source: Source) -> String {
-        let obtained = match source {
-            Source::Local => self.issue_locally().await,
-            Source::Acme => Box::pin(self.order()).await,
+    async fn run(self, step: Step) -> String {
+        let done = match step {
+            Step::IssueLocally => self.issue_locally().await,
+            Step::Register => self.register().await,
+            Step::Place => self.place().await,
+            Step::Complete { url, key } => self.complete(url, &key).await,
         };
-        if let Err(error) = obtained {
+        if let Err(error) = done {
             tracing::warn!(
                 host = self.host,
                 error = error.message,
@@ -191,10 +190,7 @@ impl Job<'_> {
             at: now,
             not_after,
         };
-        let keep = |row: &mut HostCertificate| {
-            (row.issued, row.attempts) = (Some(issued), Attempts::default());
-        };
-        self.edit_host(keep).await?;
+        self.edit_host(|row| rules::obtained(row, issued)).await?;
         tracing::info!(host = self.host, %not_after, "stored a certificate");
         Ok(())
     }
@@ -209,43 +205,36 @@ impl Job<'_> {
         self.store(pem, "").await
     }
 
-    async fn credentials(&self) -> Result<SecretBytes, Error> {
+    async fn register(&self) -> Result<(), Error> {
         let _only_one = self.registration.lock().await;
-        let (known, settings) = (self.current().account.clone(), &self.ingress.settings);
-        if !known.is_empty() {
-            return Ok(known);
+        if !self.current().account.is_empty() {
+            return Ok(());
         }
+        let settings = &self.ingress.settings;
         let (url, roots) = (&settings.acme_directory, &settings.acme_roots);
         let new = Box::pin(Account::register(url, roots, &settings.acme_email)).await?;
-        let credentials = SecretBytes::new(new.credentials);
-        let stored = (credentials.clone(), new.thumbprint);
+        let stored = (SecretBytes::new(new.credentials), new.thumbprint);
         self.edit_ingress(|row| (row.account, row.thumbprint) = stored)
-            .await?;
-        Ok(credentials)
+            .await
     }
 
-    async fn order(&self) -> Result<(), Error> {
-        let (credentials, settings) = (self.credentials().await?, &self.ingress.settings);
-        let account = Box::pin(Account::open(credentials.expose(), &settings.acme_roots)).await?;
-        let begun = rules::row(&self.ledger.state(), &self.host).map(|row| Order {
-            url: row.attempts.order_url.clone(),
-            key: text(&row.attempts.order_key),
-        });
-        let order = match begun.filter(|order| !order.url.is_empty()) {
-            Some(order) => order,
-            None => {
-                let order = Box::pin(account.order(&self.host)).await?;
-                let note = |row: &mut HostCertificate| {
-                    row.attempts.order_url.clone_from(&order.url);
-                    row.attempts.order_key = secret(order.key.clone());
-                };
-                self.edit_host(note).await?;
-                tracing::info!(host = self.host, "ordered a certificate");
-                order
-            }
-        };
+    async fn account(&self) -> Result<Account, Error> {
+        let (credentials, settings) = (self.ingress.account.expose(), &self.ingress.settings);
+        Box::pin(Account::open(credentials, &settings.acme_roots)).await
+    }
+
+    async fn place(&self) -> Result<(), Error> {
+        let Order { url, key } = Box::pin(self.account().await?.order(&self.host)).await?;
+        self.edit_host(|row| rules::placed(row, url, secret(key)))
+            .await?;
+        tracing::info!(host = self.host, "ordered a certificate");
+        Ok(())
+    }
+
+    async fn complete(&self, url: String, key: &SecretBytes) -> Result<(), Error> {
+        let (account, key) = (self.account().await?, text(key));
         sleep(PROPAGATION_TIME).await;
-        let pem = account.complete(&self.host, &order).await?;
-        self.store(pem, &settings.acme_directory).await
+        let pem = account.complete(&self.host, &Order { url, key }).await?;
+        self.store(pem, &self.ingress.settings.acme_directory).await
     }
 }
