@@ -109,5 +109,24 @@ mod tests {
             let routes = matcher(prefixes.iter().map(|prefix| ("h", prefix.as_str())));
             prop_assert_eq!(routes.find("h", &path).map(|(route, _)| &route.path), expected);
         }
+
+        #[test]
+        fn a_host_gets_its_own_route_or_else_that_of_the_wildcard_one_label_up(
+            routes in prop::collection::btree_set(("[ab*](\\.[ab]){1,2}", "(/[ab]){0,2}"), 0..24),
+            host in "[ab]?(\\.[ab]){0,3}",
+            path in "(/[ab]){1,3}",
+        ) {
+            let labels: Vec<_> = host.split('.').collect();
+            let covers = |pattern: &str| {
+                let wanted: Vec<_> = pattern.split('.').collect();
+                let is_same = |(a, b): (&&str, &&str)| a == b || (*a == "*" && !b.is_empty());
+                wanted.len() == labels.len() && wanted.iter().zip(&labels).all(is_same)
+            };
+            let fitting = routes.iter().enumerate();
+            let fitting = fitting.filter(|(_, (h, p))| covers(h) && path.starts_with(p.as_str()));
+            let best = fitting.max_by_key(|(_, (h, p))| (*h == host, p.len()));
+            let routes = matcher(routes.iter().map(|(h, p)| (h.as_str(), p.as_str())));
+            prop_assert_eq!(routes.find(&host, &path).map(|(_, at)| *at), best.map(|(at, _)| at));
+        }
     }
 }

@@ -4,18 +4,15 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::limits::{HEADER_TIMEOUT, IDLE_TIMEOUT, STALL_TIMEOUT};
 use crate::lock;
-
-const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// What a connection has done lately.
 pub(crate) struct Activity(Mutex<Times>);
@@ -28,6 +25,10 @@ struct Times {
     head_since: Option<Instant>,
     /// Since when the client has taken no byte.
     blocked_since: Option<Instant>,
+    /// Open requests whose response waits for the client, not for the task.
+    offered: usize,
+    /// When a byte was last offered or sent.
+    sent_at: Instant,
 }
 
 /// Why a connection is to be closed.
@@ -38,7 +39,10 @@ pub(crate) enum Overdue {
 }
 
 /// An open request.
-pub(crate) struct Busy(Arc<Activity>);
+pub(crate) struct Busy {
+    activity: Arc<Activity>,
+    is_offered: bool,
+}
 
 impl Activity {
     pub(crate) fn new() -> Arc<Self> {
@@ -48,6 +52,8 @@ impl Activity {
             idle_since: now,
             head_since: Some(now),
             blocked_since: None,
+            offered: 0,
+            sent_at: now,
         })))
     }
 
@@ -55,29 +61,43 @@ impl Activity {
         let mut times = lock(&self.0);
         times.open += 1;
         times.head_since = None;
-        Busy(self.clone())
+        Busy {
+            activity: self.clone(),
+            is_offered: false,
+        }
     }
 
-    /// In HTTP/2, bytes between requests are normal, so they do not start the time for headers.
-    fn check(&self, now: Instant, is_h2: bool) -> Option<Overdue> {
+    /// The first limit that the connection passes if nothing more happens.
+    fn deadline(&self, is_h2: bool) -> Option<(Instant, Overdue)> {
         let times = lock(&self.0);
-        let is_past = |since: Option<Instant>, limit| since.is_some_and(|at| now - at >= limit);
-        if is_past(times.blocked_since, STALL_TIMEOUT)
-            || (!is_h2 && is_past(times.head_since, HEADER_TIMEOUT))
-        {
-            return Some(Overdue::Slow);
-        }
-        let has_begun = !is_h2 && times.head_since.is_some();
-        let is_idle = times.open == 0 && !has_begun && now - times.idle_since >= IDLE_TIMEOUT;
-        is_idle.then_some(Overdue::Idle)
+        // In HTTP/2, bytes between requests are normal, so they do not start the time for headers.
+        let head_since = times.head_since.filter(|_| !is_h2);
+        let is_idle = times.open == 0 && head_since.is_none();
+        // An HTTP/2 client stops a response by flow control, and leaves its socket writable.
+        let is_held_up = times.open > 0 && times.offered == times.open;
+        let held_up_since = is_held_up.then_some(times.sent_at);
+        let idle_since = is_idle.then_some(times.idle_since);
+        let limits = [
+            (head_since, HEADER_TIMEOUT, Overdue::Slow),
+            (times.blocked_since, STALL_TIMEOUT, Overdue::Slow),
+            (held_up_since, STALL_TIMEOUT, Overdue::Slow),
+            (idle_since, IDLE_TIMEOUT, Overdue::Idle),
+        ];
+        let running = limits.into_iter();
+        let running = running.filter_map(|(since, limit, why)| Some((since? + limit, why)));
+        running.min_by_key(|(at, _)| *at)
     }
 
     /// Completes when the connection has passed a limit.
     pub(crate) async fn overdue(&self, is_h2: bool) -> Overdue {
         loop {
-            sleep(CHECK_PERIOD).await;
-            if let Some(overdue) = self.check(Instant::now(), is_h2) {
-                return overdue;
+            let now = Instant::now();
+            // No limit that begins to run later can be passed before then.
+            let recheck = now + HEADER_TIMEOUT;
+            match self.deadline(is_h2) {
+                Some((at, overdue)) if at <= now => return overdue,
+                Some((at, _)) => sleep_until(at.min(recheck)).await,
+                None => sleep_until(recheck).await,
             }
         }
     }
@@ -91,18 +111,34 @@ impl Activity {
 
     fn wrote<T>(&self, result: Poll<T>) -> Poll<T> {
         let mut times = lock(&self.0);
-        let since = times.blocked_since;
-        times.blocked_since = result
-            .is_pending()
-            .then(|| since.unwrap_or_else(Instant::now));
+        if result.is_pending() {
+            times.blocked_since.get_or_insert_with(Instant::now);
+        } else {
+            (times.blocked_since, times.sent_at) = (None, Instant::now());
+        }
         result
+    }
+}
+
+impl Busy {
+    /// Notes whether a part of the response waits for the client.
+    pub(crate) fn set_offered(&mut self, is_offered: bool) {
+        if std::mem::replace(&mut self.is_offered, is_offered) == is_offered {
+            return;
+        }
+        let mut times = lock(&self.activity.0);
+        match is_offered {
+            true => (times.offered, times.sent_at) = (times.offered + 1, Instant::now()),
+            false => times.offered -= 1,
+        }
     }
 }
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        let mut times = lock(&self.0.0);
+        let mut times = lock(&self.activity.0);
         times.open -= 1;
+        times.offered -= usize::from(self.is_offered);
         times.idle_since = Instant::now();
     }
 }
@@ -163,12 +199,32 @@ impl AsyncWrite for Watched {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+
+    fn passed(activity: &Activity, time: Duration, is_h2: bool) -> Option<Overdue> {
+        let (at, overdue) = activity.deadline(is_h2)?;
+        (at <= Instant::now() + time).then_some(overdue)
+    }
+
+    #[test]
+    fn a_response_that_is_held_up_ends_its_connection_unless_another_request_needs_that() {
+        let activity = Activity::new();
+        let (mut download, long_poll) = (activity.begin(), activity.begin());
+        download.set_offered(true);
+        assert_eq!(passed(&activity, 2 * STALL_TIMEOUT, true), None);
+        drop(long_poll);
+        assert_eq!(passed(&activity, STALL_TIMEOUT / 2, true), None);
+        assert_eq!(passed(&activity, STALL_TIMEOUT, true), Some(Overdue::Slow));
+        download.set_offered(false);
+        assert_eq!(passed(&activity, 2 * STALL_TIMEOUT, true), None);
+    }
 
     #[test]
     fn a_slow_head_an_idle_connection_and_a_client_that_does_not_read_each_have_a_limit() {
         let activity = Activity::new();
-        let after = |time| activity.check(Instant::now() + time, false);
+        let after = |time| passed(&activity, time, false);
         assert_eq!(after(HEADER_TIMEOUT), Some(Overdue::Slow));
         let busy = activity.begin();
         activity.received();

@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep, timeout};
 
+use crate::activity::Busy;
 use crate::limits::{REPLAY_BYTES_MAX, STALL_TIMEOUT};
 use crate::lock;
 
@@ -44,6 +45,34 @@ where
         io::Error::other(error)
     };
     body.map_err(convert).boxed_unsync()
+}
+
+/// The body of a response to a client. It tells whether it waits for the client or for the task.
+pub(crate) struct Offered {
+    pub(crate) body: Body,
+    pub(crate) busy: Busy,
+}
+
+impl HttpBody for Offered {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        self.busy.set_offered(frame.is_ready());
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 /// The body of a request, across its attempts.

@@ -221,6 +221,7 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             self.caller.clone(),
         );
         let is_http1 = request.version() < Version::HTTP_2;
+        let is_shared = matches!(caller, Caller::Proxy(_));
         Box::pin(async move {
             let mut response = match caller {
                 Caller::Client(client) => entry::serve(proxy.clone(), client, request).await,
@@ -231,7 +232,11 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             if is_http1 && !is_tunnel && proxy.retired.is_cancelled() {
                 headers::set(response.headers_mut(), "connection", "close");
             }
-            Ok(response.map(|inner| body::holding(inner, busy)))
+            Ok(response.map(|body| match is_shared {
+                // The entry proxy watches the client that holds up a response.
+                true => body::holding(body, busy),
+                false => Body::new(body::Offered { body, busy }),
+            }))
         })
     }
 }

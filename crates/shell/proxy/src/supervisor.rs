@@ -10,22 +10,17 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use nix::sys::memfd::{MFdFlags, memfd_create};
 use routes::{KeyedChain, Table};
 use socket2::{Domain, Socket, Type};
 
 use crate::control::{self, Call, Port, Reply};
 use crate::figures::Figures;
-use crate::tls;
-
-/// This program, also after its file was replaced.
-const PROGRAM: &str = "/proc/self/exe";
+use crate::launch::{PROGRAM, launch};
+use crate::{occupant, tls};
 
 /// Connections that wait while no proxy accepts them. The kernel may allow fewer.
 const BACKLOG: i32 = 4_096;
@@ -67,6 +62,8 @@ pub struct Supervisor {
     identity: Option<KeyedChain>,
     /// The daemon's copies, on which connections queue while a proxy that crashed is restarted.
     listeners: BTreeMap<Port, TcpListener>,
+    /// The programs that listen on wanted addresses. Finding one reads all processes.
+    occupants: BTreeMap<SocketAddr, Option<String>>,
     /// The current proxy, with what it was last told and the problems that it found.
     told: Option<(String, Wanted, Vec<String>)>,
 }
@@ -141,6 +138,7 @@ impl Supervisor {
             launch,
             identity: None,
             listeners: BTreeMap::new(),
+            occupants: BTreeMap::new(),
             told: None,
         }
     }
@@ -254,10 +252,20 @@ impl Supervisor {
         });
         let (mut has_changed, mut problems) = (self.listeners.len() != before, Vec::new());
         wanted.retain(|port, _| !self.listeners.contains_key(port));
+        let mut known = std::mem::take(&mut self.occupants);
         for (port, address) in wanted {
             match listen(address) {
                 Ok(socket) => has_changed |= self.listeners.insert(port, socket).is_none(),
-                Err(why) => problems.push(format!("cannot open port {}: {why}", address.port())),
+                Err(why) => {
+                    let occupant = known.remove(&address);
+                    let occupant = occupant.unwrap_or_else(|| occupant::of(address));
+                    let why = match &occupant {
+                        Some(program) => format!("{program} listens on it"),
+                        None => why.to_string(),
+                    };
+                    problems.push(format!("cannot open port {}: {why}", address.port()));
+                    self.occupants.insert(address, occupant);
+                }
             }
         }
         (has_changed, problems)
@@ -310,27 +318,4 @@ fn listen(mut address: SocketAddr) -> io::Result<TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
-}
-
-/// Runs a copy in memory if possible: a file cannot be overwritten while a process runs it.
-fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::Result<()> {
-    let spawn = |program: &str| {
-        Command::new(program)
-            .arg0("swarmd")
-            .arg("proxy")
-            .current_dir("/")
-            .env_clear()
-            .stdin(OwnedFd::from(control.try_clone()?))
-            .stdout(pid_file.try_clone()?)
-            .stderr(File::create(dir.join("log"))?)
-            .spawn()
-    };
-    let from_copy = || {
-        let mut copy = File::from(memfd_create("swarmd", MFdFlags::MFD_CLOEXEC)?);
-        io::copy(&mut File::open(PROGRAM)?, &mut copy)?;
-        spawn(&format!("/proc/self/fd/{}", copy.as_raw_fd()))
-    };
-    let mut child = from_copy().or_else(|_: io::Error| spawn(PROGRAM))?;
-    std::thread::spawn(move || child.wait());
-    Ok(())
 }

@@ -1,5 +1,7 @@
 //! Two proxies on loopback, each on a thread, in front of a task that describes its requests.
 
+mod heads;
+mod limits;
 mod steering;
 
 use std::collections::BTreeMap;
@@ -38,6 +40,9 @@ async fn describe(mut request: Request<Incoming>) -> Result<Response<Body>, Infa
         let mut response = body::plain(StatusCode::SWITCHING_PROTOCOLS, "");
         headers::set_upgrade(response.headers_mut());
         return Ok(response);
+    }
+    if request.uri().path() == "/large" {
+        return Ok(Response::new(body::whole(vec![0; 64 << 20])));
     }
     let (head, incoming) = request.into_parts();
     let size = incoming
@@ -199,6 +204,11 @@ impl Pair {
             .unwrap();
         let connected = TlsConnector::from(config).connect("proxy".try_into().unwrap(), stream);
         connected.await.unwrap()
+    }
+
+    fn edit(&mut self, change: impl FnOnce(&mut Entry)) {
+        change(self.entry.table.entry.as_mut().unwrap());
+        self.entry.apply();
     }
 
     /// Sends the head of an HTTP/1.1 request.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use routes::{Backend, Entry, Owner, Route, Target};
+use routes::{Backend, Owner, Route, Target};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -13,11 +13,6 @@ use crate::figures::Figures;
 use crate::limits::STALL_TIMEOUT;
 
 impl Pair {
-    fn edit(&mut self, change: impl FnOnce(&mut Entry)) {
-        change(self.entry.table.entry.as_mut().unwrap());
-        self.entry.apply();
-    }
-
     /// Makes the tasks `a` and `b` two services with one route.
     fn share(&mut self, weights: [u16; 2], is_sticky: bool) {
         self.edit(|entry| {

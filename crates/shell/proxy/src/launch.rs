@@ -1,0 +1,61 @@
+//! Starts the process of a proxy.
+//!
+//! It runs a copy of the program, because a file cannot be overwritten while a process runs it.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixListener;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use nix::fcntl::OFlag;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+
+/// This program, also after its file was replaced.
+pub(crate) const PROGRAM: &str = "/proc/self/exe";
+
+fn path_of(file: &File) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
+/// A file without a name. Only the pages that the proxy uses stay in memory.
+fn copy_on_disk(dir: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    let options = options.write(true).mode(0o700);
+    let mut copy = options.custom_flags(OFlag::O_TMPFILE.bits()).open(dir)?;
+    io::copy(&mut File::open(PROGRAM)?, &mut copy)?;
+    // It cannot be run while it is open for writing.
+    File::open(path_of(&copy))
+}
+
+/// For a file system that is full, or mounted with `noexec`.
+fn copy_in_memory() -> io::Result<File> {
+    let mut copy = File::from(memfd_create("swarmd", MFdFlags::MFD_CLOEXEC)?);
+    io::copy(&mut File::open(PROGRAM)?, &mut copy)?;
+    Ok(copy)
+}
+
+/// Starts a proxy with its control socket and its PID file.
+pub(crate) fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::Result<()> {
+    let spawn = |program: &str| {
+        Command::new(program)
+            .arg0("swarmd")
+            .arg("proxy")
+            .current_dir("/")
+            .env_clear()
+            .stdin(OwnedFd::from(control.try_clone()?))
+            .stdout(pid_file.try_clone()?)
+            .stderr(File::create(dir.join("log"))?)
+            .spawn()
+    };
+    let run = |copy: File| spawn(&path_of(&copy));
+    let mut child = copy_on_disk(dir)
+        .and_then(run)
+        .or_else(|_| copy_in_memory().and_then(run))
+        .or_else(|_| spawn(PROGRAM))?;
+    std::thread::spawn(move || child.wait());
+    Ok(())
+}
