@@ -13,6 +13,7 @@ mod etcd;
 mod failover;
 mod figures;
 mod fleet;
+mod ingress;
 mod moves;
 mod restore;
 mod scale;
@@ -79,6 +80,8 @@ enum Benchmark {
     Api(api::Args),
     /// Starts containers through a service, and through the engine's API alone.
     Docker(docker::Args),
+    /// Sends HTTPS requests through the ingress, in turns with nginx, Traefik and Caddy.
+    Ingress(ingress::Args),
 }
 
 fn main() -> anyhow::Result<()> {
@@ -90,6 +93,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Scheduler(args) => scheduler::run(&args, cli.format),
         Benchmark::Orchestrator(args) => stages::orchestrator(&args, cli.format),
         Benchmark::LeaderStart(args) => stages::leader_start(&args, cli.format),
+        Benchmark::Ingress(args) => ingress::run(&args, cli.format),
         Benchmark::Move(args) => moves::run(&args, cli.format),
         Benchmark::Sealing(args) => sealing::run(&args, cli.format),
         Benchmark::Writes(args) => runtime.block_on(Box::pin(writes::run(&args, cli.format))),

@@ -1,0 +1,216 @@
+//! `swarm-bench ingress`: the proxy beside nginx, Traefik and Caddy.
+//!
+//! All four have the same certificate, and forward HTTP/2 over TLS to the same task: an nginx that
+//! answers with 1 kB. Times are processor time of the proxies' own processes.
+
+mod load;
+mod others;
+mod route_change;
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use anyhow::Context;
+use integration::{Cluster, cpu_secs};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use serde::Serialize;
+
+use self::load::{Endpoint, HOST};
+use crate::{Format, cluster, figures};
+
+const PATIENCE: Duration = Duration::from_secs(300);
+
+const HTTPS_PORT: u16 = 18_443;
+
+/// Arguments.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Requests to each proxy in a turn.
+    #[arg(long, default_value_t = 40_000, value_parser = clap::value_parser!(u32).range(16..))]
+    requests: u32,
+    /// Open requests on each of the 16 connections.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=100))]
+    streams: u8,
+    /// How often the proxies take turns.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=50))]
+    rounds: u8,
+    /// Open connections for the measurement of memory; 0 leaves it out.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u16).range(..=16_000))]
+    connections: u16,
+    /// Hundreds of routes, among which one is added and removed; 0 leaves that out.
+    #[arg(long, default_value_t = 10)]
+    route_hundreds: u8,
+}
+
+/// A way to the task, and the processes on it.
+struct Contender {
+    name: &'static str,
+    endpoint: Endpoint,
+    pids: Vec<i32>,
+}
+
+#[derive(Debug, Serialize)]
+struct Row {
+    name: &'static str,
+    /// One for each turn.
+    micros_per_request: Vec<f64>,
+    median_micros: f64,
+    idle: Memory,
+    crowded: Memory,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+struct Memory {
+    /// What no file on a disk holds.
+    private_mib: f64,
+    resident_mib: f64,
+}
+
+#[derive(Debug, Serialize)]
+struct Report {
+    connections: u16,
+    proxies: Vec<Row>,
+    route_change: Option<route_change::Report>,
+}
+
+impl Memory {
+    fn of(pid: i32) -> anyhow::Result<Self> {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+        let mib = |field: &str| {
+            let line = status.lines().find_map(|line| line.strip_prefix(field));
+            let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+            let mib = kib.map(|kib| figures::mib(kib * 1_024));
+            mib.with_context(|| format!("find {field} of process {pid}"))
+        };
+        Ok(Self {
+            private_mib: mib("RssAnon:")? + mib("RssShmem:")?,
+            resident_mib: mib("VmRSS:")?,
+        })
+    }
+}
+
+impl Contender {
+    fn cpu_secs(&self) -> anyhow::Result<f64> {
+        self.pids.iter().map(|pid| cpu_secs(*pid)).sum()
+    }
+
+    fn micros_per_request(&self, args: &Args) -> anyhow::Result<f64> {
+        let before = self.cpu_secs()?;
+        let sent = self.endpoint.send(args.requests, args.streams);
+        sent.with_context(|| format!("send requests through {}", self.name))?;
+        Ok((self.cpu_secs()? - before) * 1e6 / f64::from(args.requests))
+    }
+
+    fn crowded(&self, connections: u16) -> anyhow::Result<Memory> {
+        let held = self.endpoint.hold(connections);
+        let _held = held.with_context(|| format!("open connections to {}", self.name))?;
+        Memory::of(self.pids[0])
+    }
+}
+
+fn ctl(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
+    cluster.ctl_ok(0, &line.split_whitespace().collect::<Vec<_>>())
+}
+
+/// Starts the task on the first node, and returns its port.
+fn publish(cluster: &Cluster) -> anyhow::Result<u16> {
+    let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let (task, pem) = (others::task(cluster, port)?, others::certificate(cluster)?);
+    let enable = format!("ingress enable --http-port=18080 --https-port={HTTPS_PORT}");
+    ctl(cluster, &enable)?;
+    ctl(cluster, &format!("secret create bench {}", pem.display()))?;
+    let create = format!(
+        "service create -q --name task --update-monitor=100ms --constraint node.hostname==n1 \
+         --route {HOST}:{port},certificate=bench none {task}"
+    );
+    ctl(cluster, &create).map(|_| port)
+}
+
+/// Our proxy with the task on its own node, and with the task behind another proxy.
+fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
+    let proxy = |node: usize| {
+        let dir = cluster.node(node).state_dir.join("worker/proxy");
+        let mut files = std::fs::read_dir(dir)?.flatten().map(|file| file.path());
+        let file = files.find(|path| path.extension().is_some_and(|end| end == "pid"));
+        let pid = std::fs::read_to_string(file.context("find the proxy's PID file")?)?;
+        let endpoint = Endpoint::new(&cluster.node(node).address, HTTPS_PORT)?;
+        anyhow::Ok((endpoint, pid.trim().parse::<i32>()?))
+    };
+    let ((near, local), (far, entry)) = (proxy(0)?, proxy(1)?);
+    let contender = |name, endpoint, pids| Contender {
+        name,
+        endpoint,
+        pids,
+    };
+    Ok([
+        contender("swarmd", near, vec![local]),
+        contender("swarmd, hop", far, vec![entry, local]),
+    ])
+}
+
+/// Runs the benchmark and prints what it found.
+///
+/// # Errors
+/// If a program is missing, or a request fails.
+pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    let mut cluster = cluster::with_executor("process")?;
+    cluster.form(1, 1)?;
+    ctl(&cluster, "cluster update --dispatcher-heartbeat 20s")?;
+    let task_port = publish(&cluster)?;
+    let (others, _running) = others::start(&cluster, task_port)?;
+    let all: Vec<_> = ours(&cluster)?.into_iter().chain(others).collect();
+    let mut rows = Vec::new();
+    for one in &all {
+        cluster.wait(one.name, PATIENCE, |_| one.endpoint.send(16, 1).map(Some))?;
+        rows.push(Row {
+            name: one.name,
+            micros_per_request: Vec::new(),
+            median_micros: 0.0,
+            idle: Memory::of(one.pids[0])?,
+            crowded: Memory::default(),
+        });
+    }
+    for _ in 0..args.rounds {
+        for (one, row) in all.iter().zip(&mut rows) {
+            row.micros_per_request.push(one.micros_per_request(args)?);
+            row.median_micros = figures::median(row.micros_per_request.iter().copied());
+        }
+    }
+    // The second node's proxy has not had a crowd of connections yet.
+    let route_change = (args.route_hundreds > 0)
+        .then(|| route_change::measure(&cluster, &all[1], args.route_hundreds))
+        .transpose()?;
+    for (one, row) in all.iter().zip(&mut rows) {
+        if args.connections > 0 && one.pids.len() == 1 {
+            row.crowded = one.crowded(args.connections)?;
+        }
+    }
+    let report = Report {
+        connections: args.connections,
+        proxies: rows,
+        route_change,
+    };
+    figures::print(&report, format, print_table)
+}
+
+fn print_table(report: &Report) {
+    let crowd = format!("{} connections", report.connections);
+    println!("memory in MiB, private (resident)");
+    println!("{:12}{:>12}{:>18}{crowd:>20}", "", "µs/request", "idle");
+    let shown = |memory: Memory| match memory.resident_mib > 0.0 {
+        true => format!("{:.1} ({:.1})", memory.private_mib, memory.resident_mib),
+        false => String::new(),
+    };
+    for row in &report.proxies {
+        let (idle, crowded) = (shown(row.idle), shown(row.crowded));
+        println!(
+            "{:12}{:12.1}{idle:>18}{crowded:>20}",
+            row.name, row.median_micros
+        );
+    }
+    if let Some(change) = &report.route_change {
+        println!("{change}");
+    }
+}
