@@ -6,7 +6,7 @@
 
 mod backups;
 mod console;
-mod ingress;
+pub(crate) mod ingress;
 mod nodes;
 mod scaling;
 mod services;

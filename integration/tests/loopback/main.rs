@@ -23,6 +23,7 @@ mod follow;
 mod forcing;
 mod idle;
 mod images;
+mod ingress;
 mod leaving;
 mod locks;
 mod managers;

@@ -52,6 +52,13 @@ fn faults_of_the_data_path_are_found_before_and_after_the_first_deployment() -> 
     service(&cluster, 0, "web", &flags, &["sleep", "900"])?;
     finds_closed_port_and_small_mtu(&cluster, "error")?;
 
+    cluster.ctl_ok(0, &["ingress", "enable"])?;
+    drop_input(&cluster, "tcp dport 2378 drop;")?;
+    let blocked = "n1: cannot reach the ingress proxy at 198.18.0.2:2378";
+    reports(&cluster, &[blocked])?;
+    drop_input(&cluster, "")?;
+    reports(&cluster, &["ports         ok"])?;
+
     let rig = cluster.rig()?;
     rig.on(2, &["sysctl", "-w", "net.ipv4.ip_forward=0"])?;
     rig.on(2, &["nft", "flush ruleset"])?;

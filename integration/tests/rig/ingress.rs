@@ -1,23 +1,22 @@
 //! The ingress on real hosts: no request fails, and certificates come from a real ACME server.
 
+mod certificates;
 mod scaling;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Cluster, program_or_skip};
+use integration::{Binaries, Cluster};
 
 use crate::support::{IMAGE, cluster};
 
 const SLOW: Duration = Duration::from_secs(180);
 
-/// Listens late, and has one answer that takes ten seconds. It is killed without grace.
-const SERVER: &str = "mkdir -p /www/cgi-bin; echo 0 >/www/zero; cd /www/cgi-bin; \
-    printf '#!/bin/sh\\nn=$(head -c $CONTENT_LENGTH | wc -c); echo; echo $n\\n' >count; \
-    sed 's/; echo;/; sleep 10; echo;/' count >slow; chmod +x count slow; \
-    sleep 2; exec httpd -f -p 8000 -h /www";
+/// Tests kill it without grace.
+const SERVER: &str = include_str!("ingress/server.sh");
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rig/ingress");
 
 fn ctl(cluster: &Cluster, via: usize, line: &str) -> Result<String> {
     let words: Vec<_> = line.split_whitespace().collect();
@@ -70,55 +69,73 @@ fn proxies(cluster: &Cluster, host: usize) -> Result<Vec<String>> {
 }
 
 /// The same programs as another build.
-fn copy_of_programs(cluster: &Cluster) -> Result<Binaries> {
-    let (built, dir) = (Binaries::built()?, cluster.dir().join("next"));
+fn copy_of_programs(cluster: &Cluster, round: usize) -> Result<Binaries> {
+    let dir = cluster.dir().join(format!("build{round}"));
+    let built = Binaries::built()?;
     std::fs::create_dir(&dir)?;
     std::fs::copy(built.swarmd(), dir.join("swarmd"))?;
     std::os::unix::fs::symlink(built.swarmctl(), dir.join("swarmctl"))?;
     Binaries::in_dir(dir)
 }
 
-/// A proxy that was replaced stays for as long as it has a WebSocket.
-fn disturb(cluster: &mut Cluster, has_websockets: bool) -> Result<()> {
-    ctl(cluster, 0, "service update --quiet --force shop_web")?;
+fn restart(cluster: &mut Cluster, nodes: [usize; 2]) -> Result<()> {
+    for node in nodes {
+        cluster.stop(node)?;
+        cluster.resume(node)?;
+    }
+    Ok(())
+}
+
+/// Updates, restarts, upgrades and drains. `kept` proxies of each host stay for their WebSockets.
+fn disturb(cluster: &mut Cluster, round: usize, kept: usize) -> Result<()> {
+    let update = "service update --quiet --force shop_web --update-order";
+    ctl(cluster, 0, &format!("{update}=start-first"))?;
     let before = [proxies(cluster, 1)?, proxies(cluster, 2)?];
-    ensure!(
-        before
-            .iter()
-            .all(|all| all.len() == 1 && all[0].ends_with(" 65534")),
-        "{before:?}"
-    );
-    for node in [1, 0] {
-        cluster.stop(node)?;
-        cluster.resume(node)?;
-    }
+    let mut all = before.iter().flatten();
+    ensure!(all.all(|proxy| proxy.ends_with(" 65534")), "{before:?}");
+    restart(cluster, [1, 0])?;
     assert_eq!([proxies(cluster, 1)?, proxies(cluster, 2)?], before);
-    let next = copy_of_programs(cluster)?;
+    let next = copy_of_programs(cluster, round)?;
     cluster.install(&next);
-    for node in [0, 1] {
-        cluster.stop(node)?;
-        cluster.resume(node)?;
-    }
+    restart(cluster, [0, 1])?;
     // The old proxies still have long requests, for which this update must wait too.
-    ctl(
-        cluster,
-        0,
-        "service update --quiet --force --update-order=stop-first shop_web",
-    )?;
+    ctl(cluster, 0, &format!("{update}=stop-first"))?;
     for host in [1, 2] {
         cluster.wait("the old proxy to end", SLOW, |cluster| {
             let now = proxies(cluster, host)?;
-            Ok(((has_websockets || now.len() == 1) && now != before[host - 1]).then_some(()))
+            ensure!(now.len() == 1 + kept && now != before[host - 1], "{now:?}");
+            Ok(Some(()))
         })?;
     }
     ctl(cluster, 0, "node update --availability drain n2")?;
     cluster.wait("the drained node to be empty", SLOW, |cluster| {
-        Ok(cluster
-            .rig()?
-            .containers(2, "shop_web")?
-            .is_empty()
-            .then_some(()))
-    })
+        let left = cluster.rig()?.containers(2, "shop_web")?;
+        Ok(left.is_empty().then_some(()))
+    })?;
+    cluster.wait_running(0, "shop_web", 2, SLOW)?;
+    ctl(cluster, 0, "node update --availability active n2").map(drop)
+}
+
+/// Does something while clients ask both hosts. Returns how often each outcome occurred.
+fn under_load(
+    cluster: &mut Cluster,
+    (variables, ca): (&str, &str),
+    act: impl FnOnce(&mut Cluster) -> Result<()>,
+) -> Result<BTreeMap<String, u64>> {
+    let (dir, rig) = (cluster.dir().display().to_string(), cluster.rig()?);
+    let (one, other) = (rig.address(1), rig.address(2));
+    let load = format!(
+        "{variables} {SCRIPTS}/load.py shop.internal {ca} {dir} {one} {other} >{dir}/load 2>&1 &"
+    );
+    rig.client(&["sh", "-c", &load])?;
+    let acted = act(cluster);
+    file(cluster, "stop", "")?;
+    let outcomes = cluster.wait("the load to end", SLOW, |_| {
+        let said = std::fs::read_to_string(format!("{dir}/load"))?;
+        serde_json::from_str(&said).context(said).map(Some)
+    })?;
+    println!("{outcomes:?}");
+    acted.map(|()| outcomes)
 }
 
 #[test]
@@ -129,30 +146,23 @@ fn no_request_fails_through_updates_restarts_upgrades_and_a_drain() -> Result<()
     };
     ctl(&cluster, 0, "ingress enable")?;
     deploy(&cluster, "[shop.internal:8000]")?;
-    wait_listed(&cluster, 0, "local CA")?;
-    let ca = file(&cluster, "ca.pem", &ctl(&cluster, 0, "ingress ca")?)?;
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rig/ingress_load.py");
-    let (dir, rig) = (cluster.dir().display().to_string(), cluster.rig()?);
+    let ca = served(&cluster)?;
+    let outcomes = under_load(&mut cluster, ("", &ca), |cluster| disturb(cluster, 0, 0))?;
+    let kinds: Vec<_> = outcomes.keys().collect();
+    assert_eq!(kinds, ["get", "http2", "long", "post", "upload"]);
+    Ok(())
+}
+
+/// Waits until both hosts serve `shop.internal`. Returns the file with the CA.
+fn served(cluster: &Cluster) -> Result<String> {
+    wait_listed(cluster, 0, "local CA")?;
+    let ca = file(cluster, "ca.pem", &ctl(cluster, 0, "ingress ca")?)?;
     for host in [1, 2] {
-        cluster.wait("an answer", SLOW, |_| {
-            fetch(&cluster, "shop.internal", host, &ca).map(Some)
+        cluster.wait("an answer", SLOW, |c| {
+            fetch(c, "shop.internal", host, &ca).map(Some)
         })?;
     }
-    let (script, one, other) = (script.display(), rig.address(1), rig.address(2));
-    let load = format!("{script} shop.internal {ca} {dir}/stop {one} {other} >{dir}/load 2>&1 &");
-    rig.client(&["sh", "-c", &load])?;
-    let disturbed = disturb(&mut cluster, false);
-    file(&cluster, "stop", "")?;
-    let outcomes: BTreeMap<String, u64> = cluster.wait("the load to end", SLOW, |_| {
-        Ok(Some(serde_json::from_slice(&std::fs::read(format!(
-            "{dir}/load"
-        ))?)?))
-    })?;
-    println!("{outcomes:?}");
-    disturbed?;
-    let kinds: Vec<_> = outcomes.keys().collect();
-    assert_eq!(kinds, ["get", "long", "post", "upload"], "{outcomes:?}");
-    Ok(())
+    Ok(ca)
 }
 
 /// Fetches a page over HTTP/2 through a host, and returns the certificate that it was served with.
@@ -174,89 +184,4 @@ fn fetch(cluster: &Cluster, name: &str, host: usize, ca: &str) -> Result<String>
         .lines()
         .find(|line| line.starts_with("Serial Number"));
     Ok(serial.context("no serial number")?.to_owned())
-}
-
-/// Starts Pebble and its DNS server on host 1, where they end with the rig. Every name leads to
-/// host 2, except `closed.example.com`. Returns the files with the roots of its API and of its CA.
-fn pebble(cluster: &Cluster) -> Result<(String, String)> {
-    let (rig, dir) = (cluster.rig()?, cluster.dir().display());
-    let (own, entry, closed) = (rig.address(1), rig.address(2), rig.client_address());
-    let config = serde_json::json!({"pebble": {
-        "listenAddress": format!("{own}:14000"), "managementListenAddress": format!("{own}:15000"),
-        "certificate": "api.pem", "privateKey": "api.key", "httpPort": 80, "tlsPort": 443,
-        "certificateValidityPeriod": 90,
-    }});
-    file(cluster, "pebble.json", &config.to_string())?;
-    let start = format!(
-        "cd {dir}; exec >pebble.log 2>&1 </dev/null
-         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble \
-           -addext subjectAltName=IP:{own} -addext basicConstraints=CA:FALSE \
-           -keyout api.key -out api.pem
-         pebble-challtestsrv -dns01 {own}:8053 -management {own}:8055 -defaultIPv4 {entry} \
-           -defaultIPv6 '' -http01 '' -https01 '' -tlsalpn01 '' &
-         PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 \
-           pebble -config pebble.json -dnsserver {own}:8053 &"
-    );
-    rig.on(1, &["sh", "-ec", &start])?;
-    let prepare = format!(
-        "cd {dir}
-         curl -fsS --noproxy '*' --cacert api.pem -o root.pem https://{own}:15000/roots/0
-         curl -fsS --noproxy '*' http://{own}:8055/add-a \
-           -d '{{\"host\": \"closed.example.com\", \"addresses\": [\"{closed}\"]}}'"
-    );
-    cluster.wait("Pebble", SLOW, |_| {
-        rig.client(&["sh", "-ec", &prepare]).map(Some)
-    })?;
-    Ok((format!("{dir}/api.pem"), format!("{dir}/root.pem")))
-}
-
-#[test]
-#[ignore = "soak: hosts with engines, and waits for a renewal"]
-fn a_leader_that_dies_during_an_order_leaves_one_certificate_that_is_renewed() -> Result<()> {
-    if program_or_skip("pebble")?.is_none() {
-        return Ok(());
-    }
-    let Some(mut cluster) = cluster(3, 0)? else {
-        return Ok(());
-    };
-    let (api, root) = pebble(&cluster)?;
-    ctl(&cluster, 0, "ingress enable")?;
-    deploy(&cluster, "[shop.example.com:8000]")?;
-    wait_listed(&cluster, 0, "ACME is off")?;
-    let (leader, own) = (cluster.leader(0)?, cluster.rig()?.address(1));
-    let acme = format!("--acme-directory=https://{own}:14000/dir --acme-ca={api}");
-    let enable = format!("ingress enable --acme-email=ops@example.com {acme}");
-    let words: Vec<_> = enable.split(' ').collect();
-    let mut enabling = cluster.ctl_command(leader, &words).spawn()?;
-    cluster.wait("an order", SLOW, |cluster| {
-        Ok(cluster
-            .node(leader)
-            .logged()
-            .contains("ordered a certificate")
-            .then_some(()))
-    })?;
-    cluster.kill(leader)?;
-    enabling.wait()?;
-    let via = (leader + 1) % 3;
-    wait_listed(&cluster, via, "ACME, until")?;
-    cluster.resume(leader)?;
-    let served = |host| {
-        cluster.wait("a page", SLOW, |c| {
-            fetch(c, "shop.example.com", host, &root).map(Some)
-        })
-    };
-    let first = served(1)?;
-    assert_eq!([served(2)?, served(3)?], [first.clone(), first.clone()]);
-    let log = std::fs::read_to_string(cluster.dir().join("pebble.log"))?;
-    let counts = ["Added order", "Issued certificate"].map(|event| log.matches(event).count());
-    assert_eq!(counts, [1, 1], "{log}");
-    ctl(
-        &cluster,
-        via,
-        "service update -d --route-add closed.example.com:8000 shop_web",
-    )?;
-    wait_listed(&cluster, via, "no certificate: the CA cannot reach port 80")?;
-    cluster.wait("a renewal", SLOW, |cluster| {
-        Ok((fetch(cluster, "shop.example.com", 3, &root)? != first).then_some(()))
-    })
 }

@@ -221,7 +221,18 @@ fn a_blocked_port_or_another_cluster_is_named_and_the_fix_lets_the_machine_join(
         return Ok(());
     };
     lab.ok(INIT)?;
+    lab.ok("ingress enable")?;
     for (host, rule, cause) in [
+        (
+            1,
+            "tcp dport 2378 drop",
+            "2378/tcp is blocked from 198.18.0.2",
+        ),
+        (
+            2,
+            "tcp dport 2378 drop",
+            "2378/tcp is blocked from 198.18.0.1",
+        ),
         (1, "tcp dport 2377 reject", "cannot connect to the manager"),
         (
             1,

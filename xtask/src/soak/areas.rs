@@ -60,8 +60,8 @@ const COMPOSE_MODULES: [&str; 6] = [
     "users",
 ];
 
-/// How the names of the tests in the area `requests` begin.
-const REQUESTS_TEST: &str = "connections::none_of_100_000_requests_fails";
+/// What the names of the tests in the area `requests` contain.
+const REQUESTS_TEST: &str = "::none_of_100_000_requests_fails";
 
 const BUILD_SIMULATOR: Step = Step::Build("build --locked --profile=sim -p swarm-sim");
 
@@ -152,7 +152,7 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         _ if test.tier == Tier::Manual => return None,
         ("integration", "loopback") if ["upgrades", "stored_state"].contains(&module) => "upgrades",
         ("integration", "loopback") => "loopback",
-        ("integration", "rig") if test.name.starts_with(REQUESTS_TEST) => "requests",
+        ("integration", "rig") if test.name.contains(REQUESTS_TEST) => "requests",
         ("integration", "rig") if NETWORK_MODULES.contains(&module) => "rig-networks",
         ("integration", "rig") if DOCKER_MODULES.contains(&module) => "rig-docker",
         ("integration", "rig") if COMPOSE_MODULES.contains(&module) => "rig-compose",

@@ -13,9 +13,9 @@ use super::advice;
 use crate::commands::{ctl, has};
 
 const SLOW: Duration = Duration::from_secs(60);
-const PORTS: &str = "--http-port=18080 --https-port=18443";
+pub(crate) const PORTS: &str = "--http-port=18080 --https-port=18443";
 
-pub(super) fn sh(cluster: &Cluster, script: &str) -> Result<String> {
+pub(crate) fn sh(cluster: &Cluster, script: &str) -> Result<String> {
     let mut command = Command::new("sh");
     let done = command
         .args(["-ec", script])

@@ -1,12 +1,9 @@
 //! Canaries, autoscaling and the figures of routes, with containers.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use integration::Cluster;
 
-use super::{SERVER, SLOW, ctl, disturb, fetch, file, proxies, wait_listed};
+use super::{SERVER, SLOW, ctl, disturb, file, served, under_load};
 use crate::support::{IMAGE, cluster, prepared};
 
 /// Answers with the status in `STATUS`, and with the name of its container.
@@ -14,10 +11,10 @@ const VERSIONED: &str = "mkdir -p /www/cgi-bin; echo 0 >/www/zero; cd /www/cgi-b
     printf '#!/bin/sh\\necho Status: $STATUS x; echo; hostname\\n' >who; chmod +x who; \
     exec httpd -f -p 8000 -h /www";
 
-/// Accepts the upgrade to a WebSocket, and echoes all bytes.
-const ECHO: &str = r#"echo 'while read line && [ ${#line} -gt 1 ]; do :; done
-    printf "HTTP/1.1 101 x\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n"
-    exec cat' >/echo; exec nc -ll -p 8000 -e sh /echo"#;
+const ECHO: &str = include_str!("echo.sh");
+
+/// Most rounds of changes until enough requests were sent.
+const ROUNDS_MAX: usize = 30;
 
 /// Deploys services, each with its name, its script and more keys.
 fn deploy(cluster: &Cluster, services: &[(&str, &str, &str)]) -> Result<String> {
@@ -34,18 +31,6 @@ fn deploy(cluster: &Cluster, services: &[(&str, &str, &str)]) -> Result<String> 
         0,
         &format!("stack deploy --resolve-image=never -c {compose} shop"),
     )
-}
-
-/// Waits until both hosts serve `shop.internal`. Returns the file with the CA.
-fn served(cluster: &Cluster) -> Result<String> {
-    wait_listed(cluster, 0, "local CA")?;
-    let ca = file(cluster, "ca.pem", &ctl(cluster, 0, "ingress ca")?)?;
-    for host in [1, 2] {
-        cluster.wait("an answer", SLOW, |c| {
-            fetch(c, "shop.internal", host, &ca).map(Some)
-        })?;
-    }
-    Ok(ca)
 }
 
 /// Sends requests through a host, and counts the containers that answer.
@@ -145,44 +130,31 @@ fn none_of_100_000_requests_fails_through_scaling_updates_upgrades_and_a_drain()
     let services = [("web", SERVER, web), ("echo", ECHO, echo)];
     deploy(&cluster, &services)?;
     let ca = served(&cluster)?;
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rig/ingress_load.py");
-    let (dir, rig) = (cluster.dir().display().to_string(), cluster.rig()?);
-    let (script, one, other) = (script.display(), rig.address(1), rig.address(2));
-    let least = std::env::var("SWARM_SOAK_REQUESTS").unwrap_or_else(|_| "100000".to_owned());
-    let load = format!(
-        "REQUESTS={least} {script} shop.internal {ca} {dir}/stop {one} {other} >{dir}/load 2>&1 &"
-    );
-    rig.client(&["sh", "-c", &load])?;
-    let disturbed = scale_and_disturb(&mut cluster, &services);
-    file(&cluster, "stop", "")?;
-    let outcomes: BTreeMap<String, u64> = cluster.wait("the load to end", 8 * SLOW, |_| {
-        Ok(Some(serde_json::from_slice(&std::fs::read(format!(
-            "{dir}/load"
-        ))?)?))
+    let least = std::env::var("SWARM_SOAK_REQUESTS").map_or(Ok(100_000), |text| text.parse())?;
+    let outcomes = under_load(&mut cluster, ("SOAK=1", &ca), |cluster| {
+        for round in 0..ROUNDS_MAX {
+            scale(cluster)?;
+            disturb(cluster, round, 1)?;
+            let sent: u64 = std::fs::read_to_string(cluster.dir().join("sent"))?.parse()?;
+            println!("{sent} requests after round {}", round + 1);
+            if sent >= least {
+                return Ok(());
+            }
+        }
+        bail!("too few requests were sent")
     })?;
-    println!("{outcomes:?}; proxies: {:?}", proxies(&cluster, 1)?);
-    disturbed?;
     let kinds: Vec<_> = outcomes.keys().collect();
-    assert_eq!(
-        kinds,
-        ["echo", "get", "long", "post", "upload"],
-        "{outcomes:?}"
-    );
-    ensure!(outcomes.values().sum::<u64>() - outcomes["echo"] >= least.parse()?);
+    assert_eq!(kinds, ["echo", "get", "http2", "long", "post", "upload"]);
     Ok(())
 }
 
-fn scale_and_disturb(cluster: &mut Cluster, services: &[(&str, &str, &str)]) -> Result<()> {
-    cluster.wait_running(0, "shop_web", 3, SLOW)?;
-    ensure!(deploy(cluster, services)?.contains("unchanged service shop_web"));
-    let relaxed = "--autoscale min=2,max=3,requests=100,cooldown=5s";
-    ctl(cluster, 0, &format!("service update -d {relaxed} shop_web"))?;
-    wait_said(
-        cluster,
-        "service autoscale shop_web",
-        "2 would have been enough",
-        || Ok(()),
-    )?;
-    ctl(cluster, 0, "service autoscale shop_web")?;
-    disturb(cluster, true)
+/// Has the autoscaler add a task, and remove it.
+fn scale(cluster: &Cluster) -> Result<()> {
+    for (requests, replicas) in [(1, 3), (100, 2)] {
+        let policy = format!("--autoscale min=2,max=3,requests={requests},cooldown=5s");
+        ctl(cluster, 0, &format!("service update -d {policy} shop_web"))?;
+        cluster.wait_running(0, "shop_web", replicas, SLOW)?;
+    }
+    let decided = "2 would have been enough";
+    wait_said(cluster, "service autoscale shop_web", decided, || Ok(()))
 }

@@ -1,0 +1,126 @@
+//! Certificates from a real ACME server, whatever happens to the leader that orders them.
+
+use anyhow::Result;
+use integration::{Cluster, program_or_skip};
+
+use super::{SCRIPTS, SLOW, ctl, deploy, fetch, file, wait_listed};
+use crate::support::cluster;
+
+const RELAY_PORT: u16 = 14_001;
+
+/// The requests of an order as Pebble names them: for the account, the order, its status, its
+/// authorization, the challenge, the signing request, and the certificate.
+const STEPS: [&str; 7] = [
+    "sign-me-up",
+    "order-plz",
+    "my-order",
+    "authZ",
+    "chalZ",
+    "finalize-order",
+    "certZ",
+];
+
+/// Starts Pebble and its DNS server on host 1, where they end with the rig. Names lead to host 2,
+/// except `closed.example.com` and `unknown.example.com`. Returns the files with the roots of its
+/// API and of its CA.
+fn pebble(cluster: &Cluster) -> Result<(String, String)> {
+    let (rig, dir) = (cluster.rig()?, cluster.dir().display());
+    let (own, entry, closed) = (rig.address(1), rig.address(2), rig.client_address());
+    let config = serde_json::json!({"pebble": {
+        "listenAddress": format!("{own}:14000"), "managementListenAddress": format!("{own}:15000"),
+        "certificate": "api.pem", "privateKey": "api.key", "httpPort": 80, "tlsPort": 443,
+        "certificateValidityPeriod": 90,
+    }});
+    file(cluster, "pebble.json", &config.to_string())?;
+    let start = format!(
+        "cd {dir}; exec >pebble.log 2>&1 </dev/null
+         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble \
+           -addext subjectAltName=IP:{own} -addext basicConstraints=CA:FALSE \
+           -keyout api.key -out api.pem
+         pebble-challtestsrv -dns01 {own}:8053 -management {own}:8055 -defaultIPv4 {entry} \
+           -defaultIPv6 '' -http01 '' -https01 '' -tlsalpn01 '' &
+         PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 \
+           pebble -config pebble.json -dnsserver {own}:8053 &
+         {SCRIPTS}/acme_relay.py {own} {RELAY_PORT} 14000 2>relay.log &"
+    );
+    rig.on(1, &["sh", "-ec", &start])?;
+    let prepare = format!(
+        "cd {dir}
+         curl -fsS --noproxy '*' --cacert api.pem -o root.pem https://{own}:15000/roots/0
+         curl -fsS --noproxy '*' --cacert api.pem https://{own}:{RELAY_PORT}/dir
+         curl -fsS --noproxy '*' http://{own}:8055/set-servfail \
+           -d '{{\"host\": \"unknown.example.com\"}}'
+         curl -fsS --noproxy '*' http://{own}:8055/add-a \
+           -d '{{\"host\": \"closed.example.com\", \"addresses\": [\"{closed}\"]}}'"
+    );
+    cluster.wait("Pebble", SLOW, |_| {
+        rig.client(&["sh", "-ec", &prepare]).map(Some)
+    })?;
+    Ok((format!("{dir}/api.pem"), format!("{dir}/root.pem")))
+}
+
+/// Kills the leader when the CA has acted on a request, and before the answer arrives.
+fn kill_leader_at(cluster: &mut Cluster, step: &str) -> Result<()> {
+    let lost = cluster.dir().join("lost").join(step);
+    cluster.wait(step, SLOW, |_| Ok(lost.exists().then_some(())))?;
+    let leader = cluster.wait("a leader", SLOW, |c| c.leader(0).map(Some))?;
+    cluster.kill(leader)?;
+    println!("killed {} at {step}", cluster.node(leader).name);
+    cluster.resume(leader)
+}
+
+#[test]
+#[ignore = "soak: hosts with engines, and waits for a renewal"]
+fn leaders_that_die_at_each_step_of_an_order_leave_one_certificate_that_is_renewed() -> Result<()> {
+    if program_or_skip("pebble")?.is_none() {
+        return Ok(());
+    }
+    let Some(mut cluster) = cluster(3, 0)? else {
+        return Ok(());
+    };
+    let (api, root) = pebble(&cluster)?;
+    ctl(&cluster, 0, "ingress enable")?;
+    deploy(&cluster, "[shop.example.com:8000]")?;
+    wait_listed(&cluster, 0, "ACME is off")?;
+    let own = cluster.rig()?.address(1);
+    let enable = format!(
+        "ingress enable --acme-email=ops@example.com --acme-ca={api} \
+         --acme-directory=https://{own}:{RELAY_PORT}/dir"
+    );
+    let words: Vec<_> = enable.split(' ').collect();
+    let mut enabling = cluster.ctl_command(0, &words).spawn()?;
+    for step in STEPS {
+        kill_leader_at(&mut cluster, step)?;
+    }
+    enabling.wait()?;
+    wait_listed(&cluster, 0, "ACME, until")?;
+    let served = |host| {
+        cluster.wait("a page", SLOW, |c| {
+            fetch(c, "shop.example.com", host, &root).map(Some)
+        })
+    };
+    let first = served(1)?;
+    assert_eq!([served(2)?, served(3)?], [first.clone(), first.clone()]);
+    let log = std::fs::read_to_string(cluster.dir().join("pebble.log"))?;
+    let counts = ["Added order", "Issued certificate"].map(|event| log.matches(event).count());
+    // No leader has learned of the first order.
+    assert_eq!(counts, [2, 1], "{log}");
+    missing_certificates_are_explained(&cluster)?;
+    cluster.wait("a renewal", SLOW, |cluster| {
+        Ok((fetch(cluster, "shop.example.com", 3, &root)? != first).then_some(()))
+    })
+}
+
+fn missing_certificates_are_explained(cluster: &Cluster) -> Result<()> {
+    for (name, cause) in [
+        ("closed", "no certificate: the CA cannot reach port 80"),
+        // Pebble reports a name that it cannot resolve as a failed connection.
+        ("unknown", "could not resolve"),
+        ("limited", "no certificate: the CA's rate limit is reached"),
+    ] {
+        let add = format!("service update -d --route-add {name}.example.com:8000 shop_web");
+        ctl(cluster, 0, &add)?;
+        wait_listed(cluster, 0, cause)?;
+    }
+    Ok(())
+}
