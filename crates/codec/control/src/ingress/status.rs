@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use autoscale::Outcomes;
 use store::State;
-use types::ingress::{PLUGIN_KIND, Settings};
+use types::ingress::{Issued, PLUGIN_KIND, Settings};
 use types::{Node, NodeState, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
@@ -104,16 +104,6 @@ fn automatic(state: &State, host: &str, now: Timestamp) -> Served {
             next.to_string()
         ))
     });
-    let problem = match (issued, cause) {
-        (None, None) => "no certificate yet".to_owned(),
-        (None, Some(cause)) => format!("no certificate: {cause}"),
-        (Some(issued), cause) if issued.not_after <= now => {
-            let cause = cause.unwrap_or_else(|| "it is being renewed".to_owned());
-            format!("the certificate has expired: {cause}")
-        }
-        (Some(_), Some(cause)) => format!("cannot renew the certificate: {cause}"),
-        (Some(_), None) => String::new(),
-    };
     let issuer = issued.map_or("", |i| {
         if i.directory.is_empty() {
             "local CA"
@@ -124,7 +114,27 @@ fn automatic(state: &State, host: &str, now: Timestamp) -> Served {
     Served {
         issuer: issuer.to_owned(),
         not_after: issued.map(|issued| issued.not_after).unwrap_or_default(),
-        problem,
+        problem: problem(issued, cause, now),
+    }
+}
+
+/// What is wrong with an automatic certificate. `cause` is why the leader gets no new one.
+pub(super) fn problem(issued: Option<&Issued>, cause: Option<String>, now: Timestamp) -> String {
+    let Some(issued) = issued else {
+        let none_yet = || "no certificate yet".to_owned();
+        return cause.map_or_else(none_yet, |cause| format!("no certificate: {cause}"));
+    };
+    match (issued.not_after.since(now), cause) {
+        (Duration::ZERO, cause) => {
+            let cause = cause.unwrap_or_else(|| "it is being renewed".to_owned());
+            format!("the certificate has expired: {cause}")
+        }
+        (_, Some(cause)) => format!("cannot renew the certificate: {cause}"),
+        // Without a quorum, no attempt is made that could fail.
+        (left, None) if left < issued.not_after.since(issued.at) / 6 => {
+            "the certificate expires soon, and has not been renewed".to_owned()
+        }
+        (_, None) => String::new(),
     }
 }
 

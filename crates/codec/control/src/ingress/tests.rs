@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use types::Timestamp;
-use types::ingress::Attempts;
+use types::ingress::{Attempts, Issued};
 
 use super::certificates::failed;
 use super::network;
+use super::status::problem;
 
 #[test]
 fn a_host_fails_at_most_four_times_in_an_hour_and_retry_after_is_honoured() {
@@ -43,4 +44,19 @@ fn a_trusted_proxy_is_an_address_or_a_network() {
     assert_eq!(network("10.0.0.1").map(|(_, length)| length), Some(32));
     assert_eq!(network("fd00::/8").map(|(_, length)| length), Some(8));
     assert_eq!([network("10.0.0.0/33"), network("proxy")], [None, None]);
+}
+
+#[test]
+fn a_renewal_that_is_overdue_is_reported_although_no_attempt_has_failed() {
+    let day = |days: u64| Timestamp::from_secs(days * 86_400);
+    let issued = Issued {
+        pem: <_>::default(),
+        directory: String::new(),
+        at: day(0),
+        not_after: day(90),
+    };
+    let on = |days| problem(Some(&issued), None, day(days));
+    assert_eq!(on(61), "");
+    assert!(on(76).contains("expires soon"));
+    assert!(on(90).contains("has expired"));
 }
