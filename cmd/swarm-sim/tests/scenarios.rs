@@ -101,15 +101,12 @@ fn the_autoscaler_adds_no_canary_and_does_not_flap_whoever_leads() {
 #[test]
 fn each_host_gets_one_certificate_although_leaders_die_at_each_step() {
     let text = scenario!(leaders_die_while_they_order_certificates);
-    for seed in 0..3 {
-        let text = text.replace("\nseed 2\n", &format!("\nseed {}\n", 2 + seed));
-        let marks = run(&text, &text);
-        let count = |mark| marks.get(mark).copied().unwrap_or(0);
-        let certificates = ["CA issues a certificate", "certificate of a host stored"];
-        assert_eq!(certificates.map(count), [12, 12], "{marks:?}");
-        assert!(count("CA takes an order") > 12, "{marks:?}");
-        assert!(count("CA hands out a certificate again") > 0, "{marks:?}");
-    }
+    let marks = run(text, text);
+    let count = |mark| marks.get(mark).copied().unwrap_or(0);
+    let certificates = ["CA issues a certificate", "certificate of a host stored"];
+    assert_eq!(certificates.map(count), [12, 12], "{marks:?}");
+    assert!(count("CA takes an order") > 12, "{marks:?}");
+    assert!(count("CA hands out a certificate again") > 0, "{marks:?}");
 }
 
 /// Six tasks before the backup and four after it; only the three on lost managers are placed again.

@@ -42,7 +42,8 @@ impl fmt::Display for Report {
         )?;
         write!(
             f,
-            "{} changes take {:.0} ms (median) and drop {} of {} connections; {} of {} requests fail",
+            "{} changes take {:.0} ms (median) and drop {} of {} connections\n\
+             {} of {} requests fail",
             self.changes,
             self.times.p50_ms,
             self.dropped_connections,

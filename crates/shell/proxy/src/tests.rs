@@ -1,5 +1,6 @@
 //! Two proxies on loopback, each on a thread, in front of a task that describes its requests.
 
+mod failures;
 mod heads;
 mod limits;
 mod steering;

@@ -170,6 +170,11 @@ fn conflicts_are_refused(cluster: &Cluster) -> Result<()> {
         create("--route web.localhost/app:80,weight=1")?.refused(1)?,
         "give both routes a weight",
     );
+    ctl(cluster, "network create -d overlay --internal back")?.ok()?;
+    has(
+        create("--route other.localhost:80 --network back")?.refused(1)?,
+        "a network that is not internal",
+    );
     let enable = |flag| ctl(cluster, &format!("ingress enable {flag}"))?.refused(1);
     has(enable("--trusted-proxy 10.0.0.0/40")?, "not an address");
     has(enable("--http-port 18443")?, "two different ports");
