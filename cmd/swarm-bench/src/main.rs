@@ -7,6 +7,7 @@
 mod api;
 mod backup;
 mod cluster;
+mod console;
 mod converge;
 mod docker;
 mod etcd;
@@ -21,6 +22,7 @@ mod sealing;
 mod stages;
 mod steady;
 mod upgrade;
+mod usage;
 mod writes;
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -77,6 +79,10 @@ enum Benchmark {
     Upgrade(upgrade::Args),
     /// Asks Docker's Engine API of a large cluster, as many docker commands do.
     Api(api::Args),
+    /// Loads the pages of the web console, and counts what an open page writes to the log.
+    Console(console::Args),
+    /// Measures a node with many idle containers, whose usage it samples. Needs root.
+    Usage(usage::Args),
     /// Starts containers through a service, and through the engine's API alone.
     Docker(docker::Args),
 }
@@ -100,6 +106,8 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Restore(args) => runtime.block_on(Box::pin(restore::run(&args, cli.format))),
         Benchmark::Upgrade(args) => runtime.block_on(Box::pin(upgrade::run(&args, cli.format))),
         Benchmark::Api(args) => runtime.block_on(Box::pin(api::run(&args, cli.format))),
+        Benchmark::Console(args) => runtime.block_on(Box::pin(console::run(&args, cli.format))),
+        Benchmark::Usage(args) => runtime.block_on(Box::pin(usage::run(&args, cli.format))),
         Benchmark::Docker(args) => runtime.block_on(Box::pin(docker::run(&args, cli.format))),
     }
 }

@@ -77,7 +77,7 @@ pub(crate) enum Command {
     Exec(exec::ExecArgs),
     /// Show the logs of a service or task
     Logs(service::logs::LogsArgs),
-    /// Serve the web console on this machine, and print a one-time link to it
+    /// Serve the web console on this machine and print a one-time link, or publish it
     Console(crate::web::ConsoleArgs),
     /// Show what happened to tasks, services, nodes, volumes and certificates, and why
     Events(crate::events::EventsArgs),
@@ -289,7 +289,7 @@ impl Cli {
             Command::Task(command) => Box::pin(task::run(&client, command)).await,
             Command::Exec(args) => Box::pin(exec::run(&client, &args)).await,
             Command::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
-            Command::Console(args) => Box::pin(crate::web::run(&client, &args)).await,
+            Command::Console(args) => Box::pin(crate::web::run(&client, args)).await,
             Command::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
             Command::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
             Command::Names { words } => Box::pin(completion::names(&client, &words)).await,

@@ -49,7 +49,12 @@ pub(crate) enum Command {
         #[command(flatten)]
         issue: IssueArgs,
     },
-    /// Revoke one token or certificate
+    /// Create a one-time link that logs the user in to the published console, and print it
+    Link {
+        /// Name of the user
+        name: String,
+    },
+    /// Revoke one token, certificate, link or session
     Revoke {
         /// Name of the user
         name: String,
@@ -137,6 +142,17 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             let issued = issue(client, args, true).await?;
             Ok(write_context(&name, &endpoint, &issued)?)
         }
+        Command::Link { name: user } => {
+            let attempt = format!("create a link for user {user}");
+            let request = pb::IssueCredentialRequest {
+                user,
+                link: true,
+                ..<_>::default()
+            };
+            let issued = call(&attempt, users.issue(request)).await?;
+            out::note("the link works once, within 15 minutes");
+            out::print(&issued.link)
+        }
         Command::Revoke { name: user, id } => {
             let request = pb::RevokeCredentialRequest {
                 user,
@@ -159,10 +175,10 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
 }
 
 fn describe(credential: &pb::CredentialSummary) -> String {
-    let kind = if credential.certificate {
-        "certificate"
-    } else {
-        "token"
+    let kind = match credential.kind.as_str() {
+        "" if credential.certificate => "certificate",
+        "" => "token",
+        kind => kind,
     };
     let until = Timestamp(credential.expires_at_ns).to_string();
     format!("{kind} {} until {until:.10}", credential.id)
@@ -177,6 +193,7 @@ async fn issue(
     let request = pb::IssueCredentialRequest {
         user: args.name,
         certificate,
+        link: false,
         lifetime_secs: args.expires.as_secs(),
     };
     let issued = call(&attempt, client.users().issue(request)).await?;

@@ -1,27 +1,75 @@
 //! `console`.
 
-use clap::Args;
-use web_console::Local;
-use wire::swarm::v1::GetOverviewRequest;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use web_console::{Local, Visitor};
+use wire::swarm::v1::{GetOverviewRequest, PublishConsoleRequest, PublishedConsole, WhoAmIRequest};
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
 
+/// The console must also open without a leader, which alone says who the user is.
+const LOOKUP_MAX: Duration = Duration::from_secs(1);
+
 /// Flags of `console`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct ConsoleArgs {
     /// Port to listen on, on loopback only (default: any free port)
     #[arg(short, long, value_name = "PORT")]
     port: Option<u16>,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Serve the console to users through the ingress, and print its address
+    Publish {
+        /// Secret with the certificate and its key (default: an automatic certificate)
+        #[arg(long, value_name = "SECRET")]
+        cert: Option<String>,
+        /// A host name that no service uses, such as console.example.com
+        #[arg(id = "console_host", value_name = "HOST")]
+        host: String,
+    },
+    /// Stop serving the console through the ingress, and end all its logins
+    Unpublish,
+}
+
+/// Runs the command.
+pub(crate) async fn run(client: &Client, args: ConsoleArgs) -> Result<()> {
+    let (attempt, console) = match args.command {
+        None => return Box::pin(serve(client, args.port.unwrap_or(0))).await,
+        Some(Command::Unpublish) => ("unpublish the console", None),
+        Some(Command::Publish { cert, host }) => {
+            let certificate = cert.unwrap_or_default();
+            let console = PublishedConsole { host, certificate };
+            ("publish the console", Some(console))
+        }
+    };
+    let request = PublishConsoleRequest { console };
+    let answer = call(attempt, client.ingress().publish_console(request)).await?;
+    if answer.url.is_empty() {
+        return out::print("the console is not published");
+    }
+    out::note("to let a user log in, run `swarmctl user link NAME`");
+    out::print(&answer.url)
 }
 
 /// Prints the link, and serves until the process ends.
-pub(crate) async fn run(client: &Client, args: &ConsoleArgs) -> Result<()> {
+async fn serve(client: &Client, port: u16) -> Result<()> {
     // A worker or an older manager should fail here, not in the browser.
     let request = GetOverviewRequest::default();
     call("open the console", client.overview().get(request)).await?;
-    let console = Local::bind(client.clone(), args.port.unwrap_or(0)).await;
+    let mut users = client.users();
+    let user = call("look up the user", users.who_am_i(WhoAmIRequest {}));
+    // Without an answer it offers everything, and the manager refuses what it must.
+    let user = tokio::time::timeout(LOOKUP_MAX, user).await.ok();
+    let user = user.and_then(Result::ok).unwrap_or_default();
+    let console = Local::bind(Visitor::new(client.clone(), user), port).await;
     let console = console.map_err(|error| {
         CliError::Failed(format!(
             "cannot listen on loopback: {error}\nhint: choose another port with --port"

@@ -3,6 +3,7 @@
 mod api;
 mod cli;
 mod completion;
+mod console;
 mod daemon;
 mod detach;
 mod dev;

@@ -140,7 +140,9 @@ pub(crate) async fn start(
     chosen: Chosen,
 ) -> anyhow::Result<(Node, Reporter)> {
     let reporter = Reporter::new(args.state_dir.clone(), chosen.runner.executor.clone());
-    Ok((Node::start(config(args, entry, chosen)).await?, reporter))
+    let node = Node::start(config(args, entry, chosen)).await?;
+    tokio::spawn(crate::console::serve(node.handle()));
+    Ok((node, reporter))
 }
 
 /// Reports on a node until it ends by itself.

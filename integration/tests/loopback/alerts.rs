@@ -2,14 +2,16 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use integration::Cluster;
 use serde_json::Value;
 
+use crate::commands::{ctl, has};
 use crate::support::reserve_port;
 
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring");
@@ -103,6 +105,81 @@ fn a_webhook_hears_of_a_problem_until_it_accepts_and_not_again_after_a_restart()
         bodies.recv_timeout(LATE)?["resolved"][0],
         "replicas-missing service web"
     );
+    Ok(())
+}
+
+/// Makes a CA, and a certificate of it for 127.0.0.1.
+const MAKE_KEYS: &str = "k='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+    $k -subj /CN=ca -keyout $1-ca.key -out $1-ca.crt
+    $k -subj /CN=chat -keyout $1.key -out $1.crt -CA $1-ca.crt -CAkey $1-ca.key \\
+        -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
+
+/// Prints its port, and then the path and the body of each request.
+const HTTPS_RECEIVER: &str = r#"
+import http.server, ssl, sys
+class Hook(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        print(self.path, body.decode(), flush=True)
+        self.send_response(204)
+        self.end_headers()
+server = http.server.HTTPServer(("127.0.0.1", 0), Hook)
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain(sys.argv[1] + ".crt", sys.argv[1] + ".key")
+server.socket = tls.wrap_socket(server.socket, server_side=True)
+print(server.server_port, flush=True)
+server.serve_forever()
+"#;
+
+/// A receiver with a CA of its own. Returns its port, and the lines that it prints.
+fn https_receiver(keys: &Path) -> Result<(Running, String, mpsc::Receiver<String>)> {
+    let mut sh = Command::new("sh");
+    let made = sh.args(["-ec", MAKE_KEYS, "sh"]).arg(keys).output()?;
+    ensure!(made.status.success(), "{made:?}");
+    let mut python = Command::new("python3");
+    python.args(["-c", HTTPS_RECEIVER]).arg(keys);
+    let mut running = Running(python.stdout(Stdio::piped()).spawn()?);
+    let output = BufReader::new(running.0.stdout.take().context("no output")?);
+    let (sender, lines) = mpsc::channel();
+    let mut printed = output.lines().map_while(Result::ok);
+    std::thread::spawn(move || printed.try_for_each(|line| sender.send(line)));
+    Ok((running, lines.recv_timeout(LATE)?, lines))
+}
+
+#[test]
+fn a_webhook_posts_over_https_only_to_a_receiver_that_the_machine_trusts() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    let (_trusted, port, requests) = https_receiver(&cluster.dir().join("trusted"))?;
+    let (_unknown, other_port, leaked) = https_receiver(&cluster.dir().join("unknown"))?;
+    let roots = cluster.dir().join("trusted-ca.crt").display().to_string();
+    let node = cluster.add(&[]);
+    let environment = &mut cluster.node_mut(node).environment;
+    environment.push(("SSL_CERT_FILE".into(), roots));
+    cluster.start(node, &["init"])?;
+    cluster.ready(node)?;
+    let test = |name: &str, host: &str| {
+        let add = format!("alert webhook add --delay=0 {name} https://{host}/hook?key=canary");
+        ctl(&cluster, &add)?.ok()?;
+        ctl(&cluster, &format!("alert webhook test {name}"))
+    };
+    for (name, host, why) in [
+        (
+            "a",
+            format!("127.0.0.1:{other_port}"),
+            "invalid peer certificate",
+        ),
+        ("b", format!("localhost:{port}"), "not valid for name"),
+    ] {
+        let said = test(name, &host)?.refused(1)?;
+        assert!(said.contains(why) && !said.contains("canary"), "{said}");
+    }
+    test("chat", &format!("127.0.0.1:{port}"))?.ok()?;
+    has(requests.recv_timeout(LATE)?, "/hook?key=canary {");
+    break_a_service(&cluster)?;
+    let report = requests.recv_timeout(LATE)?;
+    has(&report, "replicas-missing service web");
+    has(&report, "swarmctl task explain web");
+    assert!(leaked.try_recv().is_err());
     Ok(())
 }
 

@@ -29,7 +29,7 @@ impl Drop for Group {
     }
 }
 
-/// Headless Chromium, through WebDriver. It can resolve no name outside `localhost`.
+/// Headless Chromium, through WebDriver. It resolves only `localhost` and the published console.
 struct Browser {
     session: String,
     _driver: Group,
@@ -63,7 +63,12 @@ impl Browser {
             "--no-proxy-server",
             "--disable-background-networking",
             "--disable-component-update",
-            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE *.localhost",
+            "--ignore-certificate-errors",
+            format!(
+                "--host-resolver-rules=MAP console.internal {}, MAP * ~NOTFOUND, \
+                 EXCLUDE *.localhost",
+                cluster.node(0).address
+            ),
             format!("--user-data-dir={}/browser", cluster.dir().display()),
         ]);
         let wish = json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": {"args": args}}}});
@@ -172,7 +177,52 @@ fn a_user_follows_and_changes_a_cluster_in_a_browser() -> anyhow::Result<()> {
         "service ls --filter name=web --format {{.Replicas}}",
     )?;
     assert_eq!(listed.trim(), "6/6");
-    Ok(())
+    promote_a_canary(&cluster, &browser)?;
+    visit_the_published_console(&cluster, &browser)
+}
+
+fn promote_a_canary(cluster: &Cluster, browser: &Browser) -> anyhow::Result<()> {
+    let update = "service update -q --canary 1 --update-delay 0s --update-monitor 100ms";
+    ctl(cluster, &format!("{update} --env-add A=2 web"))?;
+    browser.click("a.button.on", "Promote")?;
+    browser.shows("swarmctl service promote web")?;
+    // Another canary is not the one that the form was about.
+    ctl(cluster, &format!("{update} --env-add A=3 web"))?;
+    browser.click("button", "Promote")?;
+    browser.shows("The form is out of date")?;
+    browser.click("nav a", "Services")?;
+    browser.click("td a", "web")?;
+    browser.click("a.button.on", "Promote")?;
+    browser.click("button", "Promote")?;
+    cluster.wait("the update", LIMIT, |cluster| {
+        let said = ctl(cluster, "service inspect web")?;
+        Ok(said.contains("update completed").then_some(()))
+    })
+}
+
+fn visit_the_published_console(cluster: &Cluster, browser: &Browser) -> anyhow::Result<()> {
+    ctl(
+        cluster,
+        "ingress enable --http-port=18080 --https-port=18443",
+    )?;
+    ctl(cluster, "console publish console.internal")?;
+    ctl(cluster, "user add alice --role viewer")?;
+    let link = ctl(cluster, "user link alice")?;
+    wait_for("the certificate", LIMIT, || {
+        browser.open(link.trim()).map(Some)
+    })?;
+    browser.click("button", "Open the console")?;
+    browser.shows("Cluster map")?;
+    ctl(cluster, "service scale -d web=2")?;
+    browser.counts(".column.good .tiles .good", 2)?;
+    browser.click("nav a", "Services")?;
+    browser.click("td a", "web")?;
+    browser.shows("Details")?;
+    browser.counts("header .button, #logs", 0)?;
+    browser.click("button", "Log out")?;
+    browser.shows("You are logged out")?;
+    browser.open(crate::users_console::URL)?;
+    browser.shows("You are not logged in")
 }
 
 #[test]

@@ -49,4 +49,6 @@ mod support;
 mod unlock_keys;
 mod upgrades;
 mod users;
+mod users_console;
+mod users_engine;
 mod users_walk;

@@ -20,23 +20,25 @@ configs: {site: {content: canary}}
 "#;
 
 /// Two managers. Users connect to the second, which forwards their calls.
-struct Site {
-    cluster: Cluster,
-    address: String,
+pub(crate) struct Site {
+    pub(crate) cluster: Cluster,
+    pub(crate) address: String,
 }
 
 impl Site {
-    fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let mut cluster = Cluster::loopback("sim")?;
         cluster.form(1, 0)?;
         let port = reserve_port()?;
         let address = port.local_addr()?.to_string();
         let audit = cluster.dir().join("audit").display().to_string();
-        cluster.join(
-            0,
-            Role::Manager,
-            &["--api", &format!("tcp://{address}"), "--audit-log", &audit],
-        )?;
+        let read_only = format!(
+            "unix://{}/read-only.sock,read-only",
+            cluster.dir().display()
+        );
+        let tcp = format!("tcp://{address}");
+        let flags = ["--api", &tcp, "--api", &read_only, "--audit-log", &audit];
+        cluster.join(0, Role::Manager, &flags)?;
         std::fs::write(cluster.dir().join("compose.yaml"), SHOP)?;
         let site = Self { cluster, address };
         site.ok(
@@ -63,22 +65,22 @@ impl Site {
         )
     }
 
-    fn run(&self, script: &str) -> Result<Output> {
+    pub(crate) fn run(&self, script: &str) -> Result<Output> {
         self.cluster.docker(1).sh(&self.script(script))
     }
 
-    fn ok(&self, script: &str) -> Result<String> {
+    pub(crate) fn ok(&self, script: &str) -> Result<String> {
         self.run(script)?.ok()
     }
 
-    fn refuses(&self, script: &str, words: &str) -> Result<()> {
+    pub(crate) fn refuses(&self, script: &str, words: &str) -> Result<()> {
         let said = self.run(script)?.refused(1)?;
         anyhow::ensure!(said.contains(words), "{script}: {said}");
         Ok(())
     }
 
     /// The follower learns of a credential a moment after the leader.
-    fn eventually(&self, script: &str) -> Result<()> {
+    pub(crate) fn eventually(&self, script: &str) -> Result<()> {
         self.cluster
             .wait(script, SOON, |_| Ok(self.ok(script).ok().map(drop)))
     }
@@ -171,4 +173,39 @@ fn docker_logs_in_with_a_certificate_and_gets_only_its_role() -> Result<()> {
     site.refuses("docker -c eye service ls", "not valid")?;
     site.ok("grep user:ci audit | grep Control/CreateService")
         .map(drop)
+}
+
+#[test]
+fn a_node_that_runs_host_processes_gets_no_session_where_deployers_have_deployed() -> Result<()> {
+    let mut site = Site::new()?;
+    site.ok("root user token ci > ci.token")?;
+    site.eventually(
+        "as ci service create -d --name shop_all --mode global busybox touch $PWD/ran",
+    )?;
+    let node = site.cluster.add(&["--executor", "process"]);
+    let [token, seed] = crate::advice::as_worker(&site.cluster)?;
+    site.cluster.start(node, &["join", &token, &seed])?;
+    let refused = "root node inspect $(root node ls -q) | grep 'does not isolate'";
+    site.eventually(refused)?;
+    assert!(site.cluster.node(node).said().is_empty());
+
+    // The deployer's command outlives the deployer.
+    site.ok("root user rm ci")?;
+    site.cluster.kill(node)?;
+    let before = site
+        .cluster
+        .node(node)
+        .logged()
+        .matches("not isolate")
+        .count();
+    site.cluster.start(node, &["run"])?;
+    site.cluster.wait("another refusal", SOON, |cluster| {
+        let now = cluster.node(node).logged().matches("not isolate").count();
+        Ok((now > before).then_some(()))
+    })?;
+    site.ok("root service rm shop_all")?;
+    site.cluster.ready(node)?;
+    site.ok("root service create -d --name own --mode global busybox touch $PWD/own")?;
+    site.eventually("test -e own")?;
+    site.ok("test ! -e ran").map(drop)
 }

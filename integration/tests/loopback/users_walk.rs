@@ -13,7 +13,7 @@ use types::access::Role;
 
 use crate::support::{SOON, reserve_port};
 
-const MARKER: &[u8] = b"canary";
+const MARKER: &[u8] = b"telltale";
 
 /// Whether the answer to a request whose first field is `id` holds the marker.
 async fn shows(
@@ -86,8 +86,8 @@ fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<(
     let config = root(&format!("config create site {}", file.display()))?;
     let secret = root(&format!("secret create key {}", file.display()))?;
     let service = root(
-        "service create -d --name=other --env=A=canary --health-cmd=canary --log-driver=splunk \
-         --log-opt=splunk-token=canary --config=site --secret=key busybox echo canary",
+        "service create -d --name=other --env=A=telltale --health-cmd=telltale --log-driver=splunk \
+         --log-opt=splunk-token=telltale --config=site --secret=key busybox echo telltale",
     )?;
     let task = cluster.wait_running(0, "other", 1, SOON)?.remove(0).id;
     let ids = ["", &service, &task, &config, &secret];

@@ -39,6 +39,7 @@ pub(crate) async fn promote(client: &Client, args: &PromoteArgs) -> Result<()> {
     let mut target = Target::of(&resolve::service(client, &args.service).await?);
     let request = PromoteServiceRequest {
         service_id: target.id.clone(),
+        version: None,
     };
     let attempt = format!("promote service {}", target.name);
     target.version = call(&attempt, client.scaling().promote(request))

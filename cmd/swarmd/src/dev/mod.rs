@@ -92,5 +92,6 @@ async fn show(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
 
 async fn console(nodes: &Nodes) -> anyhow::Result<web_console::Local> {
     let client = manager_client::client::Client::connect(&nodes.control_socket()).await?;
-    Ok(web_console::Local::bind(client, 0).await?)
+    let visitor = web_console::Visitor::new(client, <_>::default());
+    Ok(web_console::Local::bind(visitor, 0).await?)
 }

@@ -34,6 +34,7 @@ use wire::swarm::v1::volumes_client::VolumesClient;
 
 use crate::error::{CliError, Result};
 use crate::https::{self, Bearer};
+use crate::link::{Link, Services};
 use crate::ssh::Remote;
 
 /// Longest wait for the answer to a call. Managers answer within 5 s when nobody leads.
@@ -49,7 +50,7 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const AUTHORITY: &str = "http://swarmd";
 
 /// A connection whose calls carry the user's token, if there is one.
-pub type Channel = InterceptedService<tonic::transport::Channel, Bearer>;
+pub type Channel = InterceptedService<Link, Bearer>;
 
 /// A connected manager.
 #[derive(Clone)]
@@ -75,9 +76,17 @@ impl Client {
         let endpoint = Endpoint::from_static(AUTHORITY).connect_timeout(CALL_TIMEOUT);
         let channel = endpoint.connect_with_connector_lazy(connector);
         Ok(Self {
-            channel: Channel::new(channel, Bearer::default()),
+            channel: Channel::new(Link::Connection(channel), Bearer::default()),
             socket: Some(socket.to_owned()),
         })
+    }
+
+    /// A client of the manager in this process, which has decided who calls.
+    pub fn direct(services: Services) -> Self {
+        Self {
+            channel: Channel::new(Link::Direct(services), Bearer::default()),
+            socket: None,
+        }
     }
 
     /// Connects to the manager on another machine.
@@ -101,7 +110,7 @@ impl Client {
             CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
         })?;
         Ok(Self {
-            channel: Channel::new(channel, Bearer::default()),
+            channel: Channel::new(Link::Connection(channel), Bearer::default()),
             socket: None,
         })
     }
@@ -121,7 +130,7 @@ impl Client {
                 CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
             })?;
         Ok(Self {
-            channel: Channel::new(channel, bearer),
+            channel: Channel::new(Link::Connection(channel), bearer),
             socket: None,
         })
     }

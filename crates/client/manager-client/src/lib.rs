@@ -16,6 +16,7 @@ pub mod https;
 pub mod input;
 pub mod leave;
 mod level;
+pub mod link;
 pub mod list;
 pub mod network;
 pub mod out;

@@ -18,6 +18,7 @@ pub(crate) enum Action {
     Scale,
     Restart,
     RollBack,
+    Promote,
     Drain,
     Activate,
     BackUp,
@@ -39,6 +40,7 @@ impl Action {
             "/service/scale" => Self::Scale,
             "/service/restart" => Self::Restart,
             "/service/rollback" => Self::RollBack,
+            "/service/promote" => Self::Promote,
             "/node/drain" => Self::Drain,
             "/node/activate" => Self::Activate,
             "/volume/backup" => Self::BackUp,
@@ -64,6 +66,11 @@ impl Action {
                 "Roll back",
                 "service rollback",
                 "The service returns to the specification that it had before its last change.",
+            ],
+            Self::Promote => [
+                "Promote",
+                "service promote",
+                "The update continues past its canary, and replaces all other tasks.",
             ],
             Self::Drain => [
                 "Drain",
@@ -96,7 +103,7 @@ impl Action {
             ..Form::default()
         };
         let (section, name, object) = match self {
-            Self::Scale | Self::Restart | Self::RollBack => {
+            Self::Scale | Self::Restart | Self::RollBack | Self::Promote => {
                 let service = seen.service(id).ok_or_else(|| no_such("service", id))?;
                 form.hidden = vec![("id", service.id.clone())];
                 form.hidden.push(("version", service.version.to_string()));
@@ -147,6 +154,14 @@ impl Action {
             Self::Scale | Self::Restart | Self::RollBack => {
                 let request = Box::pin(self.service_update(client, form)).await?;
                 Box::pin(manager_client::service::update(client, &attempt, request)).await?;
+                path("service", id)
+            }
+            Self::Promote => {
+                let request = pb::PromoteServiceRequest {
+                    service_id: id.into(),
+                    version: Some(number(form, "version")?),
+                };
+                call(&attempt, client.scaling().promote(request)).await?;
                 path("service", id)
             }
             Self::Drain | Self::Activate => {

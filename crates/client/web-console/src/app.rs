@@ -15,6 +15,7 @@ use crate::actions::Action;
 use crate::pages::{Snapshot, cluster, resources, workloads};
 use crate::reply::{self, Fields, Reply};
 use crate::view::{Cell, Page};
+use crate::visitor::{Account, Visitor};
 use crate::{problems, streams};
 
 /// Most tasks that a page is made from.
@@ -28,28 +29,56 @@ const READ: &str = "read the cluster state";
 const NO_QUORUM: &str = "No quorum. This is what this manager knows, and it may be out of date. \
                          Tasks keep running, but nothing can be changed.";
 
-/// Answers a request with the rights of `client`.
+/// Answers a request with the rights of its visitor.
 ///
 /// The caller must have checked the login, `Host` and `Origin`. Only `POST` changes anything.
-pub async fn respond(client: &Client, request: Request<Incoming>) -> Reply {
+pub(crate) async fn respond(visitor: &Visitor, request: Request<Incoming>) -> Reply {
     let (head, body) = request.into_parts();
     let path = head.uri.path();
-    if let Some(asset) = reply::asset(path) {
-        return asset;
-    }
     let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
-    let answer = match Action::at(path) {
-        Some(action) if head.method == Method::POST => match Fields::read(body).await {
-            Some(form) => Box::pin(action.perform(client, &form)).await,
+    let answer = match (admit(&visitor.account, path), Action::at(path)) {
+        (Err(refusal), _) => Err(refusal),
+        (_, Some(action)) if head.method == Method::POST => match Fields::read(body).await {
+            Some(form) => Box::pin(action.perform(&visitor.client, &form)).await,
             None => return reply::text(StatusCode::PAYLOAD_TOO_LARGE, "the form is too large"),
         },
-        _ if head.method == Method::GET => Box::pin(get(client, path, &query)).await,
+        _ if head.method == Method::GET => Box::pin(get(visitor, path, &query)).await,
         _ => return reply::text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed"),
     };
-    answer.unwrap_or_else(|error| failure(&error, head.method == Method::GET))
+    answer.unwrap_or_else(|error| {
+        let (status, notice) = failure(&error);
+        let page = Page {
+            is_live: head.method == Method::GET && status != StatusCode::FORBIDDEN,
+            buttons: vec![Cell::styled("button", "Go to the overview").to("/")],
+            account: visitor.account.clone(),
+            ..notice
+        };
+        reply::page(status, &page)
+    })
 }
 
-fn failure(error: &CliError, is_live: bool) -> Reply {
+fn admit(account: &Account, path: &str) -> Result<()> {
+    policy::console_row(path).ok_or_else(|| no_such("page", path))?;
+    let why = || Status::permission_denied(format!("your role is {}", account.role()));
+    match account.may_use(path) {
+        true => Ok(()),
+        false => Err(CliError::call("use this page", &why())),
+    }
+}
+
+/// The page about a failure, for somebody who is not logged in.
+pub(crate) fn bare_failure(error: &CliError) -> Reply {
+    let (status, page) = failure(error);
+    reply::page(
+        status,
+        &Page {
+            section: "",
+            ..page
+        },
+    )
+}
+
+fn failure(error: &CliError) -> (StatusCode, Page) {
     let mut text = error.to_string();
     let (status, title) = match error {
         _ if error.is(Refusal::Outdated) => {
@@ -68,12 +97,7 @@ fn failure(error: &CliError, is_live: bool) -> Reply {
         }
         _ => (StatusCode::BAD_REQUEST, "That did not work"),
     };
-    let page = Page {
-        is_live,
-        buttons: vec![Cell::styled("button", "Go to the overview").to("/")],
-        ..Page::notice("none", title, text)
-    };
-    reply::page(status, &page)
+    (status, Page::notice("none", title, text))
 }
 
 pub(crate) fn no_such(kind: &'static str, wanted: &str) -> CliError {
@@ -111,8 +135,8 @@ pub(crate) fn optional<T>(
     }
 }
 
-async fn get(client: &Client, path: &str, query: &Fields) -> Result<Reply> {
-    let id = query.get("id");
+async fn get(visitor: &Visitor, path: &str, query: &Fields) -> Result<Reply> {
+    let (client, id) = (&visitor.client, query.get("id"));
     let mut selector = api::LogSelector::default();
     match path {
         "/changes" => return streams::changes(client).await,
@@ -120,6 +144,7 @@ async fn get(client: &Client, path: &str, query: &Fields) -> Result<Reply> {
         "/logs/service" => selector.service_ids.push(id.into()),
         _ => {
             let mut seen = Box::pin(snapshot(client, path, id)).await?;
+            seen.account = visitor.account.clone();
             let mut page = match Action::at(path) {
                 Some(action) => Box::pin(action.form(client, &seen, query)).await?,
                 None => Box::pin(page(client, &mut seen, path, id)).await?,
@@ -128,6 +153,7 @@ async fn get(client: &Client, path: &str, query: &Fields) -> Result<Reply> {
                 page.banner = NO_QUORUM.into();
                 page.buttons.retain(|_| path == "/events");
             }
+            page.account = seen.account;
             let rest: String = form_urlencoded::byte_serialize(id.as_bytes()).collect();
             page.turn_to(
                 query.get("page").parse().unwrap_or(1),
@@ -278,6 +304,9 @@ async fn service(client: &Client, seen: &Snapshot, id: &str) -> Result<Page> {
         until_settled: false,
     };
     let progress = async {
+        if !seen.account.seems_to_own(&service.name) {
+            return Ok(None);
+        }
         let mut stream = call(READ, client.cluster().watch_service(request)).await?;
         stream.message().await.map_err(|e| CliError::call(READ, &e))
     };

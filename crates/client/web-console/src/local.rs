@@ -4,22 +4,20 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use http::{HeaderValue, Method, Request, StatusCode, header};
+use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use manager_client::client::Client;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::login::Login;
+use crate::login::{self, Login};
 use crate::reply::{self, Fields, Reply};
-use crate::view::{Form, Page, Part};
+use crate::server::{ACCEPT_RETRY, converse};
+use crate::view::Page;
+use crate::{Visitor, app};
 
 const CONNECTIONS_MAX: usize = 128;
-const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-const HEADER_BYTES_MAX: usize = 32 << 10;
 
 /// A console that listens on loopback. Its login ends with it.
 pub struct Local {
@@ -30,16 +28,16 @@ pub struct Local {
 }
 
 struct Shared {
-    client: Client,
+    visitor: Visitor,
     login: Mutex<Login>,
 }
 
 impl Local {
-    /// Listens on a port; 0 is any free one. Whoever logs in acts through `client`.
+    /// Listens on a port; 0 is any free one. Whoever logs in is `visitor`.
     ///
     /// # Errors
     /// If the port is taken.
-    pub async fn bind(client: Client, port: u16) -> io::Result<Self> {
+    pub async fn bind(visitor: Visitor, port: u16) -> io::Result<Self> {
         let v4 = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let port = v4.local_addr()?.port();
         // Browsers try `::1` first, so another program there would receive the link.
@@ -50,7 +48,7 @@ impl Local {
         let login = Login::new(Instant::now()).map_err(|e| io::Error::other(e.to_string()))?;
         let link = format!("http://{}:{port}/login?token={}", login.host, login.token);
         let login = Mutex::new(login);
-        let shared = Arc::new(Shared { client, login });
+        let shared = Arc::new(Shared { visitor, login });
         Ok(Self {
             v4,
             v6,
@@ -76,29 +74,15 @@ impl Local {
             };
             match accepted {
                 Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                    connections.spawn(converse(self.shared.clone(), stream));
+                    let (shared, _only_slower) = (self.shared.clone(), stream.set_nodelay(true));
+                    let answer = move |request| shared.clone().answer(request);
+                    connections.spawn(converse(stream, answer));
                 }
                 Ok(_) => {}
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+                Err(_) => tokio::time::sleep(ACCEPT_RETRY).await,
             }
         }
     }
-}
-
-async fn converse(shared: Arc<Shared>, stream: TcpStream) {
-    let _only_slower = stream.set_nodelay(true);
-    let service = hyper::service::service_fn(move |request| {
-        let shared = shared.clone();
-        Box::pin(async move { Ok::<_, Infallible>(shared.answer(request).await) })
-    });
-    let mut builder = hyper::server::conn::http1::Builder::new();
-    builder
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
-        .max_buf_size(HEADER_BYTES_MAX);
-    let _browser_left = builder
-        .serve_connection(TokioIo::new(stream), service)
-        .await;
 }
 
 impl Shared {
@@ -106,7 +90,7 @@ impl Shared {
         self.login.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Reply {
+    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Reply {
         if !self.login().is_own(request.method(), request.headers()) {
             let text = "wrong host or origin; open the link that `swarmctl console` printed\n";
             return reply::text(StatusCode::FORBIDDEN, text);
@@ -118,31 +102,21 @@ impl Shared {
         match (request.uri().path() == "/login", is_known) {
             (true, true) => reply::redirect("/"),
             (true, false) => self.log_in(request).await.unwrap_or_else(refusal),
-            (false, true) => Box::pin(crate::respond(&self.client, request)).await,
+            (false, true) => Box::pin(app::respond(&self.visitor, request)).await,
             (false, false) => refusal(),
         }
     }
 
-    /// Only the button spends the link, because chat programs open links to preview them.
     async fn log_in(&self, request: Request<Incoming>) -> Option<Reply> {
         if request.method() == Method::POST {
             let fields = Fields::read(request.into_body()).await?;
             let cookie = self.login().spend(fields.get("token"), Instant::now())?;
-            let (mut reply, cookie) = (reply::redirect("/"), HeaderValue::from_str(&cookie).ok()?);
-            reply.headers_mut().insert(header::SET_COOKIE, cookie);
-            return Some(reply);
+            return Some(reply::with_cookie(reply::redirect("/"), &cookie));
         }
         let query = Fields::parse(request.uri().query()?.as_bytes());
         let is_valid = self.login().is_valid(query.get("token"), Instant::now());
-        let form = Form {
-            text: "This link works once. You stay logged in until the console stops.".into(),
-            hidden: vec![("token", query.get("token").into())],
-            button: "Open the console",
-            ..Form::default()
-        };
-        let mut page = Page::new("", "Log in", vec![Part::Form(form)]);
-        page.is_live = false;
-        is_valid.then(|| reply::page(StatusCode::OK, &page))
+        let text = "This link works once. You stay logged in until the console stops.";
+        is_valid.then(|| login::form(text.into(), query.get("token").into()))
     }
 }
 

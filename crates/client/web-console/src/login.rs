@@ -1,12 +1,16 @@
-//! Who may use a local console: one browser, which gets a cookie for a link that works once.
+//! What all logins share, and who may use a local console: one browser, which gets a cookie for a
+//! link that works once.
 //!
 //! Browsers send cookies to every port of a host, and tasks may listen on other ports of this
-//! machine. So the console has a random host name below `localhost`, which nothing else knows.
+//! machine. So a local console has a random host name below `localhost`, which nothing else knows.
 
 use std::time::{Duration, Instant};
 
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
 use sha2::{Digest, Sha256};
+
+use crate::reply::{self, Reply};
+use crate::view::{Form, Page, Part};
 
 const LINK_VALIDITY: Duration = Duration::from_secs(15 * 60);
 const COOKIE: &str = "swarm-console=";
@@ -30,8 +34,39 @@ pub(crate) struct Login {
     link_ends: Option<Instant>,
 }
 
-fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or(""))
+}
+
+/// Whether a request is for a host, and was not made by a page of another origin.
+pub(crate) fn is_own((scheme, own): (&str, &str), method: &Method, headers: &HeaderMap) -> bool {
+    // The port may differ behind a tunnel or a load balancer.
+    let host = header(headers, "host").unwrap_or_default();
+    let name = host.split_once(':').map_or(host, |(name, _)| name);
+    let is_own_origin = match header(headers, "origin") {
+        Some(origin) => origin.strip_prefix(scheme) == Some(host),
+        None => method == Method::GET,
+    };
+    is_same(name, own) && is_own_origin
+}
+
+/// The values of the cookies that begin with a name and `=`.
+pub(crate) fn cookies<'a>(headers: &'a HeaderMap, start: &'a str) -> impl Iterator<Item = &'a str> {
+    let all = header(headers, "cookie").unwrap_or_default().split(';');
+    all.filter_map(move |cookie| cookie.trim().strip_prefix(start))
+}
+
+/// The page of a link. Only its button spends it, because chat programs open links to preview them.
+pub(crate) fn form(text: String, token: String) -> Reply {
+    let form = Form {
+        text,
+        hidden: vec![("token", token)],
+        button: "Open the console",
+        ..Form::default()
+    };
+    let mut page = Page::new("", "Log in", vec![Part::Form(form)]);
+    page.is_live = false;
+    reply::page(StatusCode::OK, &page)
 }
 
 impl Login {
@@ -44,22 +79,12 @@ impl Login {
         })
     }
 
-    /// Whether a request is for this console, and was not made by a page of another origin.
     pub(crate) fn is_own(&self, method: &Method, headers: &HeaderMap) -> bool {
-        // The port may differ behind a tunnel.
-        let host = header(headers, "host").unwrap_or_default();
-        let name = host.split_once(':').map_or(host, |(name, _)| name);
-        let is_own_origin = match header(headers, "origin") {
-            Some(origin) => origin.strip_prefix("http://") == Some(host),
-            None => method == Method::GET,
-        };
-        is_same(name, &self.host) && is_own_origin
+        is_own(("http://", &self.host), method, headers)
     }
 
     pub(crate) fn has_cookie(&self, headers: &HeaderMap) -> bool {
-        let cookies = header(headers, "cookie").unwrap_or_default().split(';');
-        let mut own = cookies.filter_map(|cookie| cookie.trim().strip_prefix(COOKIE));
-        own.any(|cookie| is_same(cookie, &self.cookie))
+        cookies(headers, COOKIE).any(|cookie| is_same(cookie, &self.cookie))
     }
 
     pub(crate) fn is_valid(&self, token: &str, now: Instant) -> bool {

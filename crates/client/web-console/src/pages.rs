@@ -10,12 +10,14 @@ use manager_client::out::human;
 use types::Timestamp;
 use wire::swarm::v1 as pb;
 
-use crate::view::{Cell, Part, Table, tone};
+use crate::view::{Cell, Part, Table, path, tone};
+use crate::visitor::Account;
 
 /// What most pages are made from.
 #[derive(Default)]
 pub(crate) struct Snapshot {
     pub(crate) now: Timestamp,
+    pub(crate) account: Account,
     pub(crate) status: pb::StatusResponse,
     pub(crate) overview: pb::ClusterOverview,
     /// Of nodes, services and tasks, by ID.
@@ -34,6 +36,19 @@ impl Snapshot {
     pub(crate) fn node(&self, key: &str) -> Option<&pb::NodeSummary> {
         let mut all = self.overview.nodes.iter();
         all.find(|node| node.id == key || node.name == key)
+    }
+
+    /// The button of an action on an object, if the visitor can use it.
+    fn button(&self, text: &str, action: &str, (name, key): (&str, &str)) -> Option<Cell> {
+        let account = &self.account;
+        let is_offered = account.may_use(&format!("/{action}")) && account.seems_to_own(name);
+        is_offered.then(|| Cell::styled("button", text).to(path(action, key)))
+    }
+
+    /// The live logs of a service or of one of its tasks, if the visitor can read them.
+    fn logs(&self, service: &str, route: &str, id: &str) -> Option<Part> {
+        let is_offered = self.account.seems_to_own(service);
+        is_offered.then(|| Part::Logs(path(route, id)))
     }
 
     fn ago(&self, at_ns: u64) -> Cell {
@@ -129,6 +144,7 @@ fn task_badge(task: &pb::TaskSummary) -> Cell {
 
 fn service_state(service: &pb::ServiceSummary) -> (&'static str, &str) {
     match service.update.as_str() {
+        _ if service.canary_waits => (tone::OLD, "canary"),
         paused if paused.ends_with("paused") => (tone::WARN, paused),
         "" if service.mode.ends_with("job") => (tone::IDLE, "job"),
         "" if service.desired == 0 => (tone::IDLE, "stopped"),
@@ -137,8 +153,4 @@ fn service_state(service: &pb::ServiceSummary) -> (&'static str, &str) {
         "" => (tone::WARN, "degraded"),
         update => (tone::BUSY, update),
     }
-}
-
-fn button(text: &str, action: &str, key: &str) -> Cell {
-    Cell::styled("button", text).to(crate::view::path(action, key))
 }

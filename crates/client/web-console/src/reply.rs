@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use crate::view::Page;
 
 /// A response of the console.
-pub type Reply = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(crate) type Reply = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 const FORM_BYTES_MAX: usize = 4 << 10;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,6 +63,13 @@ pub(crate) fn redirect(to: &str) -> Reply {
     let mut reply = text(StatusCode::SEE_OTHER, "");
     let to = HeaderValue::from_str(to).unwrap_or(HeaderValue::from_static("/"));
     reply.headers_mut().insert(header::LOCATION, to);
+    reply
+}
+
+pub(crate) fn with_cookie(mut reply: Reply, cookie: &str) -> Reply {
+    if let Ok(cookie) = HeaderValue::from_str(cookie) {
+        reply.headers_mut().insert(header::SET_COOKIE, cookie);
+    }
     reply
 }
 

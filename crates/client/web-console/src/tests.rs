@@ -9,6 +9,7 @@ use wire::swarm::v1 as pb;
 use crate::login::Login;
 use crate::pages::{Snapshot, cluster, workloads};
 use crate::view::Page;
+use crate::visitor::Account;
 
 /// A cluster in which everything that users can name is called `name`.
 fn snapshot(name: &str) -> Snapshot {
@@ -89,6 +90,29 @@ fn names_errors_and_log_lines_stay_text() {
         ..<_>::default()
     });
     assert_eq!(line.matches(['\n', '\r']).count(), 2);
+}
+
+#[test]
+fn a_page_offers_only_what_its_visitor_may_use() {
+    for (role, stack, buttons, has_logs) in [
+        ("viewer", None, 0, false),
+        ("deployer", Some("blog"), 0, false),
+        ("deployer", Some("shop"), 2, true),
+        ("admin", None, 2, true),
+    ] {
+        let mut seen = snapshot("shop_web");
+        seen.overview.services[0].can_promote = true;
+        seen.account = Account::of(pb::UserSummary {
+            name: "alice".into(),
+            role: role.into(),
+            stacks: stack.map(String::from).into_iter().collect(),
+            ..<_>::default()
+        });
+        let [_, _, node, .., service, _] = pages(&seen);
+        assert_eq!(node.buttons.len(), usize::from(role == "admin"), "{role}");
+        assert_eq!(service.buttons.len(), buttons, "{role}");
+        assert_eq!(service.render().unwrap().contains("data-logs"), has_logs);
+    }
 }
 
 #[test]

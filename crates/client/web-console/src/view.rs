@@ -3,6 +3,7 @@
 use askama::Template;
 
 use crate::chart::Chart;
+use crate::visitor::Account;
 
 /// Rows of a table on one page.
 const PAGE_ROWS: usize = 100;
@@ -40,6 +41,7 @@ pub(crate) struct Page {
     pub(crate) banner: String,
     pub(crate) buttons: Vec<Cell>,
     pub(crate) parts: Vec<Part>,
+    pub(crate) account: Account,
     /// Whether the browser keeps it up to date. A form must keep the version that it showed.
     pub(crate) is_live: bool,
 }
@@ -207,6 +209,13 @@ pub(crate) struct Problem {
     pub(crate) tone: &'static str,
     pub(crate) subject: Cell,
     pub(crate) hint: String,
+}
+
+impl Problem {
+    /// The pieces of its hint, each with whether it stands in backquotes.
+    fn hint_pieces(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.hint.split('`').zip([false, true].into_iter().cycle())
+    }
 }
 
 pub(crate) struct Stat {

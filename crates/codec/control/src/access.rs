@@ -2,10 +2,13 @@
 //!
 //! - [`settle`] judges every change of a draft, whichever call made it, and records what stacks
 //!   own. A change that it does not know is refused to a deployer.
+//! - [`attempt`] makes an edit, and keeps its refusal from telling what its user may not read.
 //! - [`masked`] is the cluster state as a viewer or a deployer may read it.
 //! - [`Principal`] answers for the calls that neither write nor read the state, such as `exec`.
-//! - [`users`] manages users and grants.
+//! - [`users`] manages users and grants, and [`logins`] their visits to the published console.
 
+mod attempt;
+pub mod logins;
 mod mask;
 mod objects;
 mod ownership;
@@ -24,7 +27,8 @@ use types::{Service, Task, Timestamp};
 use wire::swarm::v1::exec_input::Input;
 use wire::{api, swarm::v1 as pb};
 
-pub use self::mask::{mask_event, masked};
+pub use self::attempt::{Outcome, Replay, attempt};
+pub use self::mask::{mask_event, masked, masked_commit};
 pub use self::ownership::settle;
 use crate::error::ControlError;
 use crate::{crud, task};
@@ -79,10 +83,7 @@ impl Principal {
     }
 
     /// Refuses an object that none of a deployer's stacks owns.
-    ///
-    /// # Errors
-    /// If `is_in` holds for none of them.
-    pub fn require(
+    fn require(
         &self,
         state: &State,
         (kind, name): (&str, &str),
@@ -147,6 +148,10 @@ impl Principal {
             Some(Input::Command(command)) => {
                 let task = task::find(state, &command.task_id)?;
                 self.require_task(state, task)?;
+                let node = task.node_id.and_then(|id| state.nodes().get(id));
+                if node.is_some_and(|node| runs_host_processes(node)) {
+                    return forbid("only an admin may run commands as host processes".to_owned());
+                }
                 let stack = owner(state, |owned| has_task(owned, task));
                 let mut checked = stack.iter();
                 checked.try_for_each(|stack| ownership::confined(state, stack, &task.service_spec))
@@ -169,6 +174,10 @@ impl Principal {
             false => Ok(()),
         }
     }
+}
+
+fn runs_host_processes(node: &types::Node) -> bool {
+    node.description.iter().any(|d| d.runs_host_processes())
 }
 
 fn has_task(owned: &Owned, task: &Task) -> bool {

@@ -1,6 +1,7 @@
 //! The HTTP ingress: its settings, and the routes that a service may have.
 
 pub mod certificates;
+pub mod console;
 pub mod status;
 pub mod table;
 #[cfg(test)]
@@ -50,6 +51,8 @@ fn hosts(state: &State) -> BTreeMap<&str, Option<&str>> {
         let secret: &mut Option<&str> = hosts.entry(route.host.as_str()).or_default();
         *secret = secret.or(route.certificate.as_deref());
     }
+    let console = console::published(state);
+    hosts.extend(console.map(|c| (c.host.as_str(), c.certificate.as_deref())));
     hosts
 }
 
@@ -149,6 +152,7 @@ pub fn enable(draft: &mut Draft, settings: Settings, entropy: &mut dyn Entropy) 
             thumbprint: String::new(),
             local_ca: String::new(),
             local_ca_key: SecretBytes::default(),
+            console: None,
         };
         return crud::run(draft, Action::Create(ingress.into()));
     };
@@ -251,6 +255,7 @@ pub(crate) fn check(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) ->
     }
     let mut seen = BTreeSet::new();
     for route in own.values() {
+        console::check_route(state, route)?;
         let address = route.address();
         if !seen.insert(address.clone()) {
             return invalid(format!("route {address} is given twice"));

@@ -73,6 +73,7 @@ pub fn remove_secret(draft: &mut Draft, id: &str) -> Result<()> {
     unused("secret", secret.name(), &users)?;
     let users = names(crate::ingress::users(draft.state(), secret.name()));
     unused("secret", secret.name(), &users)?;
+    crate::ingress::console::check_removal(draft.state(), secret.name())?;
     crud::remove(draft, Key::Secret(secret.id))
 }
 

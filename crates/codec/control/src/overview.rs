@@ -161,6 +161,8 @@ fn service(state: &State, service: &Service) -> pb::ServiceSummary {
         running: counts.running,
         completed: counts.completed,
         update: update.into(),
+        can_promote: spec.options.canary > 0 && orchestrator::promote(&mut service.clone()),
+        canary_waits: service.is_canary_held(),
         can_roll_back: service.previous_spec.is_some(),
         ports: ports.map(Into::into).collect(),
         networks: networks.map(|n| n.spec.annotations.name.clone()).collect(),

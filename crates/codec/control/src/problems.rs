@@ -120,7 +120,8 @@ fn of_nodes(state: &State) -> Vec<Problem> {
 fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> {
     let (name, mut all) = (&service.spec.annotations.name, Vec::new());
     let mut add = |kind, critical, what: String| {
-        let text = format!("service {name} {what}\nhint: its tasks and their logs show the cause");
+        let hint = format!("`swarmctl task explain {name}` shows the cause");
+        let text = format!("service {name} {what}\nhint: {hint}");
         all.push(problem(kind, critical, ("service", name), &text));
     };
     let Counts {
@@ -198,7 +199,7 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
         let name = format!("{}/{}", health.target, volume.unwrap_or("cluster"));
         // The cause may quote what a dump command printed.
         let what = health.message.split(':').next().unwrap_or_default();
-        let text = format!("{what}\nhint: the status of the cluster shows the cause");
+        let text = format!("{what}\nhint: `swarmctl cluster status` shows the cause");
         all.push(problem(
             &format!("backup-{}", health.problem),
             false,

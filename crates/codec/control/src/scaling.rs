@@ -75,7 +75,13 @@ pub(crate) fn warning(spec: &ServiceSpec) -> Option<String> {
 
 /// Lets the canary update of a service continue. Returns the new version of the service.
 pub fn promote(draft: &mut Draft, id: &str) -> Result<u64> {
+    promote_version(draft, id, None)
+}
+
+/// The same, unless the service has changed since the version that the caller has seen.
+pub fn promote_version(draft: &mut Draft, id: &str, version: Option<u64>) -> Result<u64> {
     let mut service = Service::clone(crud::find(draft.state().services(), id)?);
+    service.meta.version = version.unwrap_or(service.meta.version);
     if !orchestrator::promote(&mut service) {
         let (name, status) = (&service.spec.annotations.name, &service.update_status);
         let last = status.as_ref().map(|s| format!(" ({})", s.message));

@@ -37,7 +37,7 @@ pub struct Selection {
     /// When the stream ends.
     pub until: Option<Timestamp>,
     filters: Filters,
-    read_only: bool,
+    hides_secrets: bool,
     tasks: Option<Tasks>,
 }
 
@@ -49,11 +49,11 @@ struct Tasks {
 }
 
 impl Selection {
-    /// Reads the parameters. A read-only socket tells nothing of secrets and configs.
+    /// Reads the parameters. With `hides_secrets` it tells nothing of secrets and configs.
     ///
     /// # Errors
     /// If they make no sense.
-    pub fn new(query: &Query, read_only: bool) -> Result<Self> {
+    pub fn new(query: &Query, hides_secrets: bool) -> Result<Self> {
         let (since, until) = (query.moment("since")?, query.moment("until")?);
         if until.is_some() && since > until {
             return Err(ApiError::invalid("since cannot be after until"));
@@ -62,7 +62,7 @@ impl Selection {
             since,
             until,
             filters: Filters::of(query)?,
-            read_only,
+            hides_secrets,
             tasks: None,
         })
     }
@@ -144,8 +144,8 @@ impl Selection {
             Change::Node(diff) => self.event(diff, at, of_node),
             Change::Service(diff) => self.event(diff, at, of_service),
             Change::Network(diff) => self.event(diff, at, |_| Vec::new()),
-            Change::Secret(diff) if !self.read_only => self.event(diff, at, |_| Vec::new()),
-            Change::Config(diff) if !self.read_only => self.event(diff, at, |_| Vec::new()),
+            Change::Secret(diff) if !self.hides_secrets => self.event(diff, at, |_| Vec::new()),
+            Change::Config(diff) if !self.hides_secrets => self.event(diff, at, |_| Vec::new()),
             _ => None,
         });
         let of_tasks = commit.changes.iter().flat_map(|change| match change {

@@ -237,39 +237,52 @@ impl Route {
         }))
     }
 
-    /// The name of its row in the policy table. A route without a row is for admins.
+    /// The name of its row in the policy table. A route without a row is refused.
     pub fn name(&self) -> &'static str {
-        use Change::{CreateConfig, RemoveConfig, UpdateConfig};
-        use Change::{CreateSecret, RemoveSecret, UpdateSecret};
-        use Change::{CreateService, RemoveService, UpdateService};
         match self {
             Self::Ping => "Ping",
             Self::Version => "Version",
             Self::Info => "Info",
             Self::Events => "Events",
-            Self::List(_) => "List",
-            Self::Inspect(..) => "Inspect",
+            Self::List(kind) | Self::Inspect(kind, _) => match kind {
+                Kind::Node => "ReadNodes",
+                Kind::Service => "ReadServices",
+                Kind::Task => "ReadTasks",
+                Kind::Secret => "ReadSecrets",
+                Kind::Config => "ReadConfigs",
+            },
             Self::Logs(..) => "Logs",
-            Self::ListNetworks => "ListNetworks",
-            Self::InspectNetwork(_) => "InspectNetwork",
+            Self::Change(change) => change.name(),
+            Self::Swarm => "ReadCluster",
+            Self::UnlockKey => "UnlockKey",
+            Self::Unlock => "Unlock",
+            Self::Init => "Init",
+            Self::Join => "Join",
+            Self::Leave => "Leave",
+            Self::ListNetworks | Self::InspectNetwork(_) => "ReadNetworks",
             Self::CreateNetwork => "CreateNetwork",
             Self::RemoveNetwork(_) => "RemoveNetwork",
-            Self::Change(CreateService | UpdateService(_) | RemoveService(_)) => "ChangeService",
-            Self::Change(CreateSecret | UpdateSecret(_) | RemoveSecret(_)) => "ChangeSecret",
-            Self::Change(CreateConfig | UpdateConfig(_) | RemoveConfig(_)) => "ChangeConfig",
-            _ => "",
+            Self::PruneNetworks => "PruneNetworks",
+            Self::ConnectNetwork(_) => "ConnectNetwork",
+            Self::CreateContainer => "CreateContainer",
+            Self::ListContainers => "ListContainers",
+            Self::Container(..) => "Container",
+            Self::Exec(..) => "Exec",
+            Self::Engine => "Engine",
         }
     }
+}
 
-    /// Whether a read-only socket serves it: what service discovery needs, and no more.
-    pub fn is_for_readers(&self) -> bool {
+impl Change {
+    fn name(&self) -> &'static str {
         match self {
-            Self::List(kind) | Self::Inspect(kind, _) => {
-                matches!(kind, Kind::Node | Kind::Service | Kind::Task)
+            Self::CreateService | Self::UpdateService(_) | Self::RemoveService(_) => {
+                "ChangeService"
             }
-            Self::Ping | Self::Version | Self::Info | Self::Events => true,
-            Self::ListNetworks | Self::InspectNetwork(_) => true,
-            _ => false,
+            Self::CreateSecret | Self::UpdateSecret(_) | Self::RemoveSecret(_) => "ChangeSecret",
+            Self::CreateConfig | Self::UpdateConfig(_) | Self::RemoveConfig(_) => "ChangeConfig",
+            Self::UpdateNode(_) | Self::RemoveNode(_) => "ChangeNode",
+            Self::UpdateCluster => "ChangeCluster",
         }
     }
 }

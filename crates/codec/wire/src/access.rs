@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::access::{Credential, Login, Owned, Stack, User, UserAuthority};
+use types::access::{Credential, CredentialKind, Login, Owned, Stack, User, UserAuthority};
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
 use types::webhook::Webhook;
@@ -17,7 +17,11 @@ use crate::swarm::v1;
 pub(crate) fn user(user: &User) -> v1::UserRecord {
     let credential = |credential: &Credential| v1::CredentialRecord {
         digest: Bytes::copy_from_slice(&credential.login.0.0),
-        certificate: credential.is_certificate,
+        certificate: credential.kind == CredentialKind::Certificate,
+        console: match credential.kind.is_of_console() {
+            true => credential.kind.name().to_owned(),
+            false => String::new(),
+        },
         expires_at: credential.expires_at.0,
     };
     v1::UserRecord {
@@ -34,7 +38,13 @@ fn read_credential(record: v1::CredentialRecord) -> Result<Credential> {
     let digest = record.digest[..].try_into();
     Ok(Credential {
         login: Login(Sha256(digest.map_err(|_| RecordError::Unknown("digest"))?)),
-        is_certificate: record.certificate,
+        kind: match (record.certificate, record.console.as_str()) {
+            (false, "") => CredentialKind::Token,
+            (true, "") => CredentialKind::Certificate,
+            (false, "link") => CredentialKind::Link,
+            (false, "session") => CredentialKind::Session,
+            _ => return Err(RecordError::Unknown("console")),
+        },
         expires_at: Timestamp(record.expires_at),
     })
 }

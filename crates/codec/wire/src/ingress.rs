@@ -1,7 +1,7 @@
 //! The records of the ingress, its proxies and its certificates.
 
 use prost::bytes::Bytes;
-use types::ingress::{Attempts, HostCertificate, Ingress, Issued, Proxy, Settings};
+use types::ingress::{Attempts, Console, HostCertificate, Ingress, Issued, Proxy, Settings};
 use types::{Annotations, CertificateId, IngressId, NodeId, SecretBytes, Timestamp};
 
 use crate::claim::{meta, read_meta};
@@ -45,6 +45,15 @@ impl From<v1::IngressSettings> for Settings {
     }
 }
 
+impl From<v1::PublishedConsole> for Console {
+    fn from(console: v1::PublishedConsole) -> Self {
+        Self {
+            host: console.host,
+            certificate: Some(console.certificate).filter(|name| !name.is_empty()),
+        }
+    }
+}
+
 pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
     v1::IngressRecord {
         id: id_bytes(row.id.to_bytes()),
@@ -55,6 +64,10 @@ pub(crate) fn ingress(row: &Ingress) -> v1::IngressRecord {
         thumbprint: row.thumbprint.clone(),
         local_ca: row.local_ca.clone(),
         local_ca_key: bytes(&row.local_ca_key),
+        console: row.console.as_ref().map(|console| v1::PublishedConsole {
+            host: console.host.clone(),
+            certificate: console.certificate.clone().unwrap_or_default(),
+        }),
     }
 }
 
@@ -68,6 +81,7 @@ pub(crate) fn read_ingress(record: v1::IngressRecord) -> Result<Ingress> {
         thumbprint: record.thumbprint,
         local_ca: record.local_ca,
         local_ca_key: SecretBytes::new(&record.local_ca_key[..]),
+        console: record.console.map(Console::from),
     })
 }
 

@@ -37,6 +37,7 @@ impl World {
             ..Cluster::new(ClusterId::MIN, <_>::default())
         };
         let ingress = Ingress {
+            console: None,
             id: IngressId::MIN,
             meta: <_>::default(),
             is_enabled: true,

@@ -59,6 +59,12 @@ pub enum CallError {
     /// The node said that it cannot run tasks.
     #[error("noted: the node is listed as down until it opens a session")]
     CannotRun,
+    /// The node would run the commands of deployers as host processes.
+    #[error(
+        "the process executor does not isolate the tasks of deployers; use the Docker executor, \
+         or remove all deployers and the services of their stacks"
+    )]
+    NotIsolated,
     /// The node registers too often.
     #[error("node {0} registered too often within 8 s, try again later")]
     TooManyRegistrations(NodeId),
@@ -85,6 +91,7 @@ impl CallError {
             Self::Contested(_)
             | Self::TooManyRegistrations(_)
             | Self::NotWritten
+            | Self::NotIsolated
             | Self::CannotRun => Code::Unavailable,
         }
     }

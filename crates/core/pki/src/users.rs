@@ -88,6 +88,19 @@ pub fn login_of(token: &str) -> Option<Login> {
     pinned_by(token).map(|_| Login(digest(token.as_bytes())))
 }
 
+/// What the secret of a link to the console is stored as. The words in front of a secret keep it
+/// from passing for a credential of another kind.
+#[must_use]
+pub fn login_of_link(secret: &str) -> Login {
+    Login(digest(format!("link {secret}").as_bytes()))
+}
+
+/// What the cookie of the console logs in as.
+#[must_use]
+pub fn login_of_session(secret: &str) -> Login {
+    Login(digest(format!("session {secret}").as_bytes()))
+}
+
 fn prepare(params: &mut CertificateParams, name: &str, now: Timestamp, life: Duration) {
     let at = |secs| date_time_ymd(1970, 1, 1) + Duration::from_secs(secs);
     params.not_before = at(now.secs().saturating_sub(BACKDATE_SECS));

@@ -1,29 +1,67 @@
-//! The rows of the Engine API: which routes are open to users below admins.
+//! The rows of the Engine API: who may use each route, and whether it may reach an engine for them.
 
 use types::access::Role;
 
-/// The least role of each route that is not for admins only. Whatever reaches a node's engine is
-/// root there, and so is missing here. Changes also pass the row of their RPC.
-pub const ENGINE_TABLE: &[(&str, Role)] = &[
-    ("Ping", Role::Viewer),
-    ("Version", Role::Viewer),
-    ("Info", Role::Viewer),
-    ("Events", Role::Viewer),
-    ("List", Role::Viewer),
-    ("Inspect", Role::Viewer),
-    ("ListNetworks", Role::Viewer),
-    ("InspectNetwork", Role::Viewer),
-    ("Logs", Role::Deployer),
-    ("ChangeService", Role::Deployer),
-    ("ChangeSecret", Role::Deployer),
-    ("ChangeConfig", Role::Deployer),
-    ("CreateNetwork", Role::Deployer),
-    ("RemoveNetwork", Role::Deployer),
-];
+/// Who sends a request to the Engine API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EngineCaller {
+    /// Whoever can open a local socket that is not read-only.
+    Socket,
+    /// Whoever can open a read-only socket, such as a proxy that discovers services.
+    ReadOnlySocket,
+    /// A user with a certificate.
+    User(Role),
+}
 
-/// The least role that may use a route of the Engine API.
+/// What an allowed request is answered from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// The cluster state alone.
+    Cluster,
+    /// Also the engines of nodes, which means root there.
+    Engines,
+}
+
+/// One route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EngineRow {
+    /// Its name, as `docker_api::route::Route::name` gives it.
+    pub route: &'static str,
+    /// The weakest role that may use it.
+    pub least_role: Role,
+    /// Whether a read-only socket serves it.
+    pub is_for_discovery: bool,
+}
+
+macro_rules! rows {
+    ($($role:ident $is_for_discovery:literal: $($route:ident)+;)+) => {
+        &[$($(
+            EngineRow {
+                route: stringify!($route),
+                least_role: Role::$role,
+                is_for_discovery: $is_for_discovery,
+            },
+        )+)+]
+    };
+}
+
+/// Every route of the Engine API. Changes and logs also pass the row of their RPC.
+pub const ENGINE_TABLE: &[EngineRow] = rows! {
+    Viewer true: Ping Version Info Events ReadNodes ReadServices ReadTasks ReadNetworks;
+    Viewer false: ReadSecrets ReadConfigs;
+    Deployer false: Logs ChangeService ChangeSecret ChangeConfig CreateNetwork RemoveNetwork;
+    Admin false:
+        ChangeNode ChangeCluster ReadCluster UnlockKey Unlock Init Join Leave
+        PruneNetworks ConnectNetwork CreateContainer ListContainers Container Exec Engine;
+};
+
+/// Decides one request. `None` refuses it, as for a route without a row.
 #[must_use]
-pub fn engine_role(route: &str) -> Role {
-    let row = ENGINE_TABLE.iter().find(|(name, _)| *name == route);
-    row.map_or(Role::Admin, |(_, role)| *role)
+pub fn decide_engine(route: &str, caller: EngineCaller) -> Option<Reach> {
+    let row = ENGINE_TABLE.iter().find(|row| row.route == route)?;
+    match caller {
+        EngineCaller::Socket | EngineCaller::User(Role::Admin) => Some(Reach::Engines),
+        EngineCaller::ReadOnlySocket => row.is_for_discovery.then_some(Reach::Cluster),
+        EngineCaller::User(role) => (row.least_role <= role).then_some(Reach::Cluster),
+    }
 }

@@ -10,13 +10,15 @@
 //! An RPC without a row is refused. What a service checks beyond the row (a node reports only its
 //! own tasks) is the service's.
 
+mod console;
 mod decide;
 mod engine;
 mod table;
 
+pub use console::{CONSOLE_TABLE, console_row};
 pub use decide::{
     Call, Caller, ClusterFacts, Decision, Denied, DeniedKind, Forwarded, Peer, Route, Standing,
     Subject, decide,
 };
-pub use engine::{ENGINE_TABLE, engine_role};
+pub use engine::{ENGINE_TABLE, EngineCaller, EngineRow, Reach, decide_engine};
 pub use table::{CallerKind, Row, Serve, TABLE, row};

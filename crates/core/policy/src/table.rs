@@ -229,7 +229,7 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.Ingress" {
         VIEWERS Read: Get ListRoutes;
-        OPERATORS Leader: Enable Disable;
+        OPERATORS Leader: Enable Disable PublishConsole;
         // A node gets its own table, which has private keys only if it is an entry node.
         MEMBERS Leader: Watch Report;
     }
@@ -241,6 +241,8 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.Users" {
         OPERATORS Leader: Add Remove Issue Revoke Grant;
+        // The manager that serves the console calls it for a visitor who has a link.
+        OPERATORS Leader: LogIn;
         OPERATORS Read: List;
         VIEWERS Read: WhoAmI;
     }
@@ -332,6 +334,13 @@ impl Row {
         let named = Role::ALL.into_iter().find(|r| has(CallerKind::User(*r)));
         let is_for_operators = has(CallerKind::LocalSocket) && !has(CallerKind::Worker);
         named.or(is_for_operators.then_some(Role::Admin))
+    }
+
+    /// Whether the leader must confirm a user first. The called manager answers it alone, and may
+    /// have missed a removal; what viewers may read there is no newer than that.
+    #[must_use]
+    pub fn needs_confirmed_user(&self) -> bool {
+        !self.serve.is_by_leader() && self.least_role() > Some(Role::Viewer)
     }
 
     /// Whether a manager may pass such a call on with another caller's identity.

@@ -161,9 +161,49 @@ fn rendered() -> String {
         let _ = write!(text, " {:<9} {passed}", row.serve);
         trim_line(&mut text);
     }
-    text.push_str("\n# The least role for routes of the Engine API. All others are for admins.\n");
-    for (route, role) in policy::ENGINE_TABLE {
-        let _ = writeln!(text, "{route:<60} {role}");
+    text + &rendered_engine_api() + &rendered_console()
+}
+
+fn rendered_engine_api() -> String {
+    use policy::EngineCaller::{ReadOnlySocket, Socket, User};
+    let mut text = format!(
+        "\n# The Engine API. cluster: from the cluster state alone; engines: also from engines.\n\
+         {:<20} socket    read-only viewer    deployer  admin\n",
+        "route"
+    );
+    for row in policy::ENGINE_TABLE {
+        let _ = write!(text, "{:<20}", row.route);
+        for caller in [Socket, ReadOnlySocket]
+            .into_iter()
+            .chain(Role::ALL.map(User))
+        {
+            let word = match policy::decide_engine(row.route, caller) {
+                Some(policy::Reach::Engines) => "engines",
+                Some(policy::Reach::Cluster) => "cluster",
+                None => "-",
+            };
+            let _ = write!(text, " {word:<9}");
+        }
+        trim_line(&mut text);
+    }
+    assert_eq!(policy::decide_engine("", Socket), None);
+    text
+}
+
+fn rendered_console() -> String {
+    let mut text = format!(
+        "\n# The web console.\n{:<20} viewer    deployer  admin\n",
+        "route"
+    );
+    for (path, method) in policy::CONSOLE_TABLE {
+        assert!(policy::console_row(path).is_some(), "{method}");
+        let _ = write!(text, "{path:<20}");
+        for role in Role::ALL {
+            let allows =
+                policy::console_row(path).is_some_and(|r| r.allows(CallerKind::User(role)));
+            let _ = write!(text, " {:<9}", if allows { "allow" } else { "-" });
+        }
+        trim_line(&mut text);
     }
     text
 }

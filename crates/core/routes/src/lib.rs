@@ -4,6 +4,7 @@
 //! Nothing here does I/O.
 
 pub mod certificate;
+pub mod console;
 mod matcher;
 pub mod path;
 pub mod proxy_protocol;

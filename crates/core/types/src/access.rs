@@ -55,13 +55,53 @@ impl FromStr for Role {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Login(pub Sha256);
 
-/// A token or a client certificate. The cluster keeps only its digest.
+impl Login {
+    /// The first digits of the digest, which name the credential among those of its user.
+    pub fn id(self) -> String {
+        self.0.hex()[..12].to_owned()
+    }
+}
+
+/// How a credential is presented.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CredentialKind {
+    /// By `swarmctl`, on the port for users.
+    Token,
+    /// By `docker`, on the same port.
+    Certificate,
+    /// Once, to the published console, which exchanges it for a session.
+    Link,
+    /// As the cookie of the published console.
+    Session,
+}
+
+impl CredentialKind {
+    /// All kinds.
+    pub const ALL: [Self; 4] = [Self::Token, Self::Certificate, Self::Link, Self::Session];
+
+    /// Its name as users read it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Token => "token",
+            Self::Certificate => "certificate",
+            Self::Link => "link",
+            Self::Session => "session",
+        }
+    }
+
+    /// Whether it belongs to the published console.
+    pub fn is_of_console(self) -> bool {
+        matches!(self, Self::Link | Self::Session)
+    }
+}
+
+/// What a user logs in with. The cluster keeps only its digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credential {
     /// Its digest.
     pub login: Login,
-    /// Whether it is a certificate.
-    pub is_certificate: bool,
+    /// How it is presented.
+    pub kind: CredentialKind,
     /// When it stops being valid.
     pub expires_at: Timestamp,
 }

@@ -41,6 +41,17 @@ pub struct Ingress {
     pub local_ca: String,
     /// Its private key.
     pub local_ca_key: SecretBytes,
+    /// The web console, if it is published.
+    pub console: Option<Console>,
+}
+
+/// Where the web console is published.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Console {
+    /// A name in lower case, which no service has a route for.
+    pub host: String,
+    /// The name of a secret with its certificate; `None` for an automatic one.
+    pub certificate: Option<String>,
 }
 
 /// What the operator chooses about the ingress.

@@ -148,6 +148,13 @@ pub struct NodeDescription {
 }
 
 impl NodeDescription {
+    /// Whether the node has the process executor, whose tasks are not isolated from it.
+    pub fn runs_host_processes(&self) -> bool {
+        self.engine.version.contains("process")
+    }
+}
+
+impl NodeDescription {
     /// Whether the node runs our agent, as it says itself; else it is a stock Docker Engine.
     pub fn is_of_own_agent(&self) -> bool {
         self.engine.labels.contains_key(OWN_AGENT_LABEL)

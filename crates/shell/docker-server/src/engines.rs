@@ -89,8 +89,8 @@ pub(crate) async fn success(answer: Response) -> Result<Response> {
 
 impl Engines {
     pub(crate) async fn of(cx: &Context) -> Result<Self> {
-        let manager = cx.manager()?;
-        let state = tables(cx).await.unwrap_or_else(|| manager.ledger.state());
+        let ledger = cx.ledger()?;
+        let state = tables(cx).await.unwrap_or_else(|| ledger.state());
         let cx = cx.clone();
         Ok(Self { cx, state })
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use docker_api::events::Selection;
+use docker_api::route::{Kind, Route};
 use docker_api::{Result, containers};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -33,7 +34,8 @@ const LAST_EVENTS_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
     let asked = clock::now();
-    let mut selection = Selection::new(&cx.query, cx.read_only)?;
+    let hides_secrets = !cx.grant.includes(&Route::List(Kind::Secret));
+    let mut selection = Selection::new(&cx.query, hides_secrets)?;
     if cx.is_cluster_view {
         selection.add_containers(cx.here());
     }
@@ -44,6 +46,7 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
     let past = selection
         .wants_past()
         .then(|| history(&manager.ledger, cursor.seen()));
+    let past = cx.visible_commits(&past.unwrap_or_default(), &state)?;
     let local = match cx.engine().filter(|_| selection.wants_engine()) {
         Some(engine) => Some(
             engine
@@ -56,13 +59,13 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
     let stopped = cx.node()?.manager_stopped();
     let (cx, start) = (cx.clone(), selection.start(asked));
     let events = body::produced(|out| async move {
-        for commit in past.unwrap_or_default() {
+        for commit in past {
             out.send(selection.lines(&commit, &state)).await;
         }
         drop(state);
         let all = async {
             tokio::try_join!(
-                of_cluster(cursor, &selection, &out),
+                of_cluster(&cx, cursor, &selection, &out),
                 of_engine(local, &selection, &out),
                 of_others(&cx, start, &selection, &out)
             )
@@ -109,7 +112,7 @@ async fn of_others(
     if !cx.is_cluster_view {
         return Ok(());
     }
-    let ledger = cx.manager().map_err(|_| Broken)?.ledger.clone();
+    let ledger = cx.ledger().map_err(|_| Broken)?;
     let (_, mut cursor) = ledger.subscribe();
     let (mut asked, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
     let is_news =
@@ -138,8 +141,8 @@ async fn of_node(
     selection: &Selection,
     out: &Sink,
 ) {
-    while let Ok(manager) = cx.manager() {
-        let (cx, state) = (cx.clone(), manager.ledger.state());
+    while let Ok(ledger) = cx.ledger() {
+        let (cx, state) = (cx.clone(), ledger.state());
         let engines = Engines { cx, state };
         let followed = async {
             let name = engines.name(node);
@@ -160,7 +163,7 @@ async fn of_node(
         };
         let _broke = Box::pin(followed).await;
         let is_over = selection.until.is_some_and(|until| until <= clock::now());
-        if is_over || !manager.ledger.state().nodes().contains(node) {
+        if is_over || !ledger.state().nodes().contains(node) {
             return;
         }
         tokio::time::sleep(ASK_AGAIN_PAUSE).await;
@@ -168,6 +171,7 @@ async fn of_node(
 }
 
 async fn of_cluster(
+    cx: &Context,
     mut cursor: Cursor,
     selection: &Selection,
     out: &Sink,
@@ -181,6 +185,7 @@ async fn of_cluster(
         let Some(FeedItem::Commits(commits, state)) = news else {
             return Err(Broken);
         };
+        let commits = cx.visible_commits(&commits, &state).map_err(|_| Broken)?;
         out.send(
             commits
                 .iter()

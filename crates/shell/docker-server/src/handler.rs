@@ -2,30 +2,30 @@
 
 use std::sync::Arc;
 
+use control::access::{Principal, masked_commit};
 use docker_api::objects::View;
 use docker_api::route::{self, Route, Version, ViewRoute};
 use docker_api::{ApiError, Query, Result};
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
+use manager::ledger::Ledger;
 use node::{Handle, LocalChannel, LocalManager};
-use store::State;
+use policy::Reach;
+use store::{Commit, State};
 use transport::PeerInfo;
 use types::NodeId;
-use types::access::Role;
 use wire::api::control_client::ControlClient;
 
 use crate::body::{self, Request, Response};
 use crate::engine::{self, Engine};
 use crate::engines::Engines;
+use crate::rights::Grant;
 use crate::server::{Phase, Shared};
 use crate::socket::Access;
 use crate::{
     changes, containers, events, images, lock, logs, membership, networks, objects, rights,
     standalone, system, volumes,
 };
-
-const READ_ONLY: &str =
-    "this socket is read-only: it shows nodes, services, tasks and networks, and nothing else";
 
 /// Scripts look for these words of dockerd.
 const NO_MANAGER: &str = "This node is not a swarm manager.";
@@ -35,7 +35,7 @@ const NO_MANAGER: &str = "This node is not a swarm manager.";
 pub(crate) struct Context {
     pub(crate) shared: Arc<Shared>,
     pub(crate) phase: Phase,
-    pub(crate) read_only: bool,
+    pub(crate) grant: Grant,
     pub(crate) is_cluster_view: bool,
     peer: PeerInfo,
     pub(crate) version: Version,
@@ -50,25 +50,19 @@ pub(crate) async fn answer(
     peer: PeerInfo,
     request: http::Request<Incoming>,
 ) -> Response {
-    let request = request.map(body::incoming);
-    let read_only = access == Access::ReadOnly;
+    let mut request = request.map(body::incoming);
     let answered = async move {
         engine::refuse_loop(&request)?;
         let (route, version) = Route::parse(request.method(), request.uri().path())?;
-        if read_only && !route.is_for_readers() {
-            return Err(ApiError::new(StatusCode::FORBIDDEN, READ_ONLY));
-        }
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let phase = shared.phase.borrow().clone();
-        // Below admins, nobody has a way to an engine, as on a read-only socket.
-        let is_admin = rights::admit(&phase, &peer, &route, &request)? == Role::Admin;
-        let read_only = read_only || !is_admin;
+        let grant = rights::admit(&phase, (&peer, access), &route, &mut request).await?;
         let (given, _) = route::split(request.uri().path());
         let mut cx = Context {
             shared,
             phase,
-            read_only,
-            is_cluster_view: access == Access::Cluster && is_admin,
+            grant,
+            is_cluster_view: access == Access::Cluster && grant.reach == Reach::Engines,
             peer,
             version,
             version_prefix: given.map(|_| format!("/v{version}")).unwrap_or_default(),
@@ -183,15 +177,42 @@ impl Context {
         Ok(View { state, ..view })
     }
 
-    /// A state as the peer may see it.
-    pub(crate) fn visible(&self, state: Arc<State>) -> Result<Arc<State>> {
+    /// This manager's state as the peer may see it, however old it is.
+    pub(crate) fn local_state(&self) -> Result<Arc<State>> {
+        self.visible(self.manager()?.ledger.state())
+    }
+
+    /// The state and its changes without a mask, for those who may reach every engine anyway.
+    pub(crate) fn ledger(&self) -> Result<Arc<Ledger>> {
+        match self.grant.reach {
+            Reach::Engines => Ok(self.manager()?.ledger),
+            Reach::Cluster => Err(ApiError::new(StatusCode::FORBIDDEN, "this is for admins")),
+        }
+    }
+
+    /// Commits as the peer may see them, if they are still a user in the state after those.
+    pub(crate) fn visible_commits(
+        &self,
+        commits: &[Arc<Commit>],
+        state: &State,
+    ) -> Result<Vec<Arc<Commit>>> {
+        let principal = rights::principal(state, &self.peer)?;
+        let visible = |commit: &Arc<Commit>| match principal {
+            Principal::Unrestricted => commit.clone(),
+            Principal::Confined(_) => Arc::new(masked_commit(commit, state, &principal)),
+        };
+        Ok(commits.iter().map(visible).collect())
+    }
+
+    fn visible(&self, state: Arc<State>) -> Result<Arc<State>> {
         let principal = rights::principal(&state, &self.peer)?;
         Ok(self.shared.masks.visible(state, principal))
     }
 
-    /// The only way to the engine: a read-only socket has none.
+    /// The only way to the engine: a read-only socket has none, nor have users below admins.
     pub(crate) fn engine(&self) -> Option<&Engine> {
-        self.shared.engine.as_ref().filter(|_| !self.read_only)
+        let engine = self.shared.engine.as_ref();
+        engine.filter(|_| self.grant.reach == Reach::Engines)
     }
 
     /// This node, if its engine speaks for its containers.

@@ -36,7 +36,7 @@ pub(crate) async fn tables(cx: &Context) -> Option<Arc<State>> {
     {
         return Some(view.state);
     }
-    cx.visible(manager.ledger.state()).ok()
+    cx.local_state().ok()
 }
 
 pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
@@ -133,9 +133,8 @@ pub(crate) async fn remove(cx: &Context, name: &str, request: Request) -> Result
     let Owner::Cluster(network) = networks::owner(&state, name, local.as_ref())? else {
         return cx.pass(request).await;
     };
-    let ledger = cx.manager()?.ledger;
     let drained = async {
-        while networks::is_draining(&ledger.state(), &network) {
+        while (cx.local_state()).is_ok_and(|state| networks::is_draining(&state, &network)) {
             tokio::time::sleep(DRAIN_PERIOD).await;
         }
     };

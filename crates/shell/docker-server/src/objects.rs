@@ -9,6 +9,7 @@ use docker_api::objects::{Managers, View, without_output};
 use docker_api::route::Kind;
 use docker_api::{Query, Result};
 use futures_util::StreamExt;
+use policy::Reach;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
@@ -94,9 +95,9 @@ pub(crate) async fn list(cx: &Context, kind: Kind) -> Result<Response> {
 
 /// What an object goes through before this client sees it.
 pub(crate) fn as_permitted(cx: &Context) -> fn(Value) -> Value {
-    match cx.read_only {
-        true => without_output,
-        false => std::convert::identity,
+    match cx.grant.reach {
+        Reach::Cluster => without_output,
+        Reach::Engines => std::convert::identity,
     }
 }
 

@@ -1,21 +1,49 @@
-//! Holds the requests of users to the policy table, and names them in the audit log.
+//! Holds every request to the policy table, and names users in the audit log.
+
+use std::time::Duration;
 
 use control::access::Principal;
 use docker_api::route::Route;
 use docker_api::{ApiError, Result};
 use http::{Method, StatusCode};
 use manager::clock;
-use node::AUDIT_TARGET;
-use policy::{CallerKind, Denied};
+use node::{AUDIT_TARGET, LocalManager};
+use policy::{CallerKind, Denied, EngineCaller, Reach, decide_engine};
 use store::State;
+use tonic::{Code, Status};
 use transport::PeerInfo;
 use types::access::{Login, Role};
+use wire::swarm::v1::{WhoAmIRequest, users_client::UsersClient};
 
 use crate::body::Request;
 use crate::server::Phase;
+use crate::socket::Access;
 
 /// Most bytes of a path in the audit log.
 const PATH_BYTES_MAX: usize = 256;
+
+/// Longer than the gate waits for a leader.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(7);
+
+const READ_ONLY: &str =
+    "this socket is read-only: it shows nodes, services, tasks and networks, and nothing else";
+
+const UNCONFIRMED: &str = "this manager cannot reach a leader to confirm your access; use another \
+                           manager, or this one's local socket";
+
+/// What the policy table has granted a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Grant {
+    caller: EngineCaller,
+    pub(crate) reach: Reach,
+}
+
+impl Grant {
+    /// Whether its caller may use another route too.
+    pub(crate) fn includes(self, route: &Route) -> bool {
+        decide_engine(route.name(), self.caller).is_some()
+    }
+}
 
 fn login_of(peer: &PeerInfo) -> Option<Login> {
     match peer {
@@ -33,20 +61,65 @@ pub(crate) fn principal(state: &State, peer: &PeerInfo) -> Result<Principal> {
     Principal::of(state, login_of(peer), clock::now()).map_err(|_| unknown())
 }
 
-/// The role of the peer, if it may use the route. Whoever can open a local socket is an admin.
-pub(crate) fn admit(
+/// Asks the leader whether the peer is still a user. This manager may have missed their removal.
+pub(crate) async fn confirm(manager: &LocalManager, peer: &PeerInfo) -> tonic::Result<()> {
+    let mut users = UsersClient::new(manager.channel(peer.clone()));
+    let asked = Box::pin(users.who_am_i(WhoAmIRequest {}));
+    match tokio::time::timeout(CONFIRMATION_MAX, asked).await {
+        Ok(Ok(user)) if !user.get_ref().name.is_empty() => Ok(()),
+        Ok(Err(status)) if status.code() == Code::Unauthenticated => Err(status),
+        _ => Err(Status::unavailable(UNCONFIRMED)),
+    }
+}
+
+/// Decides a request. It is only read, but its body cannot be shared between threads.
+pub(crate) async fn admit(
     phase: &Phase,
-    peer: &PeerInfo,
+    (peer, access): (&PeerInfo, Access),
     route: &Route,
-    request: &Request,
-) -> Result<Role> {
-    let PeerInfo::User { login, addr, .. } = peer else {
-        return Ok(Role::Admin);
-    };
+    request: &mut Request,
+) -> Result<Grant> {
+    if login_of(peer).is_none() {
+        let caller = match access {
+            Access::ReadOnly => EngineCaller::ReadOnlySocket,
+            Access::Engine | Access::Cluster => EngineCaller::Socket,
+        };
+        let refusal = || ApiError::new(StatusCode::FORBIDDEN, READ_ONLY);
+        let reach = decide_engine(route.name(), caller).ok_or_else(refusal)?;
+        return Ok(Grant { caller, reach });
+    }
     let Phase::Active(node) = phase else {
         return Err(unknown());
     };
-    let state = node.manager().ok_or_else(unknown)?.ledger.state();
+    let manager = node.manager().ok_or_else(unknown)?;
+    let grant = admit_user(&manager, peer, route, request)?;
+    if grant.reach == Reach::Cluster {
+        return Ok(grant);
+    }
+    // An engine asks nobody who calls. Without the leader's word, an admin is a viewer.
+    let caller = EngineCaller::User(Role::Viewer);
+    let lesser = decide_engine(route.name(), caller).map(|reach| Grant { caller, reach });
+    if let Some(lesser) = lesser.filter(|_| !manager.knows_leader()) {
+        return Ok(lesser);
+    }
+    match confirm(&manager, peer).await {
+        Ok(()) => Ok(grant),
+        Err(status) if status.code() == Code::Unauthenticated => Err(unknown()),
+        Err(status) => lesser.ok_or_else(|| ApiError::unavailable(status.message())),
+    }
+}
+
+/// Decides by the role that this manager knows.
+fn admit_user(
+    manager: &LocalManager,
+    peer: &PeerInfo,
+    route: &Route,
+    request: &Request,
+) -> Result<Grant> {
+    let PeerInfo::User { login, addr, .. } = peer else {
+        return Err(unknown());
+    };
+    let state = manager.ledger.state();
     let user = state.user_of(*login, clock::now()).ok_or_else(unknown)?;
     let (who, from) = (format!("user:{}", user.annotations.name), addr.to_string());
     let (method, path) = (request.method(), request.uri().path());
@@ -54,15 +127,16 @@ pub(crate) fn admit(
         "{method} {}",
         &path[..path.floor_char_boundary(PATH_BYTES_MAX)]
     );
-    if user.role < policy::engine_role(route.name()) {
+    let caller = EngineCaller::User(user.role);
+    let Some(reach) = decide_engine(route.name(), caller) else {
         let reason = format!("{} may not use {call}", CallerKind::User(user.role));
         let outcome = "PermissionDenied";
         tracing::warn!(target: AUDIT_TARGET, who, from, call, outcome, "refusal");
         return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
-    }
+    };
     // The gate records its own calls, with their outcomes.
     if ![Method::GET, Method::HEAD].contains(method) && !matches!(route, Route::Change(_)) {
         tracing::info!(target: AUDIT_TARGET, who, from, call, "request");
     }
-    Ok(user.role)
+    Ok(Grant { caller, reach })
 }

@@ -278,7 +278,7 @@ async fn until(
     limit: Duration,
     is_wanted: impl Fn(&Task) -> bool,
 ) -> Result<Option<Arc<Task>>> {
-    let ledger = cx.manager()?.ledger;
+    let ledger = cx.ledger()?;
     let (_, mut cursor) = ledger.subscribe();
     let task = || ledger.state().tasks().get(id).cloned();
     let wanted = async {

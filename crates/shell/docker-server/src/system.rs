@@ -52,18 +52,13 @@ pub(crate) async fn info(cx: &Context) -> Response {
         _ => {}
     }
     info["Swarm"] = match &cx.phase {
-        Phase::Active(node) => {
-            let tables = node
-                .manager()
-                .and_then(|manager| cx.visible(manager.ledger.state()).ok());
-            system::info(&member(node), tables.as_deref())
-        }
+        Phase::Active(node) => system::info(&member(node), cx.local_state().ok().as_deref()),
         Phase::Failed(why) => system::info_without_cluster(node_state(&cx.phase), why),
         other => system::info_without_cluster(node_state(other), ""),
     };
-    if let Some(manager) = cx.manager().ok().filter(|_| cx.is_cluster_view) {
+    if let Some(ledger) = cx.ledger().ok().filter(|_| cx.is_cluster_view) {
         let here = cx.here().filter(|_| info.get("Containers").is_some());
-        docker_api::containers::add_to_info(&manager.ledger.state(), here, &mut info);
+        docker_api::containers::add_to_info(&ledger.state(), here, &mut info);
     }
     body::ok(&info)
 }

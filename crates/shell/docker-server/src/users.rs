@@ -4,6 +4,7 @@
 //! connection of a certificate is closed when that is no longer valid, whatever it carries; the
 //! gate does the same for each call of a token.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,11 +25,13 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
 use tower::ServiceExt;
 use transport::PeerInfo;
-use types::access::Login;
+use types::access::{Login, Role};
 use types::image::Sha256;
 
+use crate::rights;
 use crate::server::{self, Phase, Shared};
 use crate::socket::Access;
 use crate::tls::{ALPN_GRPC, Configs};
@@ -137,9 +140,7 @@ async fn grpc(
         if is_valid {
             known.cancel();
         }
-        manager
-            .channel(peer)
-            .oneshot(request.map(tonic::body::Body::new))
+        call(manager.clone(), peer, request.map(Body::new))
     });
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
@@ -155,6 +156,19 @@ async fn grpc(
         served = served => served.map_err(io::Error::other),
         late = stranger => late,
     }
+}
+
+async fn call(
+    manager: LocalManager,
+    peer: PeerInfo,
+    request: http::Request<Body>,
+) -> Result<http::Response<Body>, Infallible> {
+    if policy::row(request.uri().path()).is_some_and(policy::Row::needs_confirmed_user)
+        && let Err(refusal) = rights::confirm(&manager, &peer).await
+    {
+        return Ok(refusal.into_http());
+    }
+    manager.channel(peer).oneshot(request).await
 }
 
 async fn engine_api(
@@ -173,10 +187,14 @@ async fn engine_api(
     let (peer, is_valid) = peer(manager, login, addr);
     // One that is not valid stays for long enough to be told why.
     let _place = (!is_valid).then_some(place);
+    let (watched, is_admin) = (peer.clone(), is_admin(manager, login));
     let over = async {
-        match is_valid {
-            true => revoked(manager, login).await,
-            false => sleep(STRANGER_LIFE).await,
+        if !is_valid {
+            return sleep(STRANGER_LIFE).await;
+        }
+        tokio::select! {
+            () = revoked(manager, login) => {}
+            () = unconfirmed(manager, &watched), if is_admin => {}
         }
     };
     // An upgraded connection outlives its HTTP server. Through this pipe it can still be cut.
@@ -190,6 +208,23 @@ async fn engine_api(
     tokio::select! {
         ((), carried) = async { tokio::join!(served, carried) } => carried.map(drop),
         () = over => Ok(()),
+    }
+}
+
+fn is_admin(manager: &LocalManager, login: Login) -> bool {
+    let state = manager.ledger.state();
+    let user = state.user_of(login, clock::now());
+    user.is_some_and(|user| user.role == Role::Admin)
+}
+
+/// Ends when the leader does not confirm a user. An admin's connection may lead to an engine, and
+/// this manager would not hear of their removal.
+async fn unconfirmed(manager: &LocalManager, peer: &PeerInfo) {
+    loop {
+        sleep(EXPIRY_PERIOD).await;
+        if rights::confirm(manager, peer).await.is_err() {
+            return;
+        }
     }
 }
 

@@ -374,8 +374,9 @@ impl pb::cluster_server::Cluster for ClusterApi {
         &self,
         request: Request<pb::PlaceContainerRequest>,
     ) -> Result<Response<pb::PlaceContainerResponse>, Status> {
+        let request = request.into_inner();
         let place = |draft: &mut Draft| {
-            let task = standalone::place(draft, request.into_inner(), &mut SystemEntropy)?;
+            let task = standalone::place(draft, request, &mut SystemEntropy)?;
             let task_id = task.to_string();
             Ok(pb::PlaceContainerResponse { task_id })
         };

@@ -127,6 +127,15 @@ impl pb::ingress_server::Ingress for IngressApi {
         Ok(Response::new(pb::DisableIngressResponse {}))
     }
 
+    async fn publish_console(
+        &self,
+        request: Request<pb::PublishConsoleRequest>,
+    ) -> Reply<pb::PublishConsoleResponse> {
+        let console = request.into_inner().console.map(Into::into);
+        let publish = |draft: &mut _| ingress::console::publish(draft, console);
+        self.control.edit(publish).await
+    }
+
     async fn get(&self, _: Request<pb::GetIngressRequest>) -> Reply<pb::IngressStatus> {
         let state = self.control.read().await?;
         Ok(Response::new(status::ingress(&state)))

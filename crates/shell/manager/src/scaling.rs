@@ -122,15 +122,10 @@ impl pb::scaling_server::Scaling for ScalingApi {
         &self,
         request: Request<pb::PromoteServiceRequest>,
     ) -> Reply<pb::PromoteServiceResponse> {
-        // First, because a refusal quotes the status of the last update.
-        let state = self.control.read().await?;
-        let service = control::crud::find(state.services(), &request.get_ref().service_id);
-        let principal = crate::control_api::access::principal(&self.ledger.state())?;
-        let allowed = service.and_then(|service| principal.require_service(&state, service));
-        allowed.map_err(crate::control_api::status::refusal)?;
-        drop(state);
+        let asked = request.into_inner();
         let promote = |draft: &mut _| {
-            let version = control::scaling::promote(draft, &request.get_ref().service_id)?;
+            let version =
+                control::scaling::promote_version(draft, &asked.service_id, asked.version)?;
             Ok(pb::PromoteServiceResponse { version })
         };
         self.control.edit(promote).await

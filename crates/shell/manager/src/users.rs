@@ -1,6 +1,6 @@
 //! Serves `swarm.v1.Users`. The rules are in `control::access::users`.
 
-use control::access::users;
+use control::access::{logins, users};
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 
@@ -54,6 +54,11 @@ impl pb::users_server::Users for UsersApi {
             .await
     }
 
+    async fn log_in(&self, request: Request<pb::LogInRequest>) -> Reply<pb::LogInResponse> {
+        let log_in = |draft: &mut _| logins::log_in(draft, request.get_ref(), &mut SystemEntropy);
+        self.0.edit(log_in).await
+    }
+
     async fn grant(&self, request: Request<pb::GrantRequest>) -> Reply<pb::StackGrants> {
         self.0
             .edit(|draft| users::grant(draft, request.get_ref()))
@@ -62,7 +67,7 @@ impl pb::users_server::Users for UsersApi {
 
     async fn who_am_i(&self, _: Request<pb::WhoAmIRequest>) -> Reply<pb::UserSummary> {
         let state = self.0.read_unmasked().await?;
-        let user = transport::current_login().and_then(|login| state.user_of(login, clock::now()));
+        let user = transport::current_login()?.and_then(|login| state.user_of(login, clock::now()));
         Ok(Response::new(
             user.map(|user| users::summary(user)).unwrap_or_default(),
         ))

@@ -57,8 +57,8 @@ impl pb::volumes_server::Volumes for VolumesApi {
         &self,
         request: Request<pb::ReportVolumesRequest>,
     ) -> Reply<pb::ReportVolumesResponse> {
-        let node = Caller::of(&request)?.node_id()?;
-        let report = |draft: &mut _| volume::report(draft, node, request.into_inner());
+        let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let report = |draft: &mut _| volume::report(draft, node, request);
         self.0.edit(report).await?;
         Ok(Response::new(pb::ReportVolumesResponse {}))
     }

@@ -1,6 +1,7 @@
 //! A running node as other servers of the same process use it.
 
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use agent::SessionFacts;
@@ -14,8 +15,10 @@ use tonic::body::Body;
 use tower::Layer;
 use tower::util::{BoxCloneSyncService, MapRequest};
 use transport::{Credentials, GateLayer, Leader, PeerInfo};
+use types::access::Login;
 use types::node::NodeDescription;
 use types::{Network, NodeId};
+use wire::swarm::v1::UserSummary;
 use wire::swarm::v1::images_server::ImagesServer;
 
 use crate::audit::AuditLayer;
@@ -61,6 +64,30 @@ impl LocalManager {
         LocalChannel::new(MapRequest::new(self.services.clone(), as_peer))
     }
 
+    /// The user whose valid credential this is.
+    pub fn user(&self, login: Login) -> Option<UserSummary> {
+        let state = self.ledger.state();
+        let user = state.user_of(login, manager::clock::now())?;
+        Some(control::access::users::summary(user))
+    }
+
+    /// The host under which the web console is published.
+    pub fn console_host(&self) -> Option<String> {
+        let state = self.ledger.state();
+        control::ingress::console::published(&state).map(|console| console.host.clone())
+    }
+
+    /// Waits until it is published.
+    pub async fn console_published(&self) {
+        let (_, mut cursor) = self.ledger.subscribe();
+        while self.console_host().is_none() {
+            let changed = cursor.next_where(|change| matches!(change, store::Change::Ingress(_)));
+            if changed.await.is_none() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
     /// Whether it knows who leads.
     pub fn knows_leader(&self) -> bool {
         *self.leader.borrow() != Leader::Unknown
@@ -76,6 +103,7 @@ pub struct Handle {
     pub(crate) bearing: watch::Receiver<Option<Bearing>>,
     /// Weak, since the next node of this process needs what the executor holds.
     pub(crate) executor: Weak<dyn Executor>,
+    pub(crate) proxy_dir: PathBuf,
 }
 
 impl Handle {
@@ -106,6 +134,25 @@ impl Handle {
     /// Its manager, while it has one.
     pub fn manager(&self) -> Option<LocalManager> {
         Some(self.bearing.borrow().as_ref()?.local.clone())
+    }
+
+    /// Waits until it has a manager, and also returns what is done when that has stopped. `None` if
+    /// the node has ended.
+    pub async fn next_manager(&self) -> Option<(LocalManager, impl Future<Output = ()> + use<>)> {
+        let mut bearing = self.bearing.clone();
+        bearing.has_changed().ok()?;
+        let found = bearing.wait_for(Option::is_some).await.ok()?;
+        let manager = found.as_ref()?.local.clone();
+        drop(found);
+        Some((manager, async move { drop(bearing.changed().await) }))
+    }
+
+    /// Listens for the requests that its proxy has for the web console.
+    ///
+    /// # Errors
+    /// If the socket cannot be made.
+    pub fn listen_for_console(&self) -> std::io::Result<tokio::net::UnixListener> {
+        proxy::console::listen(&self.proxy_dir)
     }
 
     /// The way for clients' requests to its Docker Engine, if it has reached one.

@@ -91,7 +91,7 @@ impl Copier {
             exported.map_err(|why| why.to_string())
         };
         let import = async {
-            let imported = self.store.import(&spec.image, chunks).await;
+            let imported = transport::as_manager(self.store.import(&spec.image, chunks)).await;
             imported.map_err(|status| status.message().to_owned())
         };
         try_join(export, import).await.map(drop)

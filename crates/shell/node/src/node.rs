@@ -86,6 +86,7 @@ pub struct Node {
     vault: storage::Vault,
     executor: Arc<dyn executor::Executor>,
     processes: agent::Processes,
+    proxy_dir: std::path::PathBuf,
     departure: agent::Departure,
     founded: bool,
     resumed: bool,
@@ -438,6 +439,7 @@ impl Node {
             vault,
             executor: config.executor.clone(),
             processes,
+            proxy_dir: ingress::dir(&worker),
             departure,
             founded: matches!(config.start, Start::Init),
             resumed: matches!(config.start, Start::Run { .. }),
@@ -558,6 +560,7 @@ impl Node {
             facts: self.facts.clone(),
             bearing: self.bearing.clone(),
             executor: Arc::downgrade(&self.executor),
+            proxy_dir: self.proxy_dir.clone(),
         }
     }
 

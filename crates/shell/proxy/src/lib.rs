@@ -11,6 +11,7 @@
 mod activity;
 mod balance;
 mod body;
+pub mod console;
 mod control;
 mod entry;
 pub mod figures;

@@ -124,6 +124,8 @@ impl Locals {
             Sender::Http2(port.h2c.get(upstream::connect(port.address), false).await?)
         } else if let Some(sender) = port.reuse() {
             Sender::Http1(sender)
+        } else if routes::console::is_task(task) {
+            upstream::http1(crate::console::connect().await?).await?
         } else {
             upstream::http1(upstream::connect(port.address).await?).await?
         };

@@ -72,7 +72,11 @@ pub struct Supervisor {
 }
 
 /// The address of a socket is limited to 107 bytes, and the path of a state directory is not.
-fn at_socket<T>(dir: &Path, name: &str, act: fn(String) -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn at_socket<T>(
+    dir: &Path,
+    name: &str,
+    act: fn(String) -> io::Result<T>,
+) -> io::Result<T> {
     let dir = File::open(dir)?;
     act(format!("/proc/self/fd/{}/{name}.sock", dir.as_raw_fd()))
 }
@@ -318,7 +322,7 @@ fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::Result<()> {
         Command::new(program)
             .arg0("swarmd")
             .arg("proxy")
-            .current_dir("/")
+            .current_dir(crate::console::working_directory(dir)?)
             .env_clear()
             .stdin(OwnedFd::from(control.try_clone()?))
             .stdout(pid_file.try_clone()?)

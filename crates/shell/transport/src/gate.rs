@@ -35,6 +35,7 @@ use crate::clock;
 use crate::connection::PeerInfo;
 use crate::credentials::Credentials;
 use crate::forward::{ClusterView, Forwarder, Forwarding, Leader, Passed, once_leading};
+use crate::login::on_behalf_of;
 use crate::metadata;
 use crate::until_over::{Over, UntilOver};
 
@@ -44,18 +45,6 @@ const DEPOSED_MS: u64 = 2_000;
 
 /// How often the open calls of a user are decided again, because a credential may have expired.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(5);
-
-tokio::task_local! {
-    static LOGIN: Option<Login>;
-}
-
-/// The credential of the user whose call is being answered. It is not in the request, so that the
-/// code that reads and writes the cluster state finds it whichever service calls that code. A task
-/// that a service spawns does not inherit it.
-#[must_use]
-pub fn current_login() -> Option<Login> {
-    LOGIN.try_with(|login| *login).ok().flatten()
-}
 
 /// On whose behalf a call is answered; in the extensions of every request behind the gate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -257,7 +246,7 @@ where
     request.extensions_mut().insert(caller);
     let serve = admitted.decision.row.serve;
     let leader = serve.is_by_leader().then(|| shared.view.leader());
-    let answered = LOGIN.scope(admitted.asked.call().login(), inner.call(request));
+    let answered = on_behalf_of(admitted.asked.call().login(), inner.call(request));
     let answered = async {
         let answer = answered.await?;
         Ok(match leader {

@@ -98,6 +98,9 @@ fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
         ctl(cluster, "cluster status")?.err,
         "the cluster state failed: it was canceled",
     );
+    let said = ctl(cluster, "alert ls --format json")?.ok()?;
+    let status = advice("`swarmctl cluster status` shows the cause").heard(&said)?;
+    status.run(cluster, 0)?;
     let scrape = format!(
         "curl -s --noproxy '*' {}:9323/metrics",
         cluster.node(0).address

@@ -7,6 +7,8 @@ use anyhow::{Context, Result, ensure};
 use integration::Cluster;
 
 use super::{Advice, advice, commands_in, words};
+use crate::commands::{ctl, has};
+use crate::support::SOON;
 
 /// The proposed command, to be run in the cluster's directory.
 fn command(cluster: &Cluster, advice: &Advice) -> Result<Command> {
@@ -51,5 +53,20 @@ fn the_commands_on_empty_pages_work() -> Result<()> {
         &advice("the link that `swarmctl console` printed"),
     )?;
     ensure!(link.contains(".localhost:"), "{link}");
+    Ok(())
+}
+
+#[test]
+fn the_hint_of_a_problem_shows_its_cause() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let line = "service create -d --name=web --constraint=node.labels.missing==1 busybox";
+    ctl(&cluster, line)?.ok()?;
+    let explain = cluster.wait("the problem", SOON, |cluster| {
+        let said = ctl(cluster, "alert ls --format json")?.ok()?;
+        let explain = advice("`swarmctl task explain {name}` shows the cause").heard(&said)?;
+        Ok((!cluster.list_tasks(0, "web")?.is_empty()).then_some(explain))
+    })?;
+    has(explain.run(&mut cluster, 0)?, "node.labels.missing");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use manager_client::out::human;
 use wire::swarm::v1::{self as pb, member::Reachability};
 
-use super::{Snapshot, button, service_state, task_state};
+use super::{Snapshot, service_state, task_state};
 use crate::chart::cores;
 use crate::view::{Cell, Column, Map, Page, Part, Problem, Stat, Table, Tile, tone};
 
@@ -186,10 +186,10 @@ pub(crate) fn node(seen: &Snapshot, node: &pb::NodeSummary) -> Page {
     Page {
         subtitle: format!("{} · {}", role(seen, node), node.id),
         badge: Some(node_badge(node)),
-        buttons: vec![match &*node.availability {
-            "active" => button("Drain", "node/drain", &node.id),
-            _ => button("Activate", "node/activate", &node.id),
-        }],
+        buttons: Vec::from_iter(match &*node.availability {
+            "active" => seen.button("Drain", "node/drain", (&node.name, &node.id)),
+            _ => seen.button("Activate", "node/activate", (&node.name, &node.id)),
+        }),
         ..Page::new("nodes", &node.name, parts)
     }
 }

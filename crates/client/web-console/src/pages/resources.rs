@@ -5,7 +5,7 @@ use types::Timestamp;
 use wire::api;
 use wire::swarm::v1::{self as pb, OperationPhase, volume_location::Status};
 
-use super::{Snapshot, button};
+use super::Snapshot;
 use crate::view::{Cell, Page, Part, Table, tone};
 
 pub(crate) fn networks(seen: &Snapshot, networks: Vec<api::Network>) -> Page {
@@ -37,7 +37,7 @@ pub(crate) fn networks(seen: &Snapshot, networks: Vec<api::Network>) -> Page {
     Page::new("networks", "Networks", vec![Part::Table(table)])
 }
 
-fn volume_rows(volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
+fn volume_rows(seen: &Snapshot, volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
     let problems: Vec<_> = volume.problems.iter().map(|p| p.message.as_str()).collect();
     let row = |at: &pb::VolumeLocation| {
         let tone = match at.status() {
@@ -47,16 +47,17 @@ fn volume_rows(volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
             _ => tone::IDLE,
         };
         let backup = |slot: &u64| {
-            let mut cell = button("Back up now", "volume/backup", &volume.name);
+            let name = volume.name.as_str();
+            let mut cell = seen.button("Back up now", "volume/backup", (name, name))?;
             cell.href += &format!("&slot={slot}");
-            cell
+            Some(cell)
         };
         vec![
             Cell::styled("strong", &volume.name).note(problems.join("; ")),
             Cell::badge(tone, at.status().as_str_name().to_lowercase()),
             Cell::link(&at.hostname, "node", &at.node_id),
             Cell::text(volume.services.join(", ")),
-            at.slots.first().map(backup).unwrap_or_default(),
+            at.slots.first().and_then(backup).unwrap_or_default(),
         ]
     };
     volume.locations.iter().map(row).collect()
@@ -83,7 +84,7 @@ pub(crate) fn volumes(
     mut operations: Vec<pb::OperationStatus>,
 ) -> Page {
     let empty = ("No volumes yet. They appear when a service mounts one.", "");
-    let rows = volumes.iter().flat_map(volume_rows);
+    let rows = volumes.iter().flat_map(|volume| volume_rows(seen, volume));
     let volumes = Table::new(("", "Volume,Status,Node,Services,"), rows, empty);
     let backup = |one: &pb::BackupHealth| {
         vec![
@@ -138,7 +139,10 @@ pub(crate) fn routes(
         vec![
             Cell::styled("strong", &route.route),
             health(&route.problem),
-            Cell::link(&route.service, "service", &route.service).note(&route.target),
+            match route.service.as_str() {
+                "" => Cell::text("This console"),
+                name => Cell::link(name, "service", name).note(&route.target),
+            },
             Cell::text(route.ready_tasks),
             Cell::text(&route.issuer).note(expiry),
         ]

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use docker_cli::parse::port;
 use wire::swarm::v1 as pb;
 
-use super::{Snapshot, button, service_state, task_badge};
-use crate::view::{Cell, Page, Part, Table, path, tone};
+use super::{Snapshot, service_state, task_badge};
+use crate::view::{Cell, Page, Part, Table, tone};
 
 const DEPLOY: &str = "swarmctl compose up -d";
 
@@ -22,7 +22,14 @@ pub(crate) fn stacks(seen: &Snapshot) -> Page {
     }
     let row = |(name, services): (&str, Vec<&pb::ServiceSummary>)| {
         let states = || services.iter().map(|service| service_state(service));
-        let order = [tone::BAD, tone::WARN, tone::BUSY, tone::GOOD, tone::IDLE];
+        let order = [
+            tone::BAD,
+            tone::WARN,
+            tone::BUSY,
+            tone::OLD,
+            tone::GOOD,
+            tone::IDLE,
+        ];
         let worst = order
             .iter()
             .find_map(|tone| states().find(|s| s.0 == *tone));
@@ -112,22 +119,26 @@ pub(crate) fn service(
     ];
     let mut parts = Vec::from_iter(progress.filter(|p| !p.converged).map(progress_part));
     parts.extend([Part::Facts("Details", facts), seen.charts()]);
-    parts.extend([
-        seen.task_table(),
-        Part::Logs(path("logs/service", &service.id)),
-    ]);
+    parts.push(seen.task_table());
+    parts.extend(seen.logs(&service.name, "logs/service", &service.id));
     parts.push(seen.event_table("Events"));
     let offered = [
+        ("Promote", "service/promote", service.can_promote),
         ("Scale", "service/scale", service.mode == "replicated"),
         ("Restart", "service/restart", true),
         ("Roll back", "service/rollback", service.can_roll_back),
     ];
     let offered = offered.into_iter().filter(|(.., is_offered)| *is_offered);
-    let buttons = offered.map(|(text, action, _)| button(text, action, &service.id));
+    let object = (service.name.as_str(), service.id.as_str());
+    let buttons = offered.filter_map(|(text, action, _)| seen.button(text, action, object));
+    let mut buttons: Vec<_> = buttons.collect();
+    if let Some(promote) = buttons.first_mut().filter(|_| service.canary_waits) {
+        promote.class += " on";
+    }
     Page {
         subtitle: service.image.clone(),
         badge: Some(service_badge(service)),
-        buttons: buttons.collect(),
+        buttons,
         ..Page::new("services", &service.name, parts)
     }
 }
@@ -168,7 +179,8 @@ pub(crate) fn task(
     let mut parts = explained.map(explanation).unwrap_or_default();
     parts.push(Part::Facts("Details", facts));
     if !task.node_id.is_empty() {
-        parts.extend([seen.charts(), Part::Logs(path("logs/task", &task.id))]);
+        parts.push(seen.charts());
+        parts.extend(seen.logs(&task.service, "logs/task", &task.id));
     }
     parts.push(seen.event_table("Events"));
     Page {

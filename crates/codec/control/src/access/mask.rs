@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::{Image, ImageItem, Object, State};
+use store::{Change, Commit, Diff, Image, ImageItem, Object, State};
 use types::access::Owned;
 use types::{Config, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
 
@@ -19,11 +19,7 @@ const HEALTH_OUTPUT: &str = "its health check failed";
 
 /// The state as a principal may read it. It costs a pass over all objects.
 pub fn masked(state: &State, principal: &Principal) -> State {
-    let stacks = state.stacks().iter().filter(|stack| principal.has(stack));
-    let mut mask = Mask {
-        own: stacks.map(|stack| &stack.owned).collect(),
-        specs: BTreeMap::new(),
-    };
+    let mut mask = Mask::new(state, principal);
     let mut image = Image::new();
     for item in state.image() {
         let item = match item {
@@ -47,13 +43,45 @@ pub fn masked(state: &State, principal: &Principal) -> State {
     image.finish(state.version())
 }
 
+/// The changes of nodes, networks, services, secrets and configs as a principal may read them.
+/// `state` tells what the stacks own.
+pub fn masked_commit(commit: &Commit, state: &State, principal: &Principal) -> Commit {
+    fn both<T>(diff: &Diff<T>, mut mask: impl FnMut(&Arc<T>) -> Arc<T>) -> Diff<T> {
+        let (old, new) = (diff.old.as_ref(), diff.new.as_ref());
+        let (old, new) = (old.map(&mut mask), new.map(&mut mask));
+        Diff { old, new }
+    }
+    let mut mask = Mask::new(state, principal);
+    let changes = commit.changes.iter().filter_map(|change| {
+        Some(match change {
+            Change::Node(_) | Change::Network(_) => change.clone(),
+            Change::Service(diff) => Change::Service(both(diff, |row| mask.service(row))),
+            Change::Secret(diff) => Change::Secret(both(diff, |row| mask.secret(row))),
+            Change::Config(diff) => Change::Config(both(diff, |row| mask.config(row))),
+            _ => return None,
+        })
+    });
+    Commit {
+        changes: changes.collect(),
+        ..*commit
+    }
+}
+
 struct Mask<'a> {
     own: Vec<&'a Owned>,
     /// By the address of the original, which all tasks of one version share.
     specs: BTreeMap<*const ServiceSpec, Arc<ServiceSpec>>,
 }
 
-impl Mask<'_> {
+impl<'a> Mask<'a> {
+    fn new(state: &'a State, principal: &Principal) -> Self {
+        let stacks = state.stacks().iter().filter(|stack| principal.has(stack));
+        Self {
+            own: stacks.map(|stack| &stack.owned).collect(),
+            specs: BTreeMap::new(),
+        }
+    }
+
     fn is_own(&self, service: Option<ServiceId>) -> bool {
         service.is_some_and(|id| self.own.iter().any(|owned| owned.services.contains(&id)))
     }
@@ -68,18 +96,41 @@ impl Mask<'_> {
             .clone()
     }
 
+    fn service(&mut self, row: &Arc<Service>) -> Arc<Service> {
+        if self.is_own(Some(row.id)) {
+            return row.clone();
+        }
+        let mut service = Service::clone(row);
+        service.spec = self.spec(None, &row.spec);
+        service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(None, s));
+        if let Some(status) = &mut service.update_status {
+            status.message = without_output(&status.message).to_owned();
+        }
+        Arc::new(service)
+    }
+
+    fn secret(&self, row: &Arc<Secret>) -> Arc<Secret> {
+        if self.own.iter().any(|owned| owned.secrets.contains(&row.id)) {
+            return row.clone();
+        }
+        let mut secret = Secret::clone(row);
+        (secret.spec.data, secret.spec.driver) = (SecretBytes::default(), None);
+        Arc::new(secret)
+    }
+
+    fn config(&self, row: &Arc<Config>) -> Arc<Config> {
+        if self.own.iter().any(|owned| owned.configs.contains(&row.id)) {
+            return row.clone();
+        }
+        let mut config = Config::clone(row);
+        config.spec.data = Arc::default();
+        Arc::new(config)
+    }
+
     /// `None` for what is left out, which is every kind that is not named here.
     fn object(&mut self, object: Object) -> Option<Object> {
         Some(match object {
-            Object::Service(row) if !self.is_own(Some(row.id)) => {
-                let mut service = Service::clone(&row);
-                service.spec = self.spec(None, &row.spec);
-                service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(None, s));
-                if let Some(status) = &mut service.update_status {
-                    status.message = without_output(&status.message).to_owned();
-                }
-                service.into()
-            }
+            Object::Service(row) => Object::Service(self.service(&row)),
             Object::Task(row) if !self.is_own(row.service_id) => {
                 let mut task = Task::clone(&row);
                 (task.service_spec, task.log_driver) = (self.spec(None, &row.service_spec), None);
@@ -87,16 +138,8 @@ impl Mask<'_> {
                 task.status.message = without_output(&row.status.message).to_owned().into();
                 task.into()
             }
-            Object::Secret(row) if !self.own.iter().any(|o| o.secrets.contains(&row.id)) => {
-                let mut secret = Secret::clone(&row);
-                (secret.spec.data, secret.spec.driver) = (SecretBytes::default(), None);
-                secret.into()
-            }
-            Object::Config(row) if !self.own.iter().any(|o| o.configs.contains(&row.id)) => {
-                let mut config = Config::clone(&row);
-                config.spec.data = Arc::default();
-                config.into()
-            }
+            Object::Secret(row) => Object::Secret(self.secret(&row)),
+            Object::Config(row) => Object::Config(self.config(&row)),
             Object::Operation(row) if !self.own.iter().any(|o| o.volumes.contains(&row.volume)) => {
                 let mut operation = types::Operation::clone(&row);
                 // It may quote a dump command, or the location of a target.
@@ -123,10 +166,7 @@ impl Mask<'_> {
                 (ingress.account, ingress.local_ca_key) = <_>::default();
                 ingress.into()
             }
-            Object::Service(_)
-            | Object::Task(_)
-            | Object::Secret(_)
-            | Object::Config(_)
+            Object::Task(_)
             | Object::Node(_)
             | Object::Network(_)
             | Object::Claim(_)

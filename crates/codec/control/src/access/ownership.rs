@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use store::{Action, Change, Diff, Draft, Record, State};
 use types::access::{Owned, Stack};
+use types::claim::INVENTORY_NAMES_MAX;
 use types::image::{self, ImageKind, Manifest};
 use types::naming::STACK_LABEL;
 use types::operation::Work;
 use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
 use super::spec::{self, Verdict};
-use super::{Principal, Result, forbid, not_yours, objects, owner};
+use super::{Principal, Result, forbid, not_yours, objects, owner, runs_host_processes};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -252,8 +253,9 @@ impl Judge<'_> {
         let Some(new) = &diff.new else { return Ok(()) };
         if let Some(stack) = &stack {
             let is_claimed = |name: &&String| is_within(stack, name) && is_new_volume(before, name);
-            let claimed = plain_volumes(&new.spec).filter(is_claimed).cloned();
-            record(self.draft, stack, |owned| owned.volumes.extend(claimed))?;
+            for name in plain_volumes(&new.spec).filter(is_claimed) {
+                self.claim(stack, name)?;
+            }
         }
         let state = self.draft.state();
         if !self.principal.is_confined() {
@@ -279,6 +281,20 @@ impl Judge<'_> {
         self.check(stack, diff, |stack, new| {
             spec::service(state, stack, &new.spec)
         })
+    }
+
+    /// Gives a stack a volume that nothing knows. Where it may exist even so, only an admin may.
+    fn claim(&mut self, stack: &str, volume: &str) -> Result<()> {
+        let before = self.before;
+        let mut nodes = before.nodes().iter();
+        match nodes.find(|node| self.principal.is_confined() && hides_volumes(before, node)) {
+            Some(node) => forbid(format!(
+                "node {} has not reported all its volumes, so volume {volume:?} may exist \
+                 there\nhint: ask an admin to deploy the new volume once",
+                before.node_name(node.id)
+            )),
+            None => record(self.draft, stack, |o| _ = o.volumes.insert(volume.into())),
+        }
     }
 
     fn image(&mut self, diff: &Diff<StoredImage>) -> Result<()> {
@@ -317,9 +333,7 @@ impl Judge<'_> {
             if let Some(stack) =
                 stack.filter(|s| is_within(s.name(), volume) && is_new_volume(before, volume))
             {
-                return record(self.draft, stack.name(), |o| {
-                    _ = o.volumes.insert(volume.clone())
-                });
+                return self.claim(stack.name(), volume);
             }
         }
         // The cluster state has an empty name, which no stack owns.
@@ -337,10 +351,13 @@ impl Judge<'_> {
     }
 }
 
-/// Whether a node has the process executor, whose tasks are not isolated from it.
-fn runs_host_processes(node: &types::Node) -> bool {
-    let engine = node.description.as_ref().map(|d| &d.engine);
-    engine.is_some_and(|engine| engine.version.contains("process"))
+/// Whether a node may have volumes that the cluster does not know. Only a Docker Engine has
+/// volumes, and only its version is a number.
+fn hides_volumes(state: &State, node: &types::Node) -> bool {
+    let mut versions = node.description.iter().map(|d| &d.engine.version);
+    let is_complete = |i: &Arc<Inventory>| i.local.len() + i.shared.len() < INVENTORY_NAMES_MAX;
+    versions.any(|version| version.starts_with(|c: char| c.is_ascii_digit()))
+        && !state.inventories().get(node.id).is_some_and(is_complete)
 }
 
 /// Refuses a stack whose objects the deployers of another could have created in advance.

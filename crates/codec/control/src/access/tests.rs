@@ -1,5 +1,9 @@
 //! What deployers may and may not do, tried on a small cluster state.
 
+mod console;
+mod nodes;
+mod refusals;
+
 use store::{Action, Draft, Object};
 use types::container::{Mount, MountKind, SecretReference, TmpfsOptions, VolumeOptions};
 use types::entropy::SeededEntropy;
@@ -498,8 +502,8 @@ fn a_token_counts_until_it_expires_or_its_user_is_removed() {
     let (mut world, admin) = (World::new(), Principal::Unrestricted);
     let request = pb::IssueCredentialRequest {
         user: "shop".into(),
-        certificate: false,
         lifetime_secs: 60,
+        ..<_>::default()
     };
     let token = world
         .edit(&admin, |d, e| users::issue(d, &request, e))

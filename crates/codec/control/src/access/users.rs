@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pki::users::{self as ca, Holder};
 use store::{Action, Draft, Key, Kind, Record, State, Table};
-use types::access::{Credential, Login, Owned, Role, Stack, User, UserAuthority};
+use types::access::{Credential, CredentialKind, Login, Owned, Role, Stack, User, UserAuthority};
 use types::id::{AuthorityId, StackId, UserId};
 use types::route::Route;
 use types::{Annotations, Entropy, Meta, SecretBytes, Service};
@@ -14,7 +14,7 @@ use wire::swarm::v1 as pb;
 
 use super::ownership::{is_within, label_of, plain_volumes, record};
 use super::spec::covers;
-use super::{Result, owner};
+use super::{Result, logins, owner};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -26,8 +26,6 @@ const CREDENTIALS_MAX: usize = 20;
 const GRANTS_MAX: usize = 1_000;
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 const NAME_BYTES_MAX: usize = 63;
-/// Digits of its digest that name a credential.
-const ID_DIGITS: usize = 12;
 
 fn invalid<T>(text: String) -> Result<T> {
     Err(ControlError::Argument(text))
@@ -52,8 +50,9 @@ fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<User>> {
 
 fn shown(credential: &Credential) -> pb::CredentialSummary {
     pb::CredentialSummary {
-        id: credential.login.0.hex()[..ID_DIGITS].to_owned(),
-        certificate: credential.is_certificate,
+        id: credential.login.id(),
+        certificate: credential.kind == CredentialKind::Certificate,
+        kind: credential.kind.name().to_owned(),
         expires_at_ns: credential.expires_at.0,
     }
 }
@@ -154,52 +153,69 @@ pub fn remove(draft: &mut Draft, name: &str) -> Result<()> {
     crud::remove(draft, Key::User(id))
 }
 
-/// Makes a token or a certificate, and stores its digest.
+/// Makes a token, a certificate or a link, and stores its digest.
 pub fn issue(
     draft: &mut Draft,
     request: &pb::IssueCredentialRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::IssuedCredential> {
-    let (state, life) = (draft.state(), Duration::from_secs(request.lifetime_secs));
+    let state = draft.state();
     let (mut user, now) = (User::clone(find(state, &request.user)?), state.time());
-    if life.is_zero() || life > LIFETIME_MAX {
-        return invalid("a credential must be valid for between 1 second and 10 years".into());
-    }
     user.credentials.retain(|known| now < known.expires_at);
     if user.credentials.len() >= CREDENTIALS_MAX {
         return invalid(format!(
             "a user can have {CREDENTIALS_MAX} credentials; revoke one first"
         ));
     }
-    let missing = || ControlError::not_found(Kind::UserAuthority, "default");
-    let authority = state.user_authority().ok_or_else(missing)?;
-    let mut answer = pb::IssuedCredential {
-        authority: authority.certificate.clone(),
-        ..<_>::default()
-    };
-    let digest = if request.certificate {
-        let made =
-            ca::issue(authority, Holder::User(user.name()), now, life).map_err(unavailable)?;
-        (answer.certificate, answer.key) = (made.certificate, made.key);
-        ca::fingerprint(&answer.certificate).map_err(unavailable)?
-    } else {
-        let mut secret = [0; 32];
-        for half in secret.chunks_exact_mut(16) {
-            half.copy_from_slice(&entropy.next_u128().to_be_bytes());
-        }
-        let pinned = ca::fingerprint(&authority.certificate).map_err(unavailable)?;
-        answer.token = ca::token(pinned, secret);
-        ca::digest(answer.token.as_bytes())
-    };
-    let credential = Credential {
-        login: Login(digest),
-        is_certificate: request.certificate,
-        expires_at: now.plus(life),
+    let mut answer = pb::IssuedCredential::default();
+    let credential = match request.link {
+        true => logins::link(state, &mut answer.link, entropy)?,
+        false => for_port(state, (user.name(), request), &mut answer, entropy)?,
     };
     answer.summary = Some(shown(&credential));
     user.credentials.push(credential);
     crud::run(draft, Action::Update(user.into()))?;
     Ok(answer)
+}
+
+/// 256 random bits.
+pub(super) fn secret(entropy: &mut dyn Entropy) -> [u8; 32] {
+    let mut secret = [0; 32];
+    for half in secret.chunks_exact_mut(16) {
+        half.copy_from_slice(&entropy.next_u128().to_be_bytes());
+    }
+    secret
+}
+
+/// Makes a credential for the port for users, and puts what its holder needs into the answer.
+fn for_port(
+    state: &State,
+    (user, request): (&str, &pb::IssueCredentialRequest),
+    answer: &mut pb::IssuedCredential,
+    entropy: &mut dyn Entropy,
+) -> Result<Credential> {
+    let (now, life) = (state.time(), Duration::from_secs(request.lifetime_secs));
+    if life.is_zero() || life > LIFETIME_MAX {
+        return invalid("a credential must be valid for between 1 second and 10 years".into());
+    }
+    let missing = || ControlError::not_found(Kind::UserAuthority, "default");
+    let authority = state.user_authority().ok_or_else(missing)?;
+    answer.authority.clone_from(&authority.certificate);
+    let (kind, digest) = if request.certificate {
+        let made = ca::issue(authority, Holder::User(user), now, life).map_err(unavailable)?;
+        (answer.certificate, answer.key) = (made.certificate, made.key);
+        let digest = ca::fingerprint(&answer.certificate).map_err(unavailable)?;
+        (CredentialKind::Certificate, digest)
+    } else {
+        let pinned = ca::fingerprint(&authority.certificate).map_err(unavailable)?;
+        answer.token = ca::token(pinned, secret(entropy));
+        (CredentialKind::Token, ca::digest(answer.token.as_bytes()))
+    };
+    Ok(Credential {
+        login: Login(digest),
+        kind,
+        expires_at: now.plus(life),
+    })
 }
 
 /// Removes one credential of a user.

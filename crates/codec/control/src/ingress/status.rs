@@ -10,7 +10,7 @@ use wire::swarm::v1 as pb;
 
 use super::certificates::{row, source};
 use super::table::{is_entry, serving};
-use super::{all_routes, hosts, secret_certificate};
+use super::{all_routes, console, hosts, secret_certificate};
 
 /// A certificate from a secret is reported when it expires this soon.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
@@ -139,10 +139,10 @@ pub fn routes(
         Some(name) => of_secret(state, name, host, now),
         None => automatic(state, host, now),
     };
-    let all = all_routes(state).map(|(service, route)| {
-        let mut certificate = served(&route.host);
+    let of_host = |host: &str| {
+        let mut certificate = served(host);
         // A host without a certificate of its own is served with that of a wildcard.
-        let wildcard = routes::wildcard_of(&route.host).filter(|_| certificate.issuer.is_empty());
+        let wildcard = routes::wildcard_of(host).filter(|_| certificate.issuer.is_empty());
         let wildcard = wildcard.filter(|wildcard| hosts.contains_key(wildcard.as_str()));
         if let Some(other) = wildcard
             .map(|host| served(&host))
@@ -153,6 +153,14 @@ pub fn routes(
         if state.enabled_ingress().is_none() {
             "the ingress is disabled".clone_into(&mut certificate.problem);
         }
+        pb::RouteStatus {
+            issuer: certificate.issuer,
+            not_after_ns: certificate.not_after.0,
+            problem: certificate.problem,
+            ..<_>::default()
+        }
+    };
+    let all = all_routes(state).map(|(service, route)| {
         let Outcomes { responses, errors } = traffic(service.id, &route.address());
         pb::RouteStatus {
             route: route.address(),
@@ -162,15 +170,19 @@ pub fn routes(
                 .clone()
                 .unwrap_or_else(|| format!(":{}", route.port)),
             ready_tasks: serving(state, service.id).count() as u32,
-            issuer: certificate.issuer,
-            not_after_ns: certificate.not_after.0,
-            problem: certificate.problem,
             weight: route.weight.map(u32::from),
             responses,
             errors,
+            ..of_host(&route.host)
         }
     });
-    let mut all: Vec<_> = all.collect();
+    let console = console::published(state).map(|published| pb::RouteStatus {
+        route: published.host.clone(),
+        target: console::NAME.to_owned(),
+        ready_tasks: console::servers(state).count() as u32,
+        ..of_host(&published.host)
+    });
+    let mut all: Vec<_> = all.chain(console).collect();
     all.sort_by(|a, b| a.route.cmp(&b.route));
     all
 }

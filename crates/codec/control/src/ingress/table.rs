@@ -9,7 +9,7 @@ use types::ingress::Ingress;
 use types::route::Route;
 use types::{Node, NodeId, SecretBytes, ServiceId, Task, TaskState};
 
-use super::{all_routes, hosts, network};
+use super::{all_routes, console, hosts, network};
 
 /// Whether a change may alter a table. `routed` are the services that had routes before it.
 pub fn is_affected_by(change: &Change, routed: &[ServiceId]) -> bool {
@@ -95,6 +95,29 @@ fn certificate<'a>(state: &'a State, host: &str, secret: Option<&str>) -> Option
     }
 }
 
+/// A browser stays with one manager, because another may not know of its login yet.
+fn console_route(state: &State) -> Option<routes::Route> {
+    let backend = |node: NodeId| Backend {
+        task: routes::console::task(&node.to_string()),
+        node: node.to_string(),
+    };
+    Some(routes::Route {
+        host: console::published(state)?.host.clone(),
+        path: String::new(),
+        strip: false,
+        target: Target::Tasks {
+            port: routes::console::PORT,
+            h2c: false,
+            backends: console::servers(state).map(backend).collect(),
+        },
+        owner: Owner {
+            name: console::NAME.to_owned(),
+            is_sticky: true,
+            ..Owner::default()
+        },
+    })
+}
+
 fn entry(state: &State, ingress: &Ingress) -> Entry {
     let routes = all_routes(state).map(|(service, route)| routes::Route {
         host: route.host.clone(),
@@ -119,7 +142,7 @@ fn entry(state: &State, ingress: &Ingress) -> Entry {
         https_port: ingress.settings.https_port,
         trusted_proxies: trusted.filter_map(|text| network(text)).collect(),
         thumbprint: ingress.thumbprint.clone(),
-        routes: routes.collect(),
+        routes: routes.chain(console_route(state)).collect(),
         certificates: certificates.collect(),
         has_access_log: ingress.settings.has_access_log,
         has_proxy_protocol: ingress.settings.has_proxy_protocol,
@@ -143,6 +166,10 @@ pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
                 (local.container, local.pid) = (container.container_id.clone(), container.pid);
             }
         }
+    }
+    if ingress.console.is_some() && console::servers(state).any(|server| server == id) {
+        let local = table.tasks.entry(routes::console::task(&table.node));
+        local.or_default().ports.insert(routes::console::PORT);
     }
     Some(table)
 }

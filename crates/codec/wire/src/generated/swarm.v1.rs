@@ -1589,6 +1589,17 @@ pub struct IngressRecord {
     pub local_ca: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "8")]
     pub local_ca_key: ::prost::bytes::Bytes,
+    /// Absent unless the web console is published.
+    #[prost(message, optional, tag = "160")]
+    pub console: ::core::option::Option<PublishedConsole>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishedConsole {
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// The name of a secret with its certificate; empty for an automatic one.
+    #[prost(string, tag = "2")]
+    pub certificate: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IngressSettings {
@@ -1693,6 +1704,9 @@ pub struct CredentialRecord {
     pub certificate: bool,
     #[prost(fixed64, tag = "3")]
     pub expires_at: u64,
+    /// `link` or `session` for a credential of the web console; otherwise empty.
+    #[prost(string, tag = "160")]
+    pub console: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StackRecord {
@@ -9617,6 +9631,18 @@ pub struct EnableIngressResponse {}
 pub struct DisableIngressRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DisableIngressResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishConsoleRequest {
+    /// Absent to withdraw it.
+    #[prost(message, optional, tag = "1")]
+    pub console: ::core::option::Option<PublishedConsole>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishConsoleResponse {
+    /// Empty if it was withdrawn.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetIngressRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9652,7 +9678,7 @@ pub struct RouteStatus {
     pub route: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub service: ::prost::alloc::string::String,
-    /// A port, or the host of a redirect.
+    /// A port, the host of a redirect, or "console".
     #[prost(string, tag = "3")]
     pub target: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
@@ -9819,6 +9845,32 @@ pub mod ingress_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Ingress", "Disable"));
             self.inner.unary(req, path, codec).await
         }
+        /// Publishes the web console under a host name, or withdraws it. A change of the host ends all of
+        /// its logins.
+        pub async fn publish_console(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PublishConsoleRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PublishConsoleResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Ingress/PublishConsole",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Ingress", "PublishConsole"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::GetIngressRequest>,
@@ -9934,6 +9986,15 @@ pub mod ingress_server {
             request: tonic::Request<super::DisableIngressRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DisableIngressResponse>,
+            tonic::Status,
+        >;
+        /// Publishes the web console under a host name, or withdraws it. A change of the host ends all of
+        /// its logins.
+        async fn publish_console(
+            &self,
+            request: tonic::Request<super::PublishConsoleRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PublishConsoleResponse>,
             tonic::Status,
         >;
         async fn get(
@@ -10121,6 +10182,51 @@ pub mod ingress_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DisableSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Ingress/PublishConsole" => {
+                    #[allow(non_camel_case_types)]
+                    struct PublishConsoleSvc<T: Ingress>(pub Arc<T>);
+                    impl<
+                        T: Ingress,
+                    > tonic::server::UnaryService<super::PublishConsoleRequest>
+                    for PublishConsoleSvc<T> {
+                        type Response = super::PublishConsoleResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PublishConsoleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingress>::publish_console(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PublishConsoleSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -11673,6 +11779,12 @@ pub struct ServiceSummary {
     pub ports: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::PortConfig>,
     #[prost(string, repeated, tag = "13")]
     pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A canary update is under way.
+    #[prost(bool, tag = "160")]
+    pub can_promote: bool,
+    /// Its canaries run, and the update waits to be promoted.
+    #[prost(bool, tag = "161")]
+    pub canary_waits: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskSummary {
@@ -12751,6 +12863,9 @@ pub mod raft_transport_server {
 pub struct PromoteServiceRequest {
     #[prost(string, tag = "1")]
     pub service_id: ::prost::alloc::string::String,
+    /// If it is given, the service must still have this version.
+    #[prost(uint64, optional, tag = "160")]
+    pub version: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromoteServiceResponse {
@@ -13840,6 +13955,9 @@ pub struct CredentialSummary {
     pub certificate: bool,
     #[prost(fixed64, tag = "3")]
     pub expires_at_ns: u64,
+    /// `token`, `certificate`, `link` or `session`.
+    #[prost(string, tag = "160")]
+    pub kind: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IssueCredentialRequest {
@@ -13849,6 +13967,9 @@ pub struct IssueCredentialRequest {
     pub certificate: bool,
     #[prost(uint64, tag = "3")]
     pub lifetime_secs: u64,
+    /// A link to the published console, which works once. It has a lifetime of its own.
+    #[prost(bool, tag = "160")]
+    pub link: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IssuedCredential {
@@ -13863,6 +13984,22 @@ pub struct IssuedCredential {
     pub key: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub authority: ::prost::alloc::string::String,
+    #[prost(string, tag = "160")]
+    pub link: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogInRequest {
+    /// The secret of the link.
+    #[prost(string, tag = "2")]
+    pub secret: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogInResponse {
+    /// The secret of the session.
+    #[prost(string, tag = "1")]
+    pub secret: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub lifetime_secs: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeCredentialRequest {
@@ -14050,7 +14187,7 @@ pub mod users_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Users", "List"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes a token or a client certificate. It is shown only in this answer.
+        /// Makes a token, a client certificate or a link to the console. It is shown only in this answer.
         pub async fn issue(
             &mut self,
             request: impl tonic::IntoRequest<super::IssueCredentialRequest>,
@@ -14088,6 +14225,25 @@ pub mod users_client {
             let path = http::uri::PathAndQuery::from_static("/swarm.v1.Users/Revoke");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Users", "Revoke"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Spends a link to the published console, and starts a session of its user.
+        pub async fn log_in(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LogInRequest>,
+        ) -> std::result::Result<tonic::Response<super::LogInResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/swarm.v1.Users/LogIn");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Users", "LogIn"));
             self.inner.unary(req, path, codec).await
         }
         /// Changes what the deployers of a stack may use.
@@ -14161,7 +14317,7 @@ pub mod users_server {
             tonic::Response<super::ListUsersResponse>,
             tonic::Status,
         >;
-        /// Makes a token or a client certificate. It is shown only in this answer.
+        /// Makes a token, a client certificate or a link to the console. It is shown only in this answer.
         async fn issue(
             &self,
             request: tonic::Request<super::IssueCredentialRequest>,
@@ -14173,6 +14329,11 @@ pub mod users_server {
             &self,
             request: tonic::Request<super::RevokeCredentialRequest>,
         ) -> std::result::Result<tonic::Response<super::UserSummary>, tonic::Status>;
+        /// Spends a link to the published console, and starts a session of its user.
+        async fn log_in(
+            &self,
+            request: tonic::Request<super::LogInRequest>,
+        ) -> std::result::Result<tonic::Response<super::LogInResponse>, tonic::Status>;
         /// Changes what the deployers of a stack may use.
         async fn grant(
             &self,
@@ -14464,6 +14625,49 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RevokeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Users/LogIn" => {
+                    #[allow(non_camel_case_types)]
+                    struct LogInSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::LogInRequest>
+                    for LogInSvc<T> {
+                        type Response = super::LogInResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LogInRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::log_in(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LogInSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

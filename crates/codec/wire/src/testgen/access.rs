@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use types::access::{Credential, Login, Owned, Role, Stack, User, UserAuthority};
+use types::access::{Credential, CredentialKind, Login, Owned, Role, Stack, User, UserAuthority};
 use types::id::{AuthorityId, StackId, UserId, WebhookId};
 use types::image::Sha256;
 use types::webhook::Webhook;
@@ -26,7 +26,7 @@ impl Gen {
             stacks: self.ordered(|g| g.text()),
             credentials: self.list(|g| Credential {
                 login: Login(Sha256(std::array::from_fn(|_| g.pick(&[0, 7, 255])))),
-                is_certificate: g.flip(),
+                kind: g.pick(&CredentialKind::ALL),
                 expires_at: g.moment(),
             }),
         }

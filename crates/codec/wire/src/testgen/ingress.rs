@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use types::ingress::{Attempts, HostCertificate, Ingress, Issued, Proxy, Settings};
+use types::ingress::{Attempts, Console, HostCertificate, Ingress, Issued, Proxy, Settings};
 use types::{Annotations, CertificateId, IngressId, NodeId};
 
 use super::Gen;
@@ -29,6 +29,10 @@ impl Gen {
             thumbprint: self.text(),
             local_ca: self.text(),
             local_ca_key: self.secret_bytes(),
+            console: self.flip().then(|| Console {
+                host: self.text(),
+                certificate: Some(self.text()).filter(|name| !name.is_empty()),
+            }),
         }
     }
 

@@ -35,7 +35,11 @@ impl Dispatcher {
             return self.reconcile(node, cx);
         }
         if let Some(trouble) = trouble(&open) {
-            return self.unable(node, stream, trouble, cx);
+            return self.unable(&open, trouble, CallError::CannotRun, cx);
+        }
+        if would_expose_host(&open, cx.view) {
+            let error = CallError::NotIsolated;
+            return self.unable(&open, error.to_string(), error, cx);
         }
         let entry = self.nodes.entry(node).or_default();
         if is_current(entry, &open.session) {
@@ -75,15 +79,16 @@ impl Dispatcher {
         self.reconcile(node, cx);
     }
 
-    /// A node knocks to say that it can run nothing: it is down, with its own words as the reason,
-    /// and gets no session that could be taken for readiness.
-    fn unable(&mut self, node: NodeId, stream: StreamId, trouble: String, cx: Context<'_>) {
-        self.end_session(node, &CallError::CannotRun);
+    /// A node can run nothing, or must not: it is down, with the trouble as the reason, and gets no
+    /// session that could be taken for readiness.
+    fn unable(&mut self, open: &OpenSession, trouble: String, error: CallError, cx: Context<'_>) {
+        let (node, stream) = (open.node, open.stream);
+        self.end_session(node, &error);
         // One that was awaited has told its reason.
         self.heartbeats.clear(node);
         let message = trouble.into();
         self.nodes.entry(node).or_default().presence = Presence::Lost { message };
-        self.refuse(stream, CallError::CannotRun);
+        self.refuse(stream, error);
         self.reconcile(node, cx);
     }
 
@@ -344,6 +349,17 @@ fn trouble(open: &OpenSession) -> Option<String> {
     let mut text = labels.get(EXECUTOR_TROUBLE_LABEL)?.clone();
     text.truncate(text.floor_char_boundary(TROUBLE_BYTES_MAX));
     Some(text)
+}
+
+/// Whether a node would be the first to run host processes where deployers may have written specs.
+/// While there is such a node they can write none, so further ones are harmless.
+fn would_expose_host(open: &OpenSession, view: &store::State) -> bool {
+    let has_deployers = || view.users().iter().any(|user| !user.stacks.is_empty());
+    let mut owned = view.stacks().iter().flat_map(|stack| &stack.owned.services);
+    let mut known = view.nodes().iter().flat_map(|node| &node.description);
+    open.description.iter().any(|new| new.runs_host_processes())
+        && (has_deployers() || owned.any(|id| view.services().contains(*id)))
+        && !known.any(|description| description.runs_host_processes())
 }
 
 fn outlet(stream: StreamId) -> Outlet {

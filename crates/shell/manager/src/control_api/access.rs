@@ -3,9 +3,10 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use control::ControlError;
-use control::access::{self, Principal};
+use control::access::{self, Outcome, Principal, Replay};
 use store::{Draft, State};
 use tonic::Status;
+use types::access::Login;
 
 use super::status::OrRefuse;
 use crate::clock;
@@ -14,21 +15,25 @@ use crate::load::aside;
 /// Masked states that are kept, for as many different sets of stacks.
 const MASKED_MAX: usize = 8;
 
-/// The principal of the call that is being answered.
+/// The principal of the call that is being answered. Outside of a call there is none.
 pub(crate) fn principal(state: &State) -> Result<Principal, Status> {
-    Principal::of(state, transport::current_login(), clock::now()).or_refuse()
+    Principal::of(state, transport::current_login()?, clock::now()).or_refuse()
 }
 
-/// Makes an edit and judges it in the same draft, so nothing can change in between.
-pub(super) fn judged<R>(
+/// Makes an edit for a user. One whose answer they may not have is refused and left in `replay`.
+pub(super) fn judged<R, F: FnOnce(&mut Draft) -> Result<R, ControlError> + Clone>(
     draft: &mut Draft,
-    edit: impl FnOnce(&mut Draft) -> Result<R, ControlError>,
+    (login, edit): (Option<Login>, F),
+    replay: &mut Option<Box<Replay<F>>>,
 ) -> Result<R, ControlError> {
-    let before = draft.state().clone();
-    let principal = Principal::of(&before, transport::current_login(), clock::now())?;
-    let answer = edit(draft)?;
-    access::settle(draft, &before, 0, &principal)?;
-    Ok(answer)
+    let principal = Principal::of(draft.state(), login, clock::now())?;
+    match access::attempt(draft, principal, edit) {
+        Outcome::Told(answer) => answer,
+        Outcome::Withheld(withheld) => {
+            *replay = Some(withheld);
+            Err(ControlError::Forbidden("the change is refused".to_owned()))
+        }
+    }
 }
 
 /// A masked state, with the state and the principal that it was made from.

@@ -113,14 +113,20 @@ impl ControlApi {
     /// Writes one transaction.
     pub(crate) async fn edit<R>(
         &self,
-        edit: impl FnOnce(&mut Draft) -> Result<R, ControlError>,
+        edit: impl FnOnce(&mut Draft) -> Result<R, ControlError> + Clone,
     ) -> Result<Response<R>, Status> {
-        let edit = |draft: &mut Draft| access::judged(draft, edit);
+        let (login, mut replay) = (transport::current_login()?, None);
+        let edit = |draft: &mut Draft| access::judged(draft, (login, edit), &mut replay);
         let written = tokio::select! {
             biased;
             written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,
             trouble = self.stuck() => return Err(Status::unknown(format!("{trouble}; {DOUBT}"))),
         };
+        // Not before: a mask costs too much to be made while the ledger is locked.
+        if let (Err(WriteError::Refused(_)), Some(replay)) = (&written, replay) {
+            let answer = aside(self.ledger.state().tasks().len(), || replay.answer());
+            return answer.map(Response::new).map_err(refusal);
+        }
         let failed = |error| match (error, self.quorum.standing().disk_trouble) {
             (WriteError::NotLeader, Some(why)) => WriteError::Log(ProposeFailure::Refused(why)),
             (error, _) => error,

@@ -5,12 +5,10 @@
 
 use store::Draft;
 use tonic::{Request, Response, Status};
-use transport::current_login;
 use types::{Annotations, Secret};
 use wire::api;
 use wire::api::control_server::Control;
 
-use control::access::Principal;
 use control::filter::Common;
 use control::{ControlError, cluster, crud, node, objects, service, task};
 
@@ -192,13 +190,14 @@ impl Control for ControlApi {
         let request = request.into_inner();
         let version = crud::version(request.service_version).or_refuse()?;
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
-        let update = service::Update {
-            id: request.service_id,
-            version,
-            spec: service::spec(request.spec).or_refuse()?,
-            rollback,
-        };
+        let (id, spec) = (request.service_id, service::spec(request.spec).or_refuse()?);
         self.edit(|draft| {
+            let update = service::Update {
+                id,
+                version,
+                spec,
+                rollback,
+            };
             let now = draft.state().time();
             let updated = service::update(draft, update, now)?;
             Ok(api::UpdateServiceResponse {
@@ -376,14 +375,6 @@ impl Control for ControlApi {
         let version = crud::version(request.secret_version).or_refuse()?;
         let spec = crud::spec(request.spec).or_refuse()?;
         self.edit(|draft| {
-            // First, because whether the update is possible tells whether the data is the same.
-            let (state, found) = (
-                draft.state(),
-                crud::find(draft.state().secrets(), &request.secret_id)?,
-            );
-            let what = ("secret", found.spec.annotations.name.as_str());
-            Principal::of(state, current_login(), state.time())?
-                .require(state, what, |owned| owned.secrets.contains(&found.id))?;
             let updated = objects::update_secret(draft, &request.secret_id, version, spec)?;
             Ok(api::UpdateSecretResponse {
                 secret: Some(shown_secret(&updated)),
@@ -455,14 +446,6 @@ impl Control for ControlApi {
         let version = crud::version(request.config_version).or_refuse()?;
         let spec = crud::spec(request.spec).or_refuse()?;
         self.edit(|draft| {
-            // First, because whether the update is possible tells whether the data is the same.
-            let (state, found) = (
-                draft.state(),
-                crud::find(draft.state().configs(), &request.config_id)?,
-            );
-            let what = ("config", found.spec.annotations.name.as_str());
-            Principal::of(state, current_login(), state.time())?
-                .require(state, what, |owned| owned.configs.contains(&found.id))?;
             let updated = objects::update_config(draft, &request.config_id, version, spec)?;
             Ok(api::UpdateConfigResponse {
                 config: Some(updated.as_ref().into()),

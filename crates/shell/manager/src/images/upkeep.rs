@@ -62,7 +62,7 @@ impl ImageStore {
         let (files, count) = (&self.peers.files, spare.len());
         let claims = files.claims();
         let unused = match self.ledger.leadership() {
-            Some(_) => self.select_unused(spare).await,
+            Some(_) => transport::as_manager(self.select_unused(spare)).await,
             None => self.peers.ask_unused(spare).await,
         };
         let unused = unused.unwrap_or_default();

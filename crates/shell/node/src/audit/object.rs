@@ -95,6 +95,7 @@ impl FirstMessage {
             | "ImageStore/Prepare"
             | "ImageStore/Commit"
             | "ImageStore/Remove"
+            | "Scaling/Promote"
             | "Volumes/Pin"
             | "Volumes/Release" => ById::decode(bytes).ok()?.id,
             name if name.starts_with("Backups/") => ById::decode(bytes).ok()?.id,

@@ -69,6 +69,8 @@ impl Tasks {
         for (id, task) in &table.tasks {
             let known = self.known().addresses.get(id).copied();
             let address = match known {
+                // The proxy reaches it without an address.
+                _ if routes::console::is_task(id) => Some(Ipv4Addr::LOCALHOST.into()),
                 _ if !self.runs(&task.container, task.pid) => None,
                 Some(address) => Some(address),
                 None => self.find(task.pid).await,

@@ -1,0 +1,57 @@
+//! Serves the published web console for as long as this node is a manager.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use manager_client::client::Client;
+use node::{AUDIT_TARGET, Handle, LocalManager};
+use transport::PeerInfo;
+use types::access::Login;
+use web_console::{Visitor, published};
+
+/// Pause after the socket could not be made.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+struct Manager(LocalManager);
+
+impl published::Manager for Manager {
+    fn host(&self) -> Option<String> {
+        self.0.console_host()
+    }
+
+    fn visitor(&self, login: Login, from: IpAddr) -> Option<Visitor> {
+        let user = self.0.user(login)?;
+        let (name, addr) = (Some(user.name.as_str().into()), SocketAddr::new(from, 0));
+        let services = self.0.channel(PeerInfo::User { login, name, addr });
+        Some(Visitor::new(Client::direct(services), user))
+    }
+
+    fn own_client(&self) -> Client {
+        Client::direct(self.0.channel(PeerInfo::Local { uid: None }))
+    }
+
+    fn audit(&self, user: &str, from: IpAddr, call: &'static str) {
+        let (who, from) = (format!("user:{user}"), from.to_string());
+        tracing::info!(target: AUDIT_TARGET, who, from, call, "request");
+    }
+}
+
+/// Ends with the node.
+pub(crate) async fn serve(node: Handle) {
+    while let Some((manager, stopped)) = node.next_manager().await {
+        tokio::select! {
+            () = stopped => {}
+            () = once_published(&node, manager) => {}
+        }
+    }
+}
+
+async fn once_published(node: &Handle, manager: LocalManager) {
+    manager.console_published().await;
+    match node.listen_for_console() {
+        Ok(listener) => match published::serve(listener, Arc::new(Manager(manager))).await {},
+        Err(error) => tracing::warn!(%error, "cannot serve the web console"),
+    }
+    tokio::time::sleep(RETRY_PAUSE).await;
+}

@@ -1,0 +1,162 @@
+//! Serves the console behind the ingress, to users who have logged in with a link.
+
+use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderMap, Method, Request, StatusCode};
+use hyper::body::Incoming;
+use manager_client::client::{Client, call};
+use manager_client::error::Result;
+use pki::users::{login_of_link, login_of_session};
+use tokio::net::UnixListener;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use types::access::Login;
+use wire::swarm::v1 as pb;
+
+use crate::login::{self, header};
+use crate::reply::{self, Fields, Reply};
+use crate::server::{ACCEPT_RETRY, converse};
+use crate::view::Page;
+use crate::{Visitor, app};
+
+/// An open page takes two or three.
+const CONNECTIONS_MAX: usize = 512;
+
+/// Browsers take a cookie with this prefix only over HTTPS, and only from the host itself, so no
+/// application on another host of the domain can set it.
+const COOKIE: &str = "__Host-swarm-console=";
+const ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
+
+/// How long a follower may take to learn that a session has begun or ended.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+const CATCH_UP_PERIOD: Duration = Duration::from_millis(10);
+
+/// The manager that serves the console.
+pub trait Manager: Send + Sync + 'static {
+    /// The host under which the console is published.
+    fn host(&self) -> Option<String>;
+
+    /// The user who has a valid credential, as a visitor from an address.
+    fn visitor(&self, login: Login, from: IpAddr) -> Option<Visitor>;
+
+    /// The manager's own client. It only begins and ends sessions: a user's call would be cut off
+    /// when its credential goes.
+    fn own_client(&self) -> Client;
+
+    /// Writes to the audit log that a user has done something to their session.
+    fn audit(&self, user: &str, from: IpAddr, what: &'static str);
+}
+
+/// Serves the connections of the node's proxy until it is dropped.
+pub async fn serve(listener: UnixListener, manager: Arc<dyn Manager>) -> Infallible {
+    let mut connections = JoinSet::new();
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            sleep(ACCEPT_RETRY).await;
+            continue;
+        };
+        while connections.try_join_next().is_some() {}
+        if connections.len() < CONNECTIONS_MAX {
+            let manager = manager.clone();
+            let answer = move |request| answer(manager.clone(), request);
+            connections.spawn(converse(stream, answer));
+        }
+    }
+}
+
+async fn answer(manager: Arc<dyn Manager>, request: Request<Incoming>) -> Reply {
+    let (method, headers) = (request.method(), request.headers());
+    let is_own = |host: String| login::is_own(("https://", &host), method, headers);
+    if !manager.host().is_some_and(is_own) {
+        return reply::text(StatusCode::FORBIDDEN, "wrong host or origin\n");
+    }
+    if let Some(asset) = reply::asset(request.uri().path()) {
+        return asset;
+    }
+    let (manager, from) = (&*manager, address(headers));
+    if request.uri().path() == "/login" {
+        let reply = log_in(manager, from, request).await;
+        return reply.unwrap_or_else(|error| app::bare_failure(&error));
+    }
+    let known = |secret| {
+        let session = login_of_session(secret);
+        Some((session, manager.visitor(session, from)?))
+    };
+    let Some((session, mut visitor)) = login::cookies(headers, COOKIE).find_map(known) else {
+        return refusal();
+    };
+    if (method, request.uri().path()) == (&Method::POST, "/logout") {
+        let reply = log_out(manager, from, session, visitor.account.name()).await;
+        return reply.unwrap_or_else(|error| app::bare_failure(&error));
+    }
+    visitor.account.can_log_out = true;
+    Box::pin(app::respond(&visitor, request)).await
+}
+
+/// Only the proxy can connect, and it sets this header.
+fn address(headers: &HeaderMap) -> IpAddr {
+    let given = header(headers, "x-real-ip").and_then(|text| text.parse().ok());
+    given.unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+}
+
+fn refusal() -> Reply {
+    let text =
+        "Ask an admin of this cluster for a login link. A link works once, within 15 minutes.";
+    let page = Page::notice("", "You are not logged in", text);
+    reply::page(StatusCode::FORBIDDEN, &page)
+}
+
+async fn log_in(manager: &dyn Manager, from: IpAddr, request: Request<Incoming>) -> Result<Reply> {
+    let (head, body) = request.into_parts();
+    let fields = match head.method {
+        Method::POST => Fields::read(body).await.unwrap_or_default(),
+        _ => Fields::parse(head.uri.query().unwrap_or_default().as_bytes()),
+    };
+    let secret = fields.get("token").to_owned();
+    // Looked up here first, so that strangers cause no work for the leader.
+    let Some(Visitor { account, .. }) = manager.visitor(login_of_link(&secret), from) else {
+        return Ok(refusal());
+    };
+    if head.method != Method::POST {
+        let (name, role) = (account.name(), account.describe());
+        let text = format!("This link works once. It logs you in as {name} ({role}) for 30 days.");
+        return Ok(login::form(text, secret));
+    }
+    let mut users = manager.own_client().users();
+    let session = call("log in", users.log_in(pb::LogInRequest { secret })).await?;
+    manager.audit(account.name(), from, "login");
+    let login = login_of_session(&session.secret);
+    catch_up(|| manager.visitor(login, from).is_some()).await;
+    let (secret, age) = (session.secret, session.lifetime_secs);
+    let cookie = format!("{COOKIE}{secret}; Max-Age={age}; {ATTRIBUTES}");
+    Ok(reply::with_cookie(reply::redirect("/"), &cookie))
+}
+
+async fn log_out(manager: &dyn Manager, from: IpAddr, session: Login, user: &str) -> Result<Reply> {
+    let request = pb::RevokeCredentialRequest {
+        user: user.to_owned(),
+        id: session.id(),
+    };
+    call("log out", manager.own_client().users().revoke(request)).await?;
+    manager.audit(user, from, "logout");
+    catch_up(|| manager.visitor(session, from).is_none()).await;
+    let text = "To come back, ask an admin of this cluster for a new login link.";
+    let page = reply::page(
+        StatusCode::OK,
+        &Page::notice("", "You are logged out", text),
+    );
+    let cookie = format!("{COOKIE}; Max-Age=0; {ATTRIBUTES}");
+    Ok(reply::with_cookie(page, &cookie))
+}
+
+async fn catch_up(is_done: impl Fn() -> bool) {
+    let wait = async {
+        while !is_done() {
+            sleep(CATCH_UP_PERIOD).await;
+        }
+    };
+    let _the_next_request_tells = timeout(CATCH_UP_MAX, wait).await;
+}

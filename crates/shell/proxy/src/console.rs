@@ -1,0 +1,45 @@
+//! The way from a proxy to the web console of its node: a Unix socket in its working directory.
+//!
+//! The directory above that one is closed to all but the daemon's user. So nobody else can connect,
+//! and nobody can listen in the place of a daemon that has stopped, as they could on a port.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+
+use routes::retry::Failure;
+use tokio::net::UnixStream;
+
+use crate::supervisor::at_socket;
+
+const NAME: &str = "console";
+const SOCKET: &str = "console.sock";
+
+/// Creates the working directory of the proxies whose files are in `dir`.
+pub(crate) fn working_directory(dir: &Path) -> io::Result<PathBuf> {
+    let inner = dir.join(NAME);
+    let mut builder = fs::DirBuilder::new();
+    builder.recursive(true).mode(0o700).create(&inner)?;
+    fs::set_permissions(&inner, Permissions::from_mode(0o711))?;
+    Ok(inner)
+}
+
+/// Listens for the requests that the proxies of a directory have for the console.
+///
+/// # Errors
+/// If the socket cannot be made.
+pub fn listen(dir: &Path) -> io::Result<tokio::net::UnixListener> {
+    let inner = working_directory(dir)?;
+    let _of_an_earlier_daemon = fs::remove_file(inner.join(SOCKET));
+    let listener = at_socket(&inner, NAME, UnixListener::bind)?;
+    fs::set_permissions(inner.join(SOCKET), Permissions::from_mode(0o666))?;
+    listener.set_nonblocking(true)?;
+    tokio::net::UnixListener::from_std(listener)
+}
+
+pub(crate) async fn connect() -> Result<UnixStream, Failure> {
+    let connected = UnixStream::connect(SOCKET).await;
+    connected.map_err(|_| Failure::Unsent)
+}

@@ -1,0 +1,230 @@
+//! The console behind the ingress: its logins, and every route as every role.
+
+use anyhow::{Context, Result};
+use policy::{CONSOLE_TABLE, CallerKind, console_row};
+use types::access::Role;
+
+use crate::advice::advice;
+use crate::commands::has;
+use crate::users::Site;
+
+pub(crate) const URL: &str = "https://console.internal:18443";
+
+/// A cluster whose console is published. Browsers connect to a worker.
+struct Published {
+    site: Site,
+    entry: String,
+}
+
+impl Published {
+    fn new() -> Result<Self> {
+        let mut site = Site::new()?;
+        let worker = site.cluster.join(0, integration::Role::Worker, &[])?;
+        let said = site.run("root user link eye")?.refused(1)?;
+        let publish = advice("run `swarmctl console publish HOST` first").heard(&said)?;
+        let said = site.run("root console publish a.internal")?.refused(1)?;
+        // A simulated node does not say that it has a proxy, so the command waits for none.
+        site.eventually("root ingress enable --http-port=18080 --https-port=18443")?;
+        advice("needs the ingress\nhint: run `swarmctl ingress enable`")
+            .heard(&said)?
+            .run(&mut site.cluster, 0)?;
+        let url = publish
+            .with(&["console.internal"])
+            .run(&mut site.cluster, 0)?;
+        assert_eq!(url.trim(), URL);
+        let link = advice("to let a user log in, run `swarmctl user link NAME`");
+        has(link.with(&["eye"]).run(&mut site.cluster, 0)?, URL);
+        site.eventually("root ingress ca > ca.pem")?;
+        let entry = site.cluster.node(worker).address.clone();
+        let this = Self { site, entry };
+        this.site
+            .eventually(&this.curl("", "/ | grep 'not logged in'"))?;
+        Ok(this)
+    }
+
+    /// The status follows the body. `rest` is a path, and more of the command.
+    fn curl(&self, jar: &str, rest: &str) -> String {
+        format!(
+            "curl -sS -m20 --noproxy '*' --cacert ca.pem --connect-to ::{}: -b {jar}.jar \
+             -c {jar}.jar -w ' %{{http_code}}' {URL}{rest}",
+            self.entry
+        )
+    }
+
+    fn get(&self, jar: &str, path: &str) -> Result<String> {
+        self.site.ok(&self.curl(jar, &format!("'{path}'")))
+    }
+
+    /// Only the status. The first byte of the body ends the request, because streams have no end.
+    fn status(&self, jar: &str, path: &str) -> Result<String> {
+        self.site
+            .ok(&self.curl(jar, &format!("'{path}' -No /dev/full || true")))
+    }
+
+    fn post(&self, jar: &str, path: &str, form: &str) -> Result<String> {
+        let rest = format!("{path} -i -H 'Origin: {URL}' -d '{form}'");
+        self.site.ok(&self.curl(jar, &rest))
+    }
+
+    /// Returns the form that has spent the link, and the answer to it.
+    fn log_in(&self, user: &str) -> Result<(String, String)> {
+        let link = self.site.ok(&format!("root user link {user}"))?;
+        let path = link.trim().strip_prefix(URL).context("another address")?;
+        let open = self.curl(user, &format!("'{path}' | grep 'logs you in as {user}'"));
+        self.site.eventually(&open)?;
+        let form = path.replace("/login?", "");
+        let answer = self.post(user, "/login", &form)?;
+        has(&answer, " 303");
+        Ok((form, answer))
+    }
+
+    fn inspect(&self, object: &str, field: &str) -> Result<String> {
+        let line = format!("root {object} --format '{{{{{field}}}}}'");
+        Ok(self.site.ok(&line)?.trim().to_owned())
+    }
+
+    fn scale_form(&self, service: &str) -> Result<String> {
+        let read = |field| self.inspect(&format!("service inspect {service}"), field);
+        let (id, version) = (read(".ID")?, read(".Version.Index")?);
+        Ok(format!("id={id}&version={version}&replicas=2"))
+    }
+}
+
+#[test]
+fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Result<()> {
+    let console = Published::new()?;
+    let site = &console.site;
+    let (spent, answer) = console.log_in("boss")?;
+    let cookie = answer.lines().find(|l| l.contains("__Host-swarm-console="));
+    has(
+        cookie.context("no cookie")?,
+        "; Path=/; Secure; HttpOnly; SameSite=Strict",
+    );
+    has(console.get("boss", "/")?, "Cluster map");
+    has(console.post("other", "/login", &spent)?, "not logged in");
+    has(site.ok("root route ls")?, "console.internal");
+
+    let form = console.scale_form("other")?;
+    for origin in [
+        "",
+        "https://app.internal:18443",
+        "http://console.internal:18443",
+    ] {
+        let forged = format!("/service/scale -H 'Origin: {origin}' -d '{form}'");
+        has(
+            site.ok(&console.curl("boss", &forged))?,
+            "wrong host or origin",
+        );
+    }
+    has(console.post("boss", "/service/scale", &form)?, " 303");
+    has(
+        console.post("boss", "/service/scale", &form)?,
+        "out of date",
+    );
+    site.refuses(
+        "root service create -d --name thief --route console.internal/a:80 busybox",
+        "belongs to the web console",
+    )?;
+
+    // A copy of the cookie is worth nothing after the logout.
+    site.ok("cp boss.jar copy.jar")?;
+    has(console.post("boss", "/logout", "")?, "logged out");
+    has(console.get("copy", "/")?, "not logged in");
+
+    console.log_in("eye")?;
+    let follow = console.curl("eye", "/changes -N > changes");
+    site.ok(&format!(
+        "{follow} & pid=$!; timeout 20 sh -c 'until grep -q data changes; do sleep 0.1; done'
+        root user rm eye; wait $pid"
+    ))?;
+    has(console.get("eye", "/")?, "not logged in");
+
+    console.log_in("ci")?;
+    site.ok("root console unpublish; ! root user ls | grep session")?;
+    site.eventually(&format!("! {}", console.curl("ci", "/ -f")))
+}
+
+#[test]
+fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()> {
+    let console = Published::new()?;
+    let site = &console.site;
+    site.ok("root user token ci > ci.token")?;
+    site.eventually("as ci service create -d --name shop_web busybox")?;
+    let task = site.ok("root service ps -q --no-trunc shop_web")?;
+    let own = console.inspect("service inspect shop_web", ".ID")?;
+    let node = site.cluster.node(0).name.clone();
+    for (user, role) in ["eye", "ci", "boss"].into_iter().zip(Role::ALL) {
+        console.log_in(user)?;
+        for (path, _) in CONSOLE_TABLE {
+            let id = match path
+                .split('/')
+                .rfind(|word| ["task", "node"].contains(word))
+            {
+                Some("task") => task.trim(),
+                Some(_) => &node,
+                None => &own,
+            };
+            let allows = console_row(path).is_some_and(|r| r.allows(CallerKind::User(role)));
+            let target = format!("{path}?id={id}&slot=0");
+            let said = console.status(user, &target)?;
+            let status = if allows { " 200" } else { " 403" };
+            assert!(said.ends_with(status), "{user} {path}: {said}");
+            if role == Role::Viewer {
+                assert!(
+                    console.status("nobody", &target)?.ends_with(" 403"),
+                    "{path}"
+                );
+            }
+            if !allows {
+                let said = console.post(user, path, &console.scale_form("shop_web")?)?;
+                assert!(said.ends_with(" 403"), "{user} {path}: {said}");
+            }
+        }
+    }
+
+    let (form, other) = (console.scale_form("other")?, "service inspect other");
+    has(
+        console.post("ci", "/service/scale", &form)?,
+        "does not belong",
+    );
+    has(
+        console.post("ci", "/service/restart", &form)?,
+        "does not belong",
+    );
+    let logs = format!("/logs/service?id={}", console.inspect(other, ".ID")?);
+    has(console.get("ci", &logs)?, "does not belong");
+    assert_eq!(console.scale_form("other")?, form);
+    let form = console.scale_form("shop_web")?;
+    has(console.post("ci", "/service/scale", &form)?, " 303");
+    let replicas = ".Spec.Mode.Replicated.Replicas";
+    assert_eq!(console.inspect("service inspect shop_web", replicas)?, "2");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: waits for a leader change, and for the loss of the quorum"]
+fn a_login_outlasts_a_manager_and_shows_the_loss_of_the_quorum() -> Result<()> {
+    let mut console = Published::new()?;
+    let third = (console.site.cluster).join(0, integration::Role::Manager, &[])?;
+    console.site.cluster.wait_voters(0, 3)?;
+    console
+        .site
+        .eventually("root route ls | grep -E 'console +3'")?;
+    console.log_in("boss")?;
+    console.site.cluster.kill(0)?;
+    console.site.eventually("root service scale -d other=1")?;
+    let form = console.scale_form("other")?;
+    has(console.post("boss", "/service/scale", &form)?, " 303");
+
+    console.site.cluster.kill(third)?;
+    let overview = console.curl("boss", "/ | grep 'No quorum'");
+    console.site.eventually(&overview)?;
+    has(console.get("boss", "/services")?, "other");
+    // Only the second manager has an audit log, and nobody else is left.
+    let form = "id=none&version=1";
+    has(console.post("boss", "/service/promote", form)?, " 503");
+    console
+        .site
+        .ok("grep user:boss audit | grep Scaling/Promote")
+        .map(drop)
+}
