@@ -245,7 +245,8 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
 pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteCommand) -> Result<()> {
     let row = |route: &RouteStatus| {
         let until = Timestamp(route.not_after_ns).to_string();
-        let (target, tasks) = match route.target.starts_with(':') {
+        // The published console has no service.
+        let (target, tasks) = match route.target.starts_with(':') || route.service.is_empty() {
             true => (route.target.clone(), route.ready_tasks.to_string()),
             false => (format!("redirect to {}", route.target), String::new()),
         };

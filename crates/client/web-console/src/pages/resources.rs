@@ -140,7 +140,7 @@ pub(crate) fn routes(
             Cell::styled("strong", &route.route),
             health(&route.problem),
             match route.service.as_str() {
-                "" => Cell::text("This console"),
+                "" => Cell::text("web console"),
                 name => Cell::link(name, "service", name).note(&route.target),
             },
             Cell::text(route.ready_tasks),

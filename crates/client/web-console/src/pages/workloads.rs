@@ -117,7 +117,8 @@ pub(crate) fn service(
         ("Networks", Cell::text(service.networks.join(", "))),
         ("Routes", Cell::styled("mono", routes.join(", "))),
     ];
-    let mut parts = Vec::from_iter(progress.filter(|p| !p.converged).map(progress_part));
+    let progress = progress.filter(|p| !p.converged);
+    let mut parts = Vec::from_iter(progress.map(|p| progress_part(p, service.canary_waits)));
     parts.extend([Part::Facts("Details", facts), seen.charts()]);
     parts.push(seen.task_table());
     parts.extend(seen.logs(&service.name, "logs/service", &service.id));
@@ -143,9 +144,12 @@ pub(crate) fn service(
     }
 }
 
-fn progress_part(progress: pb::ServiceProgress) -> Part {
+fn progress_part(progress: pb::ServiceProgress, canary_waits: bool) -> Part {
     let (done, all) = (progress.tasks_up_to_date, progress.tasks_desired);
-    let phase = progress.phase().as_str_name().to_lowercase();
+    let phase = match canary_waits {
+        true => "awaiting promotion".to_owned(),
+        false => progress.phase().as_str_name().to_lowercase(),
+    };
     let done = Cell::meter(format!("{done} of {all} tasks"), done, all);
     let mut facts = vec![
         ("Phase", Cell::text(phase.replace('_', " "))),
