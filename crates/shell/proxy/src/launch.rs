@@ -44,7 +44,7 @@ pub(crate) fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::R
         Command::new(program)
             .arg0("swarmd")
             .arg("proxy")
-            .current_dir("/")
+            .current_dir(crate::console::working_directory(dir)?)
             .env_clear()
             .stdin(OwnedFd::from(control.try_clone()?))
             .stdout(pid_file.try_clone()?)

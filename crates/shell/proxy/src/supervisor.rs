@@ -69,7 +69,11 @@ pub struct Supervisor {
 }
 
 /// The address of a socket is limited to 107 bytes, and the path of a state directory is not.
-fn at_socket<T>(dir: &Path, name: &str, act: fn(String) -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn at_socket<T>(
+    dir: &Path,
+    name: &str,
+    act: fn(String) -> io::Result<T>,
+) -> io::Result<T> {
     let dir = File::open(dir)?;
     act(format!("/proc/self/fd/{}/{name}.sock", dir.as_raw_fd()))
 }
