@@ -69,10 +69,19 @@ fn waiting_commands_and_logs_go_through_a_follower_and_outlast_the_leader() -> R
         "docker service logs --tail 0 web; docker service logs --since 2999-01-01 web",
         "",
     )?;
-    docker.ok(&format!(
-        "{CREATE} -d --name job --mode replicated-job busybox sh -c 'sleep 3; echo last'"
-    ))?;
-    docker.prints("timeout 60 docker service logs -f --raw job", "last")?;
+    let create = "docker service create -d --no-resolve-image --name short";
+    let last = "busybox sh -c 'sleep 3; echo last; sleep $T'";
+    let follow = "timeout 60 docker service logs -f --raw short";
+    docker.ok(&format!("{create} --mode replicated-job -e T=0 {last}"))?;
+    docker.prints(
+        &format!("{follow} && docker service rm short"),
+        "last short",
+    )?;
+    docker.ok(&format!("{create} -e T=900 {last}"))?;
+    let followed = docker.spawn(&format!("sh -c '{follow} && echo over'"))?;
+    followed.wait_for("last")?;
+    docker.ok("docker service rm short")?;
+    followed.wait_for("over")?;
     let logs = docker.spawn("docker service logs -ft web")?;
     logs.wait_for("out1")?;
     let events = docker.spawn("docker events --since 0 -f service=web")?;

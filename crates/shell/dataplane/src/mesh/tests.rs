@@ -219,7 +219,7 @@ fn only_flows_of_published_ports_that_lead_to_nobody_are_stale() {
             target,
             mark,
         };
-        let own = [Ipv4Addr::new(192, 0, 2, 1)];
+        let own = [Ipv4Addr::new(192, 0, 2, 1).into()];
         assert_eq!(ways.is_stale(&flow, &own), is_stale, "{flow:?}");
     }
 }
