@@ -263,6 +263,7 @@ scenarios! {
     tasks_of_a_worker_that_was_cut_off_are_replaced_and_cleared_away,
     the_root_is_replaced_while_machines_are_away,
     the_unlock_key_changes_while_a_manager_is_off,
+    traffic_keys_rotate_despite_lost_nodes_and_new_leaders,
     two_of_three_managers_are_away,
     volumes_are_moved_and_restored_under_faults,
 }

@@ -628,7 +628,6 @@ fn subnets_hold_their_range_and_gateway() {
         ("10.1.0.0", "", "", "subnet"),
         ("10.1.0.0/33", "", "", "subnet"),
         ("10.1.0.0/31", "", "", "subnet"),
-        ("fd00::/64", "", "", "subnet"),
         ("10.1.0.0/16", "10.2.0.0/24", "", "range"),
         ("10.1.0.0/16", "10.0.0.0/8", "", "range"),
         ("10.1.0.0/16", "", "10.2.0.1", "gateway"),
@@ -638,6 +637,8 @@ fn subnets_hold_their_range_and_gateway() {
         let found = paths(network(&spec(subnet, range, gateway)));
         assert_eq!(found, [format!("ipam.configs[0].{field}")]);
     }
+    let without_the_flag = paths(network(&spec("fd00::/64", "", "")));
+    assert_eq!(without_the_flag, ["ipv6_enabled"]);
 }
 
 #[test]

@@ -337,6 +337,17 @@ mod tests {
     }
 
     #[test]
+    fn an_ipv6_host_is_kept_from_agents_that_would_refuse_it() {
+        let known = Gate {
+            address: Ipv4Addr::LOCALHOST,
+            host: "fd00::2".parse().ok(),
+            ipv6_addresses: Vec::new(),
+            answers_probes: true,
+        };
+        assert_eq!(gate(&(NodeId::MIN, Some(known))).host, "");
+    }
+
+    #[test]
     fn news_of_networks_arrive_as_they_were_told() {
         let network = Network {
             id: NetworkId::from_u128(7).unwrap(),
@@ -382,8 +393,6 @@ mod tests {
             has_ipv6: false,
             matching: <_>::default(),
         };
-        let sent = super::gate(&(known.node, Some(gate.clone())));
-        assert_eq!(sent.host, "", "earlier agents refuse an IPv6 address");
         for news in [
             News::Left(network.id),
             News::Mesh(MeshNews {

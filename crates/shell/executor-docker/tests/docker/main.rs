@@ -604,10 +604,10 @@ async fn drivers_of_enabled_plugins_are_offered() {
         kind: "Log".into(),
         name: "loki:latest".into(),
     };
-    // Whether the machine carries and encrypts networks is not the engine's doing.
-    let own = [PluginDescription::of_networks(), types::data_path::plugin()];
+    // What the machine's networks can do is not the engine's doing.
+    let is_own = |plugin: &PluginDescription| plugin.name.starts_with("swarmd");
     let offered = described.engine.plugins.into_iter();
-    let offered: Vec<_> = offered.filter(|plugin| !own.contains(plugin)).collect();
+    let offered: Vec<_> = offered.filter(|plugin| !is_own(plugin)).collect();
     let feature = PluginDescription {
         kind: "Feature".into(),
         name: "run-options".into(),
