@@ -298,10 +298,7 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     let init = ["init", "--encrypt-traffic", "--data-path-port=5000"];
     let wrong = [&init[..], &["--data-path-addr=198.18.0.77"]].concat();
     let said = cluster.swarmd(first, &wrong)?.refused(1)?;
-    ensure!(
-        said.contains("not an IPv4 address of this machine"),
-        "{said}"
-    );
+    ensure!(said.contains("not an address of this machine"), "{said}");
     cluster.start(
         first,
         &[&init[..], &["--data-path-addr=198.18.0.101"]].concat(),
