@@ -62,5 +62,6 @@ async fn enroll(number: u16, token: &str, addr: &str) -> anyhow::Result<agent::C
         // Half of what a list says of a node.
         amend: Arc::new(move |description| description.tls_info = Some(tls_info.clone())),
         examiner: None,
+        networks: None,
     })
 }

@@ -9,7 +9,7 @@ use executor::Executor;
 use executor_docker::{DockerConfig, DockerExecutor, EngineAddress, PatientDocker, PullPolicy};
 use executor_process::{ProcessConfig, ProcessExecutor};
 use executor_sim::{SimConfig, SimExecutor};
-use node::{Memory, Runner, Start};
+use node::{LazyPlane, Memory, Runner, Start};
 use run_options::Offer;
 
 use crate::cli::{ExecutorKind, NodeArgs, Pull};
@@ -36,6 +36,8 @@ pub(crate) fn become_shim() -> Option<PathBuf> {
 /// What runs a node's tasks, and what it is called.
 pub(crate) struct Chosen {
     pub executor: Arc<dyn Executor>,
+    /// The node's data plane, which the executor shares.
+    pub plane: Arc<LazyPlane>,
     pub runner: Runner,
 }
 
@@ -62,14 +64,15 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
         config.pulled_images_file = Some(args.state_dir.join("worker").join("pulled-images.json"));
         crate::api::check_engine(args, &config.address).map(|()| config)
     };
+    let plane = Arc::new(LazyPlane::default());
     let executor: Arc<dyn Executor> = match kind(args, before.as_ref()) {
         ExecutorKind::Docker => match start {
-            Start::Run { .. } => Arc::new(PatientDocker::new(docker()?)),
-            _ => Arc::new(DockerExecutor::connect(docker()?).await?),
+            Start::Run { .. } => Arc::new(PatientDocker::new(docker()?, plane.clone())),
+            _ => Arc::new(DockerExecutor::connect(docker()?, &plane).await?),
         },
         ExecutorKind::Process => Arc::new(process(&args.state_dir)?),
         ExecutorKind::Sim => Arc::new(sim(args)),
-        ExecutorKind::Auto => match DockerExecutor::connect(docker()?).await {
+        ExecutorKind::Auto => match DockerExecutor::connect(docker()?, &plane).await {
             Ok(docker) => Arc::new(docker),
             Err(error) if args.docker_host.is_some() => return Err(error.into()),
             Err(error) if is_installed(&docker()?.address) => anyhow::bail!(
@@ -98,7 +101,11 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
         always_pulls,
         registry_config,
     };
-    Ok(Chosen { executor, runner })
+    Ok(Chosen {
+        executor,
+        plane,
+        runner,
+    })
 }
 
 /// The file with the node's registry credentials. One that is named now must be readable.
@@ -164,7 +171,7 @@ pub(crate) async fn of_stopped(
     let before = ran_before(state_dir).unwrap_or_default();
     let host = host.or(before.docker_host.as_deref());
     Ok(match before.executor.as_str() {
-        "docker" => Arc::new(PatientDocker::new(docker(host, false)?)),
+        "docker" => Arc::new(PatientDocker::new(docker(host, false)?, Arc::default())),
         "sim" => Arc::new(SimExecutor::new(SimConfig::default())),
         _ => Arc::new(process(state_dir)?),
     })

@@ -71,6 +71,7 @@ fn config(args: NodeArgs, entry: Entry, chosen: Chosen) -> NodeConfig {
         advertise_addr: args.advertise_addr,
         control_socket: args.control_socket,
         executor: chosen.executor,
+        plane: chosen.plane,
         runner: chosen.runner,
         hostname: args.hostname,
         labels: args.label_list.into_iter().chain(args.labels).collect(),

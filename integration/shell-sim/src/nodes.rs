@@ -326,6 +326,7 @@ pub(crate) async fn worker(stage: Arc<Stage>, number: usize) -> Ended {
         managers: stage.managers().map(peer).collect(),
         amend: Arc::new(|_| {}),
         examiner: None,
+        networks: None,
     })?;
     std::future::pending::<()>().await;
     drop(agent);

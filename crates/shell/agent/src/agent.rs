@@ -20,6 +20,7 @@ use crate::database::{Database, DatabaseError, Writer};
 use crate::departure::Departure;
 use crate::exec::Examiner;
 use crate::limits::{OWNER_QUEUE_MAX, TAKE_DOWN_TIMEOUT};
+use crate::networks::NetworkSink;
 use crate::owner::{Message, Owner};
 use crate::peers::{Peer, Peers};
 use crate::sessions::{AgentState, Connect, SessionFacts, Sessions};
@@ -43,6 +44,8 @@ pub struct Config {
     pub amend: Arc<dyn Fn(&mut NodeDescription) + Send + Sync>,
     /// Answers `swarmctl doctor`; `None` for simulated nodes.
     pub examiner: Option<Arc<dyn Examiner>>,
+    /// The data plane; `None` for simulated nodes.
+    pub networks: Option<Arc<dyn NetworkSink>>,
 }
 
 /// Why an agent could not start.
@@ -140,6 +143,7 @@ impl Agent {
             executor: config.executor.clone(),
             amend: config.amend,
             examiner: config.examiner,
+            networks: config.networks,
             connect: config.connect,
             peers: Peers::new(config.managers),
             entropy: SeededEntropy::new(u64::from_ne_bytes(seed)),

@@ -36,6 +36,7 @@ pub use database::DatabaseError;
 pub use departure::Departure;
 pub use exec::Examiner;
 pub use fleet::Fleet;
+pub use networks::NetworkSink;
 pub use peers::Peer;
 pub use session::SessionError;
 pub use sessions::{AgentState, Connect, ConnectError, SessionFacts};

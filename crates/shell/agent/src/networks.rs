@@ -1,5 +1,5 @@
-//! Passes on to the executor who is on the networks that this node's tasks are on, and to managers
-//! what it asks for containers that are no tasks.
+//! Tells the data plane who is on the networks of this node's tasks, and forwards to managers what
+//! the executor asks for standalone containers.
 //!
 //! What the managers said last stays in force while there is no session: tasks go on talking to
 //! each other.
@@ -19,10 +19,23 @@ use wire::swarm::v1::{DetachContainerRequest, FindNetworkRequest, WatchNetworksR
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::logs::anew;
 
+/// Receives who is on the networks of this node's tasks: the node's data plane.
+pub trait NetworkSink: Send + Sync {
+    /// Where to put it, each time all of it. `None` while tasks cannot be on networks.
+    fn told(&self) -> Option<&watch::Sender<Option<Attached>>>;
+}
+
 /// Follows the networks over the connection of a session. Never ends: they must not cost a session.
-pub(crate) async fn follow(session: Channel, node: NodeId, executor: &dyn Executor) {
-    executor.attach_through(Arc::new(Managers(NetworksClient::new(session.clone()))));
-    let Some(known) = executor.networks() else {
+pub(crate) async fn follow(
+    session: Channel,
+    node: NodeId,
+    executor: &dyn Executor,
+    sink: Option<&dyn NetworkSink>,
+) {
+    if let Some(engine) = executor.engine() {
+        engine.attach_through(Arc::new(Managers(NetworksClient::new(session.clone()))));
+    }
+    let Some(known) = sink.and_then(NetworkSink::told) else {
         return std::future::pending().await;
     };
     let listen = || listen(session.clone(), node, known);

@@ -81,6 +81,7 @@ pub(crate) struct Sessions {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) amend: Arc<dyn Fn(&mut NodeDescription) + Send + Sync>,
     pub(crate) examiner: Option<Arc<dyn exec::Examiner>>,
+    pub(crate) networks: Option<Arc<dyn networks::NetworkSink>>,
     pub(crate) connect: Arc<dyn Connect>,
     pub(crate) peers: Peers,
     pub(crate) entropy: SeededEntropy,
@@ -329,7 +330,8 @@ impl Sessions {
             session: logs.session.clone(),
             lane: logs.lane.clone(),
         };
-        let networks = networks::follow(logs.session.clone(), self.node, self.executor.as_ref());
+        let (executor, sink) = (self.executor.as_ref(), self.networks.as_deref());
+        let networks = networks::follow(logs.session.clone(), self.node, executor, sink);
         let volumes = crate::inventory::report(logs.session.clone(), self.executor.as_ref());
         let peers = &mut self.peers;
         let publish = |facts: &SessionFacts| peers.replace(&facts.managers);

@@ -48,6 +48,7 @@ impl Node {
             managers: vec![self.manager.peer()],
             amend: Arc::new(|_| {}),
             examiner: None,
+            networks: None,
         }
     }
 
@@ -582,6 +583,7 @@ async fn an_executor_that_went_away_while_no_manager_was_reached_is_noticed_befo
         }],
         amend: Arc::new(|_| {}),
         examiner: None,
+        networks: None,
     })
     .unwrap();
     let mut state = agent.state();

@@ -2,12 +2,13 @@
 //!
 //! Each network has a network namespace on each node with tasks on it, with a bridge, a VXLAN
 //! device and one port for each task. Managers say who is where, so nothing is learnt from packets,
-//! nothing floods and nobody gossips. The engine hands over the containers through its plugin
-//! protocol.
+//! nothing floods and nobody gossips. The node owns the plane ([`LazyPlane`]), and a runtime
+//! connects containers through [`Ports`]. [`DockerPlugin`] is the adapter that does so for Docker.
 //!
 //! | file | |
 //! |---|---|
 //! | `plane` | makes the kernel hold what managers say |
+//! | `ports`, `running` | what a runtime asks for and reports |
 //! | `segment` | one network in the kernel |
 //! | `mesh` | the ports that every node opens |
 //! | `uplink`, `family` | IPv6 between tasks and the world outside |
@@ -37,8 +38,10 @@ mod message;
 mod namespace;
 mod plane;
 mod plugin;
+mod ports;
 mod probe;
 mod resolver;
+mod running;
 mod script;
 mod search;
 mod segment;
@@ -51,11 +54,14 @@ pub use family::has_ipv6;
 pub use host::{is_own_interface, routes};
 pub use mesh::address_of;
 pub use namespace::CommandError;
-pub use plane::{Plane, PlaneError, Stage, take_down};
+pub use plane::{LazyPlane, Plane};
 pub use plugin::{
-    ADDRESS_OPTION, ATTACHMENT_OPTION, Attaching, DRIVER, Granted, IPV6_ADDRESS_OPTION,
-    NETWORK_OPTION, NO_OWN_MAC, PLUGIN_DIR, Pending, TASK_OPTION, TRY_AGAIN,
+    ADDRESS_OPTION, ATTACHMENT_OPTION, Attaching, DRIVER, DockerPlugin, Granted,
+    IPV6_ADDRESS_OPTION, NETWORK_OPTION, NO_OWN_MAC, PLUGIN_DIR, Pending, PluginError, TASK_OPTION,
+    TRY_AGAIN,
 };
+pub use ports::Ports;
 pub use resolver::{Names, name_servers};
+pub use running::Stage;
 pub use script::MAC_PREFIX;
 pub use wireguard::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};

@@ -20,7 +20,7 @@ pub(crate) use self::ways::is_local_resolver;
 use self::ways::{Local, Ways};
 use crate::family::{Family, has_ipv6};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
-use crate::plane::Running;
+use crate::running::Running;
 use crate::script::{Changes, Reach, mac};
 use crate::segment::{add_vxlan, family_of, set};
 use crate::{conntrack, host, uplink, wireguard};

@@ -2,29 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use overlay::{Attached, Directory, Entry, News, Underlay, VXLAN_PORT_DEFAULT};
-use tokio::sync::watch;
-use tokio::time::{interval, sleep, timeout};
+use tokio::sync::{OnceCell, watch};
+use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-use types::data_path::TunnelReport;
+use types::data_path::{self, TunnelReport};
 use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, OVERLAY, VNI_OPTION};
-use types::{Driver, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
+use types::network_status::{PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, SYSCTLS_PLUGIN};
+use types::node::{EngineDescription, PluginDescription};
+use types::{
+    Driver, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId, dual_stack, port_scope,
+};
 
 use crate::firewall::{self, Firewall};
 use crate::mesh::{self, Gateway, Told};
 use crate::namespace::{CommandError, on_own_thread};
-use crate::plugin::{self, Attaching, BindError};
+use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
+use crate::running::{Running, Stage};
 use crate::segment::{self, Segment};
 use crate::trouble::{self, Topic, Troubles};
 use crate::uplink::{self, Uplinks};
-use crate::{drain, resolver, wireguard};
+use crate::{drain, family, host, resolver, wireguard};
 
 /// Pause before the kernel is told again what it refused.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -40,47 +44,47 @@ const FIRST_LOOK_DELAY: Duration = Duration::from_secs(2);
 /// Pause between two rounds of probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(3);
 
-/// Why tasks of this node cannot be on networks.
-#[derive(Debug, thiserror::Error)]
-pub enum PlaneError {
-    /// The machine lacks something.
-    #[error(transparent)]
-    Machine(#[from] CommandError),
-    /// The engine cannot be offered the ports.
-    #[error(transparent)]
-    Plugin(#[from] BindError),
+/// The data plane of a node. The node creates it and shares it with its executor.
+///
+/// It leaves the kernel alone until a runtime that can use networks calls [`Self::start`]. It stops
+/// when it is dropped, and what it created in the kernel stays.
+#[derive(Debug, Default)]
+pub struct LazyPlane(OnceCell<Arc<Plane>>);
+
+impl LazyPlane {
+    /// Checks that this machine can carry networks, and starts the plane unless it runs. The caller
+    /// ensures that no other daemon of this machine runs one.
+    ///
+    /// # Errors
+    /// What the machine lacks.
+    pub async fn start(&self) -> Result<Arc<Plane>, CommandError> {
+        let start = || async { Plane::start().await.map(Arc::new) };
+        self.0.get_or_try_init(start).await.cloned()
+    }
+
+    /// The plane, if it runs.
+    pub fn get(&self) -> Option<&Plane> {
+        self.0.get().map(Arc::as_ref)
+    }
+
+    /// What the managers last said about the networks of this node.
+    pub fn attached(&self) -> Option<Attached> {
+        self.get()?.told.borrow().clone()
+    }
 }
-
-/// How far the process of a task is. It never goes back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
-    /// Its health check has yet to pass: it may not listen.
-    Starting,
-    /// It takes connections, whether or not the managers know.
-    Listening,
-    /// It gets its stop signal.
-    Stopping,
-}
-
-/// The processes of tasks that run here.
-pub(crate) type Running = BTreeMap<TaskId, (i32, Stage)>;
-
-/// The networks that the kernel knows as they are.
-pub(crate) type AppliedNetworks = BTreeMap<NetworkId, Arc<Directory>>;
 
 /// The networks of this node.
 #[derive(Debug)]
 pub struct Plane {
     told: watch::Sender<Option<Attached>>,
-    known: watch::Receiver<AppliedNetworks>,
+    ports: Ports,
     running: watch::Sender<Running>,
     troubles: Troubles,
     wireguard: Arc<wireguard::Status>,
-    plugin_dir: PathBuf,
     /// Ends the tasks that change the kernel, each after its present step.
     stop: CancellationToken,
     changers: TaskTracker,
-    _tasks: [AbortOnDropHandle<()>; 4],
+    _tasks: [AbortOnDropHandle<()>; 3],
 }
 
 /// A network on this node, and who answers for names on it.
@@ -90,19 +94,8 @@ struct Open {
 }
 
 impl Plane {
-    /// Finds out whether this machine can do it, and offers it to the engine through a socket in
-    /// `plugin_dir`. Must be called within a tokio runtime.
-    ///
-    /// # Errors
-    /// What is missing.
-    pub async fn start(
-        plugin_dir: &Path,
-        attaching: Arc<dyn Attaching>,
-    ) -> Result<Self, PlaneError> {
-        let listener = plugin::bind(plugin_dir).await?;
-        try_machine()
-            .await
-            .inspect_err(|_| plugin::unbind(plugin_dir))?;
+    async fn start() -> Result<Self, CommandError> {
+        try_machine().await?;
         let (told, to_follow) = watch::channel(None);
         let (knows, known) = watch::channel(AppliedNetworks::new());
         let (running, runs) = watch::channel(Running::new());
@@ -123,17 +116,15 @@ impl Plane {
         ));
         let keeper = changers.spawn(keep(to_follow, runs, knows, troubles.clone(), stop.clone()));
         changers.close();
-        let plugin = tokio::spawn(plugin::serve(listener, known.clone(), attaching));
         Ok(Self {
             told,
-            known,
+            ports: Ports::new(known),
             running,
             troubles,
             wireguard,
-            plugin_dir: plugin_dir.to_owned(),
             stop,
             changers,
-            _tasks: [keeper, prober, tunnel, plugin].map(AbortOnDropHandle::new),
+            _tasks: [keeper, prober, tunnel].map(AbortOnDropHandle::new),
         })
     }
 
@@ -142,14 +133,25 @@ impl Plane {
         self.troubles.text()
     }
 
-    /// Whether the engine's firewall keeps the routing mesh from the tasks of this node.
-    pub fn blocks_mesh(&self) -> bool {
-        self.troubles.has(Topic::BlockedMesh)
-    }
-
-    /// Whether this node can carry encrypted networks.
-    pub fn can_encrypt(&self) -> bool {
-        self.wireguard.can_encrypt()
+    /// Adds the routes and network features of this node to its description. `sets_sysctls` says
+    /// whether the runtime can set the sysctls of an interface.
+    pub fn describe(&self, engine: &mut EngineDescription, sets_sysctls: bool) {
+        let routes = host::routes().into_iter().take(ROUTES_MAX);
+        let routes: Vec<_> = routes.map(|route| route.to_string()).collect();
+        engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
+        engine.labels.insert(PROBES_LABEL.into(), "1".into());
+        engine.plugins.push(PluginDescription::of_networks());
+        let blocks_mesh = self.troubles.has(Topic::BlockedMesh);
+        let listed = [
+            (data_path::PLUGIN, self.wireguard.can_encrypt()),
+            (SYSCTLS_PLUGIN, sets_sysctls),
+            (dual_stack::PLUGIN, family::has_ipv6()),
+            (port_scope::PLUGIN, true),
+            (data_path::MESH_BLOCKED_PLUGIN, blocks_mesh),
+        ];
+        let listed = listed.into_iter().filter(|(_, holds)| *holds);
+        let listed = listed.map(|(name, _)| data_path::network_plugin(name));
+        engine.plugins.extend(listed);
     }
 
     /// What the managers are to know of the WireGuard interface; `None` until that is found out.
@@ -157,14 +159,14 @@ impl Plane {
         self.wireguard.report()
     }
 
-    /// Stops following the managers, and does what [`take_down`] does.
+    /// Stops following the managers, and removes the networks from the kernel.
     ///
     /// # Errors
     /// What is left.
     pub async fn take_down(&self) -> Result<(), CommandError> {
         self.stop.cancel();
         self.changers.wait().await;
-        remove_all(&self.plugin_dir).await
+        remove_all().await
     }
 
     /// Where to put what managers say.
@@ -196,60 +198,19 @@ impl Plane {
         }
     }
 
-    /// Waits until `address` leads to a task and that can talk to others, but not longer than
-    /// `limit`; returns whether it can.
-    pub async fn ready(
-        &self,
-        task: TaskId,
-        network: NetworkId,
-        address: Ipv4Addr,
-        limit: Duration,
-    ) -> bool {
-        leads_to(self.known.clone(), task, network, address, limit).await
+    /// The ports through which a runtime connects containers.
+    pub fn ports(&self) -> &Ports {
+        &self.ports
     }
 }
 
-/// See [`Plane::ready`].
-pub(crate) async fn leads_to(
-    mut known: watch::Receiver<AppliedNetworks>,
-    task: TaskId,
-    network: NetworkId,
-    address: Ipv4Addr,
-    limit: Duration,
-) -> bool {
-    let is_there = |known: &AppliedNetworks| {
-        let directory = known.get(&network);
-        let entry = directory.and_then(|directory| directory.entries().get(&address));
-        entry.is_some_and(|entry| entry.task == task)
-    };
-    timeout(limit, known.wait_for(is_there))
-        .await
-        .is_ok_and(|known| known.is_ok())
-}
-
-/// Removes all that any process of ours made of networks on this machine, unless another one serves
-/// the engine now. May be repeated.
-///
-/// # Errors
-/// What is left.
-pub async fn take_down(plugin_dir: &Path) -> Result<(), CommandError> {
-    // Whoever cannot have the socket, or lacks a program, has made nothing.
-    let Ok(_socket) = plugin::bind(plugin_dir).await else {
-        return Ok(());
-    };
-    match remove_all(plugin_dir).await {
-        Err(CommandError::NotRun { .. }) => Ok(()),
-        removed => removed,
-    }
-}
-
-async fn remove_all(plugin_dir: &Path) -> Result<(), CommandError> {
+/// Removes the networks that any daemon created on this machine. May be repeated.
+pub(crate) async fn remove_all() -> Result<(), CommandError> {
     let mesh = mesh::remove().await;
     let ports = segment::remove_stray_ports().await;
     let is_clean = segment::remove_others(&[]).await;
     wireguard::remove_all().await;
     uplink::remove().await;
-    plugin::unbind(plugin_dir);
     mesh.and(ports)?;
     match is_clean {
         true => Ok(()),

@@ -1,5 +1,7 @@
-//! The protocol by which a Docker Engine asks for the ports of containers: libnetwork's remote
-//! drivers, JSON over a unix socket.
+//! The adapter between the data plane and Docker.
+//!
+//! It serves the protocol by which a Docker Engine asks for the ports of containers: libnetwork's
+//! remote drivers, JSON over a unix socket.
 //!
 //! All that a call needs is in the call or follows from it, but for the moment between
 //! `CreateEndpoint` and `Join`: the engine makes them one after the other when a container starts,
@@ -23,14 +25,15 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use types::network::plain_address;
 use types::{NetworkId, TaskId};
 
-use crate::plane::{AppliedNetworks, leads_to};
+use crate::namespace::CommandError;
+use crate::plane::{self, LazyPlane, Plane};
+use crate::ports::Ports;
 use crate::script::mac;
-use crate::segment;
 
 /// Name of the driver, as engines list it.
 pub const DRIVER: &str = types::node::NETWORK_PLUGIN;
@@ -129,12 +132,88 @@ pub enum BindError {
     },
 }
 
+/// Why tasks of this node cannot be on networks.
+#[derive(Debug, thiserror::Error)]
+pub enum PluginError {
+    /// The machine lacks something.
+    #[error(transparent)]
+    Machine(#[from] CommandError),
+    /// The engine cannot be offered the ports.
+    #[error(transparent)]
+    Socket(#[from] BindError),
+}
+
+/// Offers the node's data plane to a Docker Engine, until it is dropped.
+///
+/// The socket also keeps a second daemon of this machine away from the kernel. So it is bound
+/// before the plane starts, and removed after the plane is taken down.
+#[derive(Debug)]
+pub struct DockerPlugin {
+    plane: Arc<Plane>,
+    dir: PathBuf,
+    _server: AbortOnDropHandle<()>,
+}
+
+impl DockerPlugin {
+    /// Binds the socket in `dir`, starts the plane, and answers the engine.
+    ///
+    /// # Errors
+    /// What is missing.
+    pub async fn start(
+        plane: &LazyPlane,
+        dir: &Path,
+        attaching: Arc<dyn Attaching>,
+    ) -> Result<Self, PluginError> {
+        let listener = bind(dir).await?;
+        let plane = plane.start().await.inspect_err(|_| unbind(dir))?;
+        let server = tokio::spawn(serve(listener, plane.ports().clone(), attaching));
+        Ok(Self {
+            plane,
+            dir: dir.to_owned(),
+            _server: AbortOnDropHandle::new(server),
+        })
+    }
+
+    /// The plane that it offers.
+    pub fn plane(&self) -> &Plane {
+        &self.plane
+    }
+
+    /// Takes the plane down, and removes the socket.
+    ///
+    /// # Errors
+    /// What is left.
+    pub async fn take_down(&self) -> Result<(), CommandError> {
+        let removed = self.plane.take_down().await;
+        unbind(&self.dir);
+        removed
+    }
+
+    /// Removes the networks that any daemon created on this machine, unless another one serves the
+    /// engine now. May be repeated.
+    ///
+    /// # Errors
+    /// What is left.
+    pub async fn remove_leftovers(dir: &Path) -> Result<(), CommandError> {
+        // Whoever cannot have the socket, or lacks a program, has made nothing.
+        let Ok(_socket) = bind(dir).await else {
+            return Ok(());
+        };
+        let removed = plane::remove_all().await;
+        unbind(dir);
+        match removed {
+            Err(CommandError::NotRun { .. }) => Ok(()),
+            removed => removed,
+        }
+    }
+}
+
 fn socket(dir: &Path) -> PathBuf {
     dir.join(format!("{DRIVER}.sock"))
 }
 
 /// Removes the socket that [`bind`] made.
-pub(crate) fn unbind(dir: &Path) {
+fn unbind(dir: &Path) {
     let _not_there = std::fs::remove_file(socket(dir));
 }
 
@@ -177,7 +256,7 @@ async fn is_placeholder(mut stream: UnixStream) -> bool {
 ///
 /// # Errors
 /// If another process serves there, or the file system refuses.
-pub(crate) async fn bind(dir: &Path) -> Result<UnixListener, BindError> {
+async fn bind(dir: &Path) -> Result<UnixListener, BindError> {
     let path = socket(dir);
     if is_taken(&path).await {
         return Err(BindError::Taken { path });
@@ -206,19 +285,15 @@ struct Place {
 
 /// What the engine asks for.
 struct Driver {
-    known: watch::Receiver<AppliedNetworks>,
+    ports: Ports,
     places: Mutex<HashMap<String, Place>>,
     attaching: Arc<dyn Attaching>,
 }
 
 /// Answers the engine for as long as it is wanted.
-pub(crate) async fn serve(
-    listener: UnixListener,
-    known: watch::Receiver<AppliedNetworks>,
-    attaching: Arc<dyn Attaching>,
-) {
+async fn serve(listener: UnixListener, ports: Ports, attaching: Arc<dyn Attaching>) {
     let driver = Arc::new(Driver {
-        known,
+        ports,
         places: Mutex::default(),
         attaching,
     });
@@ -291,7 +366,7 @@ impl Driver {
                 Ok(json!({ "Value": {} }))
             }
             "/NetworkDriver.Leave" => {
-                segment::remove_port(endpoint).await;
+                self.ports.remove(endpoint).await;
                 Ok(json!({}))
             }
             "/NetworkDriver.DeleteEndpoint" => {
@@ -348,11 +423,7 @@ impl Driver {
     async fn delete(&self, endpoint: &str) {
         let place = self.places().remove(endpoint);
         // An earlier process may have made it.
-        let is_listed = || {
-            let known = self.known.borrow();
-            let mut entries = known.values().flat_map(|d| d.entries().values());
-            entries.any(|entry| entry.endpoint == endpoint)
-        };
+        let is_listed = || self.ports.is_listed(endpoint);
         if place.map_or_else(is_listed, |place| place.is_attachment) {
             self.attaching.end(endpoint).await;
         }
@@ -362,22 +433,21 @@ impl Driver {
         let place = self.places().get(endpoint).copied();
         let place =
             place.ok_or_else(|| format!("swarmd was started again meanwhile; {TRY_AGAIN}"))?;
-        if let Some(task) = place.task.filter(|_| place.is_attachment) {
-            let known = self.known.clone();
-            if !leads_to(known, task, place.network, place.address, NEWS_TIME_MAX).await {
-                self.attaching.put_off();
-                return Err(format!("no news of the network came in time; {TRY_AGAIN}"));
-            }
+        let (network, address) = (place.network, place.address);
+        if let Some(task) = place.task.filter(|_| place.is_attachment)
+            && !self
+                .ports
+                .ready(task, network, address, NEWS_TIME_MAX)
+                .await
+        {
+            self.attaching.put_off();
+            return Err(format!("no news of the network came in time; {TRY_AGAIN}"));
         }
-        let directory = self.known.borrow().get(&place.network).cloned();
-        let directory = directory.ok_or("the managers did not say yet who is on the network")?;
-        let holder = directory.entries().get(&place.address).map(|e| e.task);
-        if place.task.is_some() && place.task != holder {
-            return Err("its task has ended, and the address belongs to the next one".into());
-        }
-        let port = segment::add_port(&directory, endpoint, place.address).await;
-        let port = port.map_err(|error| error.to_string())?;
-        Ok(json!({ "InterfaceName": { "SrcName": port.inner, "DstPrefix": "eth" } }))
+        let name = self
+            .ports
+            .add(endpoint, place.task, network, address)
+            .await?;
+        Ok(json!({ "InterfaceName": { "SrcName": name, "DstPrefix": "eth" } }))
     }
 
     fn places(&self) -> std::sync::MutexGuard<'_, HashMap<String, Place>> {

@@ -15,7 +15,7 @@ use crate::family::{Family, mapped};
 use crate::host::word_after;
 use crate::mesh::{TUNNEL, address_of, connection_mark};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
-use crate::plane::Running;
+use crate::running::Running;
 use crate::segment::set;
 
 /// Begins the names of the ends on the machine.

@@ -45,18 +45,16 @@ mod watch;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dataplane::PLUGIN_DIR;
+use dataplane::{LazyPlane, PLUGIN_DIR};
 use executor::{
-    Attacher, BoxFuture, Command, EngineProxy, EngineRequest, ExecError, Executor, Exit, Found,
-    LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
+    Attacher, BoxFuture, Command, EngineAccess, EngineProxy, EngineRequest, ExecError, Executor,
+    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
 };
 use futures_util::FutureExt;
 use futures_util::future::{join, try_join};
-use overlay::Attached;
 use run_options::Offer;
 use tokio_util::task::AbortOnDropHandle;
 use types::container::PullOptions;
-use types::data_path::TunnelReport;
 use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
@@ -125,15 +123,16 @@ pub struct DockerExecutor {
 }
 
 impl DockerExecutor {
-    /// Connects to the engine. Must be called within a tokio runtime.
+    /// Connects to the engine, and offers it the node's data plane. Must be called within a tokio
+    /// runtime.
     ///
     /// # Errors
     ///
     /// [`ConnectError`] when nothing answers there or it is too old. An engine that goes away
     /// later is waited for.
-    pub async fn connect(config: DockerConfig) -> Result<Self, ConnectError> {
+    pub async fn connect(config: DockerConfig, plane: &LazyPlane) -> Result<Self, ConnectError> {
         let engine = Engine::connect(config.address).await?;
-        let networks = Arc::new(Networks::start(&engine, &config.plugin_dir).await);
+        let networks = Arc::new(Networks::start(&engine, plane, &config.plugin_dir).await);
         let pulled = Arc::new(PulledImages::open(config.pulled_images_file));
         let lifecycle = Arc::new(Lifecycle::new(
             engine.clone(),
@@ -268,14 +267,6 @@ impl Executor for DockerExecutor {
         Box::pin(self.lifecycle.command(task, command))
     }
 
-    fn request(
-        &self,
-        task: Option<TaskId>,
-        request: EngineRequest,
-    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
-        Box::pin(self.lifecycle.request(task, request))
-    }
-
     fn resolve<'a>(
         &'a self,
         image: &'a str,
@@ -290,18 +281,6 @@ impl Executor for DockerExecutor {
 
     fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
         Box::pin(self.lifecycle.take_down())
-    }
-
-    fn networks(&self) -> Option<&tokio::sync::watch::Sender<Option<Attached>>> {
-        self.networks.told()
-    }
-
-    fn tunnel(&self) -> Option<tokio::sync::watch::Receiver<Option<TunnelReport>>> {
-        self.networks.tunnel()
-    }
-
-    fn attach_through(&self, managers: Arc<dyn Attacher>) {
-        self.networks.attachments.ask_through(managers);
     }
 
     fn fetch_images_from(&self, managers: Arc<dyn executor::ImageSource>) {
@@ -332,7 +311,25 @@ impl Executor for DockerExecutor {
         })
     }
 
-    fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
+    fn engine(&self) -> Option<&dyn EngineAccess> {
+        Some(self)
+    }
+}
+
+impl EngineAccess for DockerExecutor {
+    fn request(
+        &self,
+        task: Option<TaskId>,
+        request: EngineRequest,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
+        Box::pin(self.lifecycle.request(task, request))
+    }
+
+    fn attach_through(&self, managers: Arc<dyn Attacher>) {
+        self.networks.attachments.ask_through(managers);
+    }
+
+    fn proxy(&self) -> Option<Arc<dyn EngineProxy>> {
         Some(Arc::new(Proxy::new(&self.engine, &self.networks)))
     }
 }

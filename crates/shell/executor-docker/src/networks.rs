@@ -10,17 +10,15 @@ use bollard::models::{Ipam, NetworkConnectRequest, NetworkCreateRequest};
 use bollard::query_parameters::{
     InspectNetworkOptions, ListContainersOptionsBuilder, ListNetworksOptionsBuilder,
 };
-use dataplane::{DRIVER, Plane, PlaneError, Stage};
+use dataplane::{DRIVER, DockerPlugin, LazyPlane, Plane, PluginError, Stage};
 use executor::{ExecError, TaskRun};
 use overlay::Attached;
 use tokio::sync::{Mutex, Notify, OwnedRwLockReadGuard, RwLock, watch};
 use tokio::time::{Instant, sleep_until};
 use types::network::{NetworkAttachment, plain_address};
-use types::network_status::{
-    PROBES_LABEL, ROUTES_LABEL, ROUTES_MAX, SYSCTLS_PLUGIN, TROUBLE_LABEL,
-};
-use types::node::{EngineDescription, PluginDescription};
-use types::{Network, TaskId, data_path, dual_stack, port_scope};
+use types::network_status::TROUBLE_LABEL;
+use types::node::EngineDescription;
+use types::{Network, TaskId};
 
 use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
@@ -54,7 +52,7 @@ const BUSY_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Networks {
     /// Or why there is none.
-    plane: Result<Plane, String>,
+    plugin: Result<DockerPlugin, String>,
     /// `None` if the engine is on another machine.
     plugin_dir: Option<PathBuf>,
     /// Held while a container is made, so that its networks are not removed meanwhile.
@@ -70,24 +68,23 @@ pub(crate) struct Networks {
 impl Networks {
     /// Finds out whether this node can carry them. One that cannot says so once and runs all other
     /// tasks.
-    pub(crate) async fn start(engine: &Engine, plugin_dir: &Path) -> Self {
+    pub(crate) async fn start(engine: &Engine, plane: &LazyPlane, plugin_dir: &Path) -> Self {
         let attachments = Arc::new(Attachments::new(engine.clone()));
-        let plane =
-            match engine.address.is_local() {
-                true if engine.release().is_podman => Err(PODMAN.to_owned()),
-                true => Plane::start(plugin_dir, attachments.clone())
-                    .await
-                    .map_err(|error| match error {
-                        PlaneError::Machine(why) => format!("{why}, then restart swarmd"),
-                        PlaneError::Plugin(why) => why.to_string(),
-                    }),
-                false => Err("the engine is on another machine".to_owned()),
-            };
-        let plane = plane.inspect_err(|reason| {
+        let plugin = match engine.address.is_local() {
+            true if engine.release().is_podman => Err(PODMAN.to_owned()),
+            true => DockerPlugin::start(plane, plugin_dir, attachments.clone())
+                .await
+                .map_err(|error| match error {
+                    PluginError::Machine(why) => format!("{why}, then restart swarmd"),
+                    PluginError::Socket(why) => why.to_string(),
+                }),
+            false => Err("the engine is on another machine".to_owned()),
+        };
+        let plugin = plugin.inspect_err(|reason| {
             tracing::warn!(reason, "tasks here cannot be on networks of the cluster");
         });
         Self {
-            plane,
+            plugin,
             plugin_dir: engine.address.is_local().then(|| plugin_dir.to_owned()),
             in_use: Arc::default(),
             making: Mutex::default(),
@@ -96,38 +93,24 @@ impl Networks {
         }
     }
 
-    /// Where to put what managers say; `None` if this node cannot carry networks.
-    pub(crate) fn told(&self) -> Option<&watch::Sender<Option<Attached>>> {
-        self.plane.as_ref().ok().map(Plane::told)
+    /// The node's data plane, or why the engine cannot use it.
+    fn plane(&self) -> Result<&Plane, &String> {
+        self.plugin.as_ref().map(DockerPlugin::plane)
     }
 
-    /// What the managers are to know of the WireGuard interface.
-    pub(crate) fn tunnel(&self) -> Option<watch::Receiver<Option<data_path::TunnelReport>>> {
-        self.plane.as_ref().ok()?.tunnel()
+    /// Follows what managers say; `None` if this node cannot carry networks.
+    pub(crate) fn told(&self) -> Option<watch::Receiver<Option<Attached>>> {
+        self.plane().ok().map(|plane| plane.told().subscribe())
     }
 
     /// Adds what the cluster is to know of this node's networking. That is not the engine's to say:
     /// it lists the driver once it was used, for ever.
     pub(crate) fn describe(&self, of: &Engine, engine: &mut EngineDescription, is_rootless: bool) {
-        let trouble = match &self.plane {
+        let trouble = match self.plane() {
             _ if is_rootless => Some(format!("{UNABLE}: its Docker Engine is rootless")),
             Err(why) => Some(format!("{UNABLE}: {why}")),
             Ok(plane) => {
-                let routes = dataplane::routes().into_iter().take(ROUTES_MAX);
-                let routes: Vec<_> = routes.map(|route| route.to_string()).collect();
-                engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
-                engine.labels.insert(PROBES_LABEL.into(), "1".into());
-                engine.plugins.push(PluginDescription::of_networks());
-                let listed = [
-                    (data_path::PLUGIN, plane.can_encrypt()),
-                    (SYSCTLS_PLUGIN, of.api() >= API_INTERFACE_SYSCTLS),
-                    (dual_stack::PLUGIN, dataplane::has_ipv6()),
-                    (port_scope::PLUGIN, true),
-                    (data_path::MESH_BLOCKED_PLUGIN, plane.blocks_mesh()),
-                ];
-                let listed = listed.into_iter().filter(|(_, holds)| *holds);
-                let listed = listed.map(|(name, _)| data_path::network_plugin(name));
-                engine.plugins.extend(listed);
+                plane.describe(engine, of.api() >= API_INTERFACE_SYSCTLS);
                 plane.trouble()
             }
         };
@@ -138,13 +121,13 @@ impl Networks {
 
     /// Removes the networks of the cluster from engine and kernel.
     pub(crate) async fn take_down(&self, engine: &Engine) -> Result<(), ExecError> {
-        let Ok(plane) = &self.plane else {
+        let Ok(plugin) = &self.plugin else {
             return take_down_kernel(self.plugin_dir.as_deref()).await;
         };
         // The engine asks the driver when it removes them, so that goes last.
         let is_clean = remove_labelled(engine, LABEL_NETWORK_ID, &HashSet::new()).await;
         let _others_use_it = remove_labelled(engine, LABEL_GATEWAY, &HashSet::new()).await;
-        plane.take_down().await.map_err(not_removed)?;
+        plugin.take_down().await.map_err(not_removed)?;
         let kept = "the engine keeps some, see `docker network ls --filter driver=swarmd`";
         is_clean.then_some(()).ok_or_else(|| not_removed(kept))
     }
@@ -174,7 +157,7 @@ impl Networks {
         name: &str,
         network: &Network,
     ) -> Result<(), ExecError> {
-        if let Err(why) = &self.plane {
+        if let Err(why) = self.plane() {
             return Err(ExecError::rejected(format!("this node {UNABLE}: {why}")));
         }
         let _one_at_a_time = self.making.lock().await;
@@ -205,21 +188,21 @@ impl Networks {
 
     /// Notes that a task runs as this process, or none: ports that every node opens may lead to it.
     pub(crate) fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
-        if let Ok(plane) = &self.plane {
+        if let Ok(plane) = self.plane() {
             plane.runs(task, process.filter(|(pid, _)| *pid != 0));
         }
     }
 
     /// Waits until nothing is sent to a task that is to stop.
     pub(crate) async fn drain(&self, task: TaskId) {
-        if let Ok(plane) = &self.plane {
+        if let Ok(plane) = self.plane() {
             plane.drain(task).await;
         }
     }
 
     /// Waits until a task can talk to the others on its networks.
     pub(crate) async fn ready(&self, run: &TaskRun) -> Result<(), ExecError> {
-        let Ok(plane) = &self.plane else {
+        let Ok(plane) = self.plane() else {
             return Ok(());
         };
         for attached in run.task.networks.iter() {
@@ -228,6 +211,7 @@ impl Networks {
             };
             let network = &attached.network;
             if !plane
+                .ports()
                 .ready(run.id(), network.id, address, READY_TIME_MAX)
                 .await
             {
@@ -244,7 +228,9 @@ impl Networks {
 /// Removes the networks of the cluster from the kernel, if the engine is on this machine.
 pub(crate) async fn take_down_kernel(plugin_dir: Option<&Path>) -> Result<(), ExecError> {
     match plugin_dir {
-        Some(dir) => dataplane::take_down(dir).await.map_err(not_removed),
+        Some(dir) => DockerPlugin::remove_leftovers(dir)
+            .await
+            .map_err(not_removed),
         None => Ok(()),
     }
 }
@@ -321,7 +307,7 @@ async fn provide(engine: &Engine, name: &str, network: &Network) -> Result<(), E
 
 /// Removes the engine's networks that nobody needs any more, for as long as it is wanted.
 pub(crate) async fn tidy(networks: Arc<Networks>, engine: Engine) {
-    let Some(mut told) = networks.told().map(watch::Sender::subscribe) else {
+    let Some(mut told) = networks.told() else {
         return;
     };
     let (mut kept, mut recheck) = (None, None);

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dataplane::LazyPlane;
 use executor::{
-    Attacher, BoxFuture, Command, EngineProxy, EngineRequest, ExecError, Executor, Exit, Found,
-    LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
+    Attacher, BoxFuture, Command, EngineAccess, EngineProxy, EngineRequest, ExecError, Executor,
+    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
 };
-use overlay::Attached;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::OnceCell;
 use types::container::PullOptions;
 use types::node::NodeDescription;
 use types::{NodeId, TaskId};
@@ -24,6 +24,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct PatientDocker {
     config: DockerConfig,
+    plane: Arc<LazyPlane>,
     connected: OnceCell<DockerExecutor>,
     /// Remembers the source of stored images until the engine is reached.
     loader: Loader,
@@ -32,9 +33,10 @@ pub struct PatientDocker {
 impl PatientDocker {
     /// Connects later.
     #[must_use]
-    pub fn new(config: DockerConfig) -> Self {
+    pub fn new(config: DockerConfig, plane: Arc<LazyPlane>) -> Self {
         Self {
             config,
+            plane,
             connected: OnceCell::new(),
             loader: Loader::default(),
         }
@@ -42,7 +44,7 @@ impl PatientDocker {
 
     async fn get(&self) -> Result<&DockerExecutor, ExecError> {
         let connect = || async {
-            let docker = DockerExecutor::connect(self.config.clone()).await;
+            let docker = DockerExecutor::connect(self.config.clone(), &self.plane).await;
             docker.map_err(|error| ExecError::retry(format!("waiting for Docker: {error}")))
         };
         let docker = self.connected.get_or_try_init(connect).await?;
@@ -137,14 +139,6 @@ impl Executor for PatientDocker {
         Box::pin(async move { self.get().await?.command(task, command).await })
     }
 
-    fn request(
-        &self,
-        task: Option<TaskId>,
-        request: EngineRequest,
-    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
-        Box::pin(async move { self.get().await?.request(task, request).await })
-    }
-
     fn resolve<'a>(
         &'a self,
         image: &'a str,
@@ -174,21 +168,6 @@ impl Executor for PatientDocker {
         })
     }
 
-    fn networks(&self) -> Option<&watch::Sender<Option<Attached>>> {
-        self.connected.get()?.networks()
-    }
-
-    fn tunnel(&self) -> Option<watch::Receiver<Option<types::data_path::TunnelReport>>> {
-        self.connected.get()?.tunnel()
-    }
-
-    fn attach_through(&self, managers: Arc<dyn Attacher>) {
-        // A session begins with a description, so the engine was reached.
-        if let Some(docker) = self.connected.get() {
-            docker.attach_through(managers);
-        }
-    }
-
     fn fetch_images_from(&self, managers: Arc<dyn executor::ImageSource>) {
         self.loader.set_source(managers);
     }
@@ -208,8 +187,29 @@ impl Executor for PatientDocker {
         Box::pin(async { self.get().await?.export_image(spec, sink).await })
     }
 
-    fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
-        self.connected.get()?.engine_proxy()
+    fn engine(&self) -> Option<&dyn EngineAccess> {
+        Some(self)
+    }
+}
+
+impl EngineAccess for PatientDocker {
+    fn request(
+        &self,
+        task: Option<TaskId>,
+        request: EngineRequest,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
+        Box::pin(async move { self.get().await?.request(task, request).await })
+    }
+
+    fn attach_through(&self, managers: Arc<dyn Attacher>) {
+        // A session begins with a description, so the engine was reached.
+        if let Some(docker) = self.connected.get() {
+            docker.attach_through(managers);
+        }
+    }
+
+    fn proxy(&self) -> Option<Arc<dyn EngineProxy>> {
+        self.connected.get()?.proxy()
     }
 }
 
@@ -221,10 +221,11 @@ mod tests {
     async fn calls_may_be_repeated_until_the_engine_answers() {
         let dir = tempfile::tempdir().unwrap();
         let address = format!("unix://{}", dir.path().join("docker.sock").display());
-        let docker = PatientDocker::new(DockerConfig {
+        let config = DockerConfig {
             address: address.parse().unwrap(),
             ..DockerConfig::default()
-        });
+        };
+        let docker = PatientDocker::new(config, Arc::default());
         assert!(docker.is_local());
         let error = docker.describe().await.unwrap_err();
         assert!(error.is_temporary(), "{error}");

@@ -2,13 +2,38 @@
 //! them, and how their owners' requests reach its engine.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use types::{Attachment, Network, TaskId};
 
-use crate::{BoxFuture, ExecError};
+use crate::{BoxFuture, EngineRequest, ExecError, RunningCommand};
+
+/// What an executor with a Docker Engine offers besides running tasks.
+pub trait EngineAccess: Send + Sync {
+    /// Passes a request to the engine that has a task's container; without a task, to the node's
+    /// engine. The input up to its end is the body; after an answer of 101 what follows, up to a
+    /// second end, is for the upgraded connection. The output begins with
+    /// [`CommandOutput::Answer`](crate::CommandOutput::Answer).
+    ///
+    /// # Errors
+    ///
+    /// [`ExecError::NotFound`] when there is no such container, [`ExecError::Rejected`] when the
+    /// operation is not [`offered`](crate::offered).
+    fn request(
+        &self,
+        task: Option<TaskId>,
+        request: EngineRequest,
+    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
+
+    /// The way for clients' requests to the engine, once it has answered.
+    fn proxy(&self) -> Option<Arc<dyn EngineProxy>>;
+
+    /// Tells whom to ask for standalone containers, in place of whom it asked before.
+    fn attach_through(&self, managers: Arc<dyn Attacher>);
+}
 
 /// The managers, as one session reaches them. Each call may be repeated; [`ExecError::Retry`] says
 /// that it should be.

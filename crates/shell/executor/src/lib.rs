@@ -36,13 +36,11 @@ pub mod testing;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use overlay::Attached;
-use tokio::sync::watch;
 use types::container::PullOptions;
 use types::node::NodeDescription;
 use types::{ContainerSpec, NodeId, TaskId};
 
-pub use attach::{Attacher, EngineProxy, HttpBody};
+pub use attach::{Attacher, EngineAccess, EngineProxy, HttpBody};
 pub use command::{
     Command, CommandInput, CommandLink, CommandOutput, INPUT_PIECES_MAX, PIECE_BYTES_MAX,
     RunningCommand, TerminalSize,
@@ -195,21 +193,6 @@ pub trait Executor: Send + Sync + 'static {
         command: Command,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
 
-    /// Passes a request to the engine that has a task's container; without a task, to the node's
-    /// engine. The input up to its end is the body; after an answer of 101 what follows, up to a
-    /// second end, is for the upgraded connection. The output begins with
-    /// [`CommandOutput::Answer`].
-    ///
-    /// # Errors
-    ///
-    /// [`ExecError::NotFound`] when there is no such container, [`ExecError::Rejected`] when the
-    /// operation is not [`offered`], or there is no engine here.
-    fn request(
-        &self,
-        task: Option<TaskId>,
-        request: EngineRequest,
-    ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
-
     /// Asks the registry of an image what its name means now. `None` where what runs here comes
     /// from no registry.
     ///
@@ -235,17 +218,6 @@ pub trait Executor: Send + Sync + 'static {
     /// What is left; the rest is removed all the same.
     fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>>;
 
-    /// Where to put who is on the networks that this node's tasks are on, each time all of it; it
-    /// holds nothing until then. `None` where tasks cannot be on networks of the cluster.
-    fn networks(&self) -> Option<&watch::Sender<Option<Attached>>>;
-
-    /// What the managers are to know of this node's WireGuard interface, while it has one. `None`
-    /// until the executor has heard of its networks, and where tasks cannot be on any.
-    fn tunnel(&self) -> Option<watch::Receiver<Option<types::data_path::TunnelReport>>>;
-
-    /// Tells whom to ask for containers that are no tasks, in place of whom it asked before.
-    fn attach_through(&self, managers: Arc<dyn Attacher>);
-
     /// Tells where to fetch the images that the managers store.
     fn fetch_images_from(&self, managers: Arc<dyn ImageSource>);
 
@@ -269,8 +241,25 @@ pub trait Executor: Send + Sync + 'static {
         sink: ByteSink,
     ) -> BoxFuture<'a, Result<(), ExecError>>;
 
-    /// The way for clients' requests to its Docker Engine, if it has reached one.
-    fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>>;
+    /// Direct access to its Docker Engine; `None` if it has none.
+    fn engine(&self) -> Option<&dyn EngineAccess>;
+}
+
+impl dyn Executor {
+    /// Calls [`EngineAccess::request`].
+    ///
+    /// # Errors
+    ///
+    /// Also [`ExecError::Rejected`] when this executor has no engine.
+    pub async fn request(
+        &self,
+        task: Option<TaskId>,
+        request: EngineRequest,
+    ) -> Result<RunningCommand, ExecError> {
+        let why = || format!("the {} executor has no Docker Engine", self.name());
+        let engine = self.engine().ok_or_else(|| ExecError::Rejected(why()))?;
+        engine.request(task, request).await
+    }
 }
 
 impl std::fmt::Debug for dyn Executor {

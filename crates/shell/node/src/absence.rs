@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dataplane::Names;
+use dataplane::{LazyPlane, Names};
 use executor::Executor;
 use overlay::{Attached, News};
 use pki::PrivateKeyPem;
@@ -74,6 +74,7 @@ impl Handover {
     pub(crate) fn of(
         credentials: &Credentials,
         executor: &dyn Executor,
+        plane: &LazyPlane,
         managers: Vec<(Option<NodeId>, String)>,
         tasks: &[(Arc<Task>, i32)],
     ) -> Result<Self, NoHandover> {
@@ -83,7 +84,7 @@ impl Handover {
         if !executor.is_local() {
             return Err(NoHandover::NotLocal);
         }
-        let attached = executor.networks().and_then(|told| told.borrow().clone());
+        let attached = plane.attached();
         let directories = attached.iter().flat_map(|all| all.networks.values());
         let news = directories.flat_map(|directory| News::of(directory));
         let networks: Vec<_> = news

@@ -289,6 +289,7 @@ mod tests {
             advertise_addr: Some("fd00::1".to_owned()),
             control_socket: PathBuf::new(),
             executor: Arc::new(SimExecutor::new(SimConfig::default())),
+            plane: Arc::default(),
             runner: Runner::default(),
             hostname: None,
             labels: BTreeMap::new(),

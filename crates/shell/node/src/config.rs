@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use agent::Peer;
+use dataplane::LazyPlane;
 use executor::Executor;
 use serde::{Deserialize, Serialize};
 use storage::{StateDir, StateDirError};
@@ -69,6 +70,8 @@ pub struct NodeConfig {
     pub control_socket: PathBuf,
     /// Runs tasks.
     pub executor: Arc<dyn Executor>,
+    /// Carries the traffic of tasks, once the executor has started it.
+    pub plane: Arc<LazyPlane>,
     /// Which executor that is, remembered so that the node goes on with the same one.
     pub runner: Runner,
     /// Host name to report; `None` leaves the executor's.

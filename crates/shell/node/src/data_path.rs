@@ -7,7 +7,8 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use executor::Executor;
+use dataplane::{LazyPlane, Plane};
+use overlay::Attached;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
@@ -27,7 +28,7 @@ const PENDING_PERIOD: Duration = Duration::from_secs(1);
 /// How often it is repeated otherwise. The leader then finds keys that are due for rotation.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
-/// How often the executor is asked until it has heard of its networks.
+/// How often the data plane is asked until it has heard of its networks.
 const START_PERIOD: Duration = Duration::from_millis(200);
 
 /// The address of this machine that an address or the name of an interface stands for. Of an
@@ -136,26 +137,31 @@ fn of_new_node(addresses: &Addresses) -> Option<String> {
     Some(interface.map_or_else(|| ip.to_string(), str::to_owned))
 }
 
+/// Leads what the agent hears of networks to the data plane.
+pub(crate) struct PlaneSink(pub(crate) Arc<LazyPlane>);
+
+impl agent::NetworkSink for PlaneSink {
+    fn told(&self) -> Option<&watch::Sender<Option<Attached>>> {
+        self.0.get().map(Plane::told)
+    }
+}
+
 /// Keeps the managers informed until it is dropped.
 pub(crate) async fn report(
-    executor: Arc<dyn Executor>,
+    plane: Arc<LazyPlane>,
     addr: Option<String>,
     session: watch::Receiver<Option<Channel>>,
 ) -> Infallible {
-    let announce = |channel| announce(channel, executor.as_ref(), addr.as_deref());
+    let announce = |channel| announce(channel, &plane, addr.as_deref());
     with_each_session(session, announce).await
 }
 
-async fn announce(
-    channel: Channel,
-    executor: &dyn Executor,
-    addr: Option<&str>,
-) -> Result<(), Status> {
-    if executor.networks().is_none() {
+async fn announce(channel: Channel, plane: &LazyPlane, addr: Option<&str>) -> Result<(), Status> {
+    let Some(plane) = plane.get() else {
         return std::future::pending().await;
-    }
+    };
     let mut tunnel = loop {
-        match executor.tunnel() {
+        match plane.tunnel() {
             Some(tunnel) => break tunnel,
             None => sleep(START_PERIOD).await,
         }

@@ -88,8 +88,7 @@ impl Doctor {
         &self,
         request: &pb::ExamineRequest,
     ) -> (Option<pb::KernelFacts>, Vec<pb::PeerProbe>) {
-        let executor = &self.config.executor;
-        if executor.networks().is_none() || executor.engine_proxy().is_none() {
+        if self.config.plane.get().is_none() {
             return (None, Vec::new());
         }
         let port = u16::try_from(request.data_path_port)

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use agent::SessionFacts;
+use dataplane::LazyPlane;
 use executor::{EngineProxy, Executor};
 use http::{Request, Response};
 use manager::Manager;
@@ -101,8 +102,9 @@ pub struct Handle {
     pub(crate) advertise_addr: String,
     pub(crate) facts: watch::Receiver<Option<SessionFacts>>,
     pub(crate) bearing: watch::Receiver<Option<Bearing>>,
-    /// Weak, since the next node of this process needs what the executor holds.
+    /// Weak, since the next node of this process needs what these two hold.
     pub(crate) executor: Weak<dyn Executor>,
+    pub(crate) plane: Weak<LazyPlane>,
     pub(crate) proxy_dir: PathBuf,
 }
 
@@ -157,16 +159,12 @@ impl Handle {
 
     /// The way for clients' requests to its Docker Engine, if it has reached one.
     pub fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
-        self.executor.upgrade()?.engine_proxy()
+        self.executor.upgrade()?.engine()?.proxy()
     }
 
     /// The networks of the cluster that its containers are on.
     pub fn networks(&self) -> Vec<Arc<Network>> {
-        let executor = self.executor.upgrade();
-        let Some(told) = executor.as_ref().and_then(|executor| executor.networks()) else {
-            return Vec::new();
-        };
-        let attached = told.borrow();
+        let attached = self.plane.upgrade().and_then(|plane| plane.attached());
         let directories = attached.iter().flat_map(|a| a.networks.values());
         directories.map(|found| found.network.clone()).collect()
     }

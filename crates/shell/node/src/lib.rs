@@ -44,7 +44,7 @@ pub use addresses::Addresses;
 pub use audit::AUDIT_TARGET;
 pub use backup_runner::GUARD_COMMAND;
 pub use config::{AddressPool, DataPathOptions, Memory, NodeConfig, RestoreOptions, Runner, Start};
-pub use dataplane::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
+pub use dataplane::{LazyPlane, USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
 pub use enroll::first as enroll;
 pub use error::NodeError;
 pub use found::{Founded, found};

@@ -85,6 +85,7 @@ pub struct Node {
     addresses: Addresses,
     vault: storage::Vault,
     executor: Arc<dyn executor::Executor>,
+    plane: Arc<dataplane::LazyPlane>,
     processes: agent::Processes,
     proxy_dir: std::path::PathBuf,
     departure: agent::Departure,
@@ -409,6 +410,7 @@ impl Node {
             managers: beginning.managers,
             amend: amend(&config, supervisor.stored_tls()),
             examiner: Some(Arc::new(supervisor.doctor())),
+            networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
         };
         let agent = start_agent(agent, &routed, &mut supervisor).await?;
         let (cluster, node) = (identity.cluster_id, identity.node_id);
@@ -423,7 +425,7 @@ impl Node {
         let backups = Backups::start(&config, &worker, (&agent, connect), &stop);
         let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
         let usage = crate::usage::run(config.executor.clone(), processes.clone(), agent.channel());
-        let report = data_path::report(config.executor.clone(), data_path, agent.channel());
+        let report = data_path::report(config.plane.clone(), data_path, agent.channel());
         let supervised = Box::pin(beside(supervisor.run(agent, stop.clone()), usage));
         let work = beside(backups.during(supervised), Box::pin(report));
         let task = tokio::spawn(beside(beside(work, ingress), metrics));
@@ -438,6 +440,7 @@ impl Node {
             addresses,
             vault,
             executor: config.executor.clone(),
+            plane: config.plane.clone(),
             processes,
             proxy_dir: ingress::dir(&worker),
             departure,
@@ -560,6 +563,7 @@ impl Node {
             facts: self.facts.clone(),
             bearing: self.bearing.clone(),
             executor: Arc::downgrade(&self.executor),
+            plane: Arc::downgrade(&self.plane),
             proxy_dir: self.proxy_dir.clone(),
         }
     }
@@ -571,7 +575,7 @@ impl Node {
     pub async fn handover(&self) -> Result<Handover, crate::NoHandover> {
         let (executor, managers) = (self.executor.as_ref(), self.handle().managers());
         let tasks = self.processes.list().await;
-        Handover::of(&self.credentials, executor, managers, &tasks)
+        Handover::of(&self.credentials, executor, &self.plane, managers, &tasks)
     }
 
     /// Has the managers mark this node as down because its machine shuts down, which takes its

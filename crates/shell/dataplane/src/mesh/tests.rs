@@ -13,7 +13,7 @@ use super::tunnel::{MARK, far_end, open};
 use super::ways::{Local, Ways};
 use crate::conntrack::Flow;
 use crate::family::Family;
-use crate::plane::Stage;
+use crate::running::Stage;
 
 fn node(n: u128) -> NodeId {
     NodeId::from_u128(n).unwrap()

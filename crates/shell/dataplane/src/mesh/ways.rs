@@ -11,7 +11,7 @@ use types::{NodeId, TaskId};
 use super::tunnel::{MARK, MARK_MASK, far_end};
 use crate::conntrack::Flow;
 use crate::family::Family;
-use crate::plane::Stage;
+use crate::running::Stage;
 
 pub(crate) const DNS_PORT: u32 = 53;
 

@@ -34,7 +34,7 @@ type Names = BTreeMap<String, String>;
 
 /// Follows both for as long as it is wanted.
 pub(crate) async fn follow(networks: Arc<Networks>, engine: Engine) {
-    if let Some(told) = networks.told().map(watch::Sender::subscribe) {
+    if let Some(told) = networks.told() {
         follow_told(networks, engine, told).await;
     }
 }

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, mpsc};
 
-use dataplane::{ATTACHMENT_OPTION, Attaching, TRY_AGAIN};
+use dataplane::{ATTACHMENT_OPTION, Attaching, LazyPlane, TRY_AGAIN};
 use executor::{Attacher, BoxFuture, ExecError};
 use fake_engine::{Container, DEADLINE, FakeEngine, Model};
 use overlay::{Attached, Entry, News, attached_network_name};
@@ -151,7 +151,9 @@ impl Node {
         let client = Engine::connect(engine.host().parse().unwrap());
         let client = runtime.block_on(client).unwrap();
         // An engine that is reached over TCP gets no data plane, so the kernel is left alone.
-        let networks = Arc::new(runtime.block_on(Networks::start(&client, "/unused".as_ref())));
+        let plane = LazyPlane::default();
+        let networks = Networks::start(&client, &plane, "/unused".as_ref());
+        let networks = Arc::new(runtime.block_on(networks));
         let (sender, calls) = mpsc::channel();
         let managers = Arc::new(Managers {
             records: Mutex::default(),

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Context;
 
+use dataplane::LazyPlane;
 use executor_docker::{DockerConfig, DockerExecutor, EngineAddress};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -72,7 +73,9 @@ impl FakeEngine {
 
     /// An executor that takes this for the engine.
     pub(crate) async fn executor(&self, node: &TestNode) -> DockerExecutor {
-        DockerExecutor::connect(self.config(node)).await.unwrap()
+        DockerExecutor::connect(self.config(node), &LazyPlane::default())
+            .await
+            .unwrap()
     }
 
     /// Goes on as an engine of another version.

@@ -17,6 +17,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use bollard::models::{Plugin, PluginConfig, PluginConfigInterface};
+use dataplane::LazyPlane;
 use executor::conformance::{self, Script, Subject};
 use executor::{
     BoxFuture, ExecError, Executor, ExitCause, FileKind, FoundState, LABEL_TASK_ID, TaskFile,
@@ -353,7 +354,9 @@ async fn an_unreachable_registry_does_not_stop_an_image_that_is_on_the_node() {
         pull: PullPolicy::Always,
         ..node.config()
     };
-    let executor = DockerExecutor::connect(config).await.unwrap();
+    let executor = DockerExecutor::connect(config, &LazyPlane::default())
+        .await
+        .unwrap();
     // Nothing listens on that registry's port.
     let image = "127.0.0.1:1/swarmd-test/busybox:1";
     docker(&["tag", support::IMAGE, image]).unwrap();
@@ -445,7 +448,11 @@ async fn an_end_while_the_engine_was_out_of_reach_is_seen_when_it_is_back() {
         address: EngineAddress::Unix(socket.clone()),
         ..node.config()
     };
-    let executor = Arc::new(DockerExecutor::connect(config).await.unwrap());
+    let executor = Arc::new(
+        DockerExecutor::connect(config, &LazyPlane::default())
+            .await
+            .unwrap(),
+    );
     let run = node.run(|spec| spec.command = shell("exec sleep 1000"));
     within(executor.prepare(&run)).await.unwrap();
     let started = within(executor.start(&run)).await.unwrap();
@@ -981,7 +988,9 @@ async fn tasks_that_want_an_image_at_once_share_one_pull() {
         pull: PullPolicy::Always,
         ..engine.config(&node)
     };
-    let executor = DockerExecutor::connect(config).await.unwrap();
+    let executor = DockerExecutor::connect(config, &LazyPlane::default())
+        .await
+        .unwrap();
     let runs: Vec<_> = (0..10).map(|_| node.run(|_| {})).collect();
     let prepared = join_all(runs.iter().map(|run| executor.prepare(run)));
     for result in within(prepared).await {
@@ -1018,7 +1027,9 @@ async fn an_engine_that_is_not_there_gives_one_clear_sentence() {
             address: address.parse::<EngineAddress>().unwrap(),
             ..DockerConfig::default()
         };
-        let error = within(DockerExecutor::connect(config)).await.unwrap_err();
+        let error = within(DockerExecutor::connect(config, &LazyPlane::default()))
+            .await
+            .unwrap_err();
         assert!(matches!(error, ConnectError::Unreachable { .. }));
         let text = error.to_string();
         assert!(

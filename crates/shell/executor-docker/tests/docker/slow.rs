@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use dataplane::LazyPlane;
 use executor::{Executor, ExitCause};
 use executor_docker::{DockerConfig, DockerExecutor, EngineAddress};
 
@@ -50,7 +51,9 @@ async fn a_process_that_ends_is_noticed_without_the_engine_only_while_that_is_aw
         address: EngineAddress::Unix(socket),
         ..node.config()
     };
-    let executor = DockerExecutor::connect(config).await.unwrap();
+    let executor = DockerExecutor::connect(config, &LazyPlane::default())
+        .await
+        .unwrap();
     let mut relay = Some(relay);
     for expected in [(137, ExitCause::Ended), (-1, ExitCause::Interrupted)] {
         let run = node.run(|spec| spec.command = shell("sleep 900"));

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use dataplane::LazyPlane;
 use executor::{Executor, NodeFacts, TaskRun, testing};
 use executor_docker::{DockerConfig, DockerExecutor};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt};
@@ -118,7 +119,11 @@ impl TestNode {
     }
 
     pub(crate) async fn open(&self) -> Arc<DockerExecutor> {
-        Arc::new(DockerExecutor::connect(self.config()).await.unwrap())
+        Arc::new(
+            DockerExecutor::connect(self.config(), &LazyPlane::default())
+                .await
+                .unwrap(),
+        )
     }
 
     pub(crate) fn run(&self, fill: impl FnOnce(&mut ContainerSpec)) -> TaskRun {

@@ -12,7 +12,7 @@ use super::{MEASUREMENT_TIME_MAX, machine};
 
 /// `None` if there is no engine, or it does not answer.
 pub(super) async fn facts(executor: &dyn Executor) -> Option<EngineFacts> {
-    let proxy = executor.engine_proxy()?;
+    let proxy = executor.engine()?.proxy()?;
     let ask = async {
         let (version, info) = tokio::join!(get(&*proxy, "/version"), get(&*proxy, "/info"));
         let info = info?;

@@ -106,6 +106,7 @@ impl Machine {
             advertise_addr: None,
             control_socket: self.socket(),
             executor: Arc::new(SimExecutor::attach(self.engine.clone())),
+            plane: Arc::default(),
             runner: Runner::default(),
             hostname: Some(self.name.clone()),
             labels: Default::default(),
