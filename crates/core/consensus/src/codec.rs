@@ -107,7 +107,7 @@ fn put_id(bytes: &mut BytesMut, tag: u8, id: RaftId) {
 }
 
 fn put_text(bytes: &mut BytesMut, text: &str) {
-    debug_assert!(
+    assert!(
         text.len() <= MEMBER_TEXT_BYTES_MAX,
         "texts are checked before they are logged"
     );

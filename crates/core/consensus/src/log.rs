@@ -87,7 +87,7 @@ impl MemLog {
             self.first(),
             self.last()
         );
-        debug_assert!(
+        assert!(
             entries.is_sorted_by(|a, b| a.index + 1 == b.index && a.term <= b.term),
             "entries are contiguous, and their terms never fall"
         );
@@ -111,7 +111,7 @@ impl MemLog {
         if snapshot.index <= self.snapshot_index() {
             return;
         }
-        debug_assert!(
+        assert!(
             self.base.0 <= self.snapshot_index(),
             "only what a snapshot covers is forgotten"
         );
@@ -161,7 +161,7 @@ impl Storage for MemLog {
         let low = low
             .checked_sub(self.first())
             .ok_or(StorageError::Compacted)? as usize;
-        debug_assert!(
+        assert!(
             high >= self.first() + low as u64,
             "a range does not end before it begins"
         );

@@ -49,7 +49,7 @@ impl Membership {
                 self.voters.remove(id);
                 self.learners.remove(id);
                 self.removed.insert(*id);
-                debug_assert!(
+                assert!(
                     self.is_consistent(),
                     "a removal leaves a voter, and no trace but the id"
                 );
@@ -63,7 +63,7 @@ impl Membership {
             return RaftChange::None;
         }
         self.voters.insert(id);
-        debug_assert!(self.is_consistent(), "a voter is no learner");
+        assert!(self.is_consistent(), "a voter is no learner");
         RaftChange::Config(ConfChangeType::AddNode, id)
     }
 

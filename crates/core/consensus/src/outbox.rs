@@ -39,7 +39,7 @@ impl Outbox {
     pub(crate) fn wrote(&mut self, number: u64, changes_vote: bool, commit: u64) {
         assert!(number > self.newest, "numbers of writes rise");
         self.newest = number;
-        debug_assert!(
+        assert!(
             commit >= self.durable_commit,
             "the commit index on disk never falls"
         );
@@ -106,7 +106,7 @@ impl Outbox {
                 other => self.held.extend(other),
             }
         }
-        debug_assert!(
+        assert!(
             !self.is_durable() || self.held.is_empty(),
             "messages are held for writes alone"
         );

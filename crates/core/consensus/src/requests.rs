@@ -85,7 +85,7 @@ impl Requests {
 
     /// The quorum has answered a question: its reads may be answered at `index`.
     pub(crate) fn answered(&mut self, question: u64, index: u64) {
-        debug_assert!(
+        assert!(
             self.asked
                 .as_ref()
                 .is_none_or(|(asked, _)| *asked == self.questions),

@@ -23,7 +23,7 @@ struct Wait {
 
 impl Wait {
     fn tick(&mut self, done: u64, is_idle: bool) {
-        debug_assert!(done >= self.done, "work is never undone");
+        assert!(done >= self.done, "work is never undone");
         self.ticks = if is_idle || done > self.done {
             0
         } else {

@@ -108,7 +108,7 @@ pub fn import(founder: &Member, term: u64) -> (SnapshotMeta, HardState) {
         term,
         membership: last_membership(&founded),
     };
-    debug_assert!(term > 0 && snapshot.membership.is_last_voter(founder.raft_id));
+    assert!(term > 0 && snapshot.membership.is_last_voter(founder.raft_id));
     let hard_state = HardState {
         term,
         ..founded.hard_state
@@ -168,7 +168,7 @@ pub fn force_new_cluster(
         ..restored
     };
     restored.entries.extend(entries.iter().cloned());
-    debug_assert!(
+    assert!(
         last_membership(&restored).is_last_voter(raft_id),
         "a forced member is its own quorum"
     );

@@ -652,7 +652,7 @@ impl Persist {
             let first = first.index;
             self.entries
                 .truncate(self.entries.partition_point(|e| e.index < first));
-            debug_assert!(
+            assert!(
                 self.entries.last().is_none_or(|e| e.index + 1 == first),
                 "joined writes leave no gap"
             );

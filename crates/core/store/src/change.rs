@@ -248,7 +248,7 @@ impl History {
             return Resume::Commits(Vec::new());
         }
         let first = self.commits.front().map_or(self.version + 1, |c| c.version);
-        debug_assert_eq!(
+        assert_eq!(
             first + self.commits.len() as u64,
             self.version + 1,
             "the history has no gaps"

@@ -285,7 +285,7 @@ impl Draft {
     /// The transaction, what it changed, and the state it makes.
     pub fn finish(self) -> (Transaction, Commit, State) {
         let version = self.state.version;
-        debug_assert!(
+        assert!(
             self.changes.len() >= self.actions.len(),
             "every action is in the feed"
         );

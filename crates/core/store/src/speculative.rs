@@ -120,8 +120,8 @@ impl Speculative {
         if self.in_flight.front()?.commit.version != version {
             return None;
         }
-        debug_assert_eq!(version, self.committed + 1, "commits come in order");
-        debug_assert_eq!(
+        assert_eq!(version, self.committed + 1, "commits come in order");
+        assert_eq!(
             self.committed + self.in_flight.len() as u64,
             self.head.version(),
             "the head is what is committed and what is in flight"

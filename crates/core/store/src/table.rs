@@ -141,8 +141,8 @@ impl<T: Record> Table<T> {
             return Err(not_found::<T>(id));
         };
         let mut new = edit(row)?;
-        debug_assert!(new.id() == id, "an object keeps its id");
-        debug_assert!(stamp.version >= row.meta().version, "versions never fall");
+        assert!(new.id() == id, "an object keeps its id");
+        assert!(stamp.version >= row.meta().version, "versions never fall");
         *new.meta_mut() = Meta {
             created_at: row.meta().created_at,
             ..stamp
@@ -199,7 +199,7 @@ impl<T: Record> Table<T> {
     fn unindex(&mut self, row: &T) {
         if !row.name().is_empty() {
             let before = self.names.remove(&(fold(row.name()), row.id()));
-            debug_assert!(before.is_some(), "an object with a name is found by it");
+            assert!(before.is_some(), "an object with a name is found by it");
         }
     }
 }

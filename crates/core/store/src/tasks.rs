@@ -155,7 +155,7 @@ impl TaskTable {
     pub(crate) fn remove(&mut self, id: TaskId) -> Result<Arc<Task>, ApplyError> {
         let task = self.table.remove(id)?;
         self.unindex(&task);
-        debug_assert_eq!(
+        assert_eq!(
             self.by_state.iter().sum::<usize>(),
             self.len(),
             "every task is counted in one state"
@@ -198,28 +198,28 @@ impl TaskTable {
     fn index_slot(&mut self, task: &Task) {
         if let Some(service) = task.service_id {
             let before = self.by_slot.insert((service, task.slot, task.id));
-            debug_assert!(before.is_none(), "a task is in its slot once");
+            assert!(before.is_none(), "a task is in its slot once");
         }
     }
 
     fn unindex_slot(&mut self, task: &Task) {
         if let Some(service) = task.service_id {
             let before = self.by_slot.remove(&(service, task.slot, task.id));
-            debug_assert!(before.is_some(), "a task of a service is found by its slot");
+            assert!(before.is_some(), "a task of a service is found by its slot");
         }
     }
 
     fn index_node(&mut self, task: &Task) {
         if let Some(node) = task.node_id {
             let before = self.by_node.insert((node, task.id));
-            debug_assert!(before.is_none(), "a task is on its node once");
+            assert!(before.is_none(), "a task is on its node once");
         }
     }
 
     fn unindex_node(&mut self, task: &Task) {
         if let Some(node) = task.node_id {
             let before = self.by_node.remove(&(node, task.id));
-            debug_assert!(before.is_some(), "a task with a node is found by it");
+            assert!(before.is_some(), "a task with a node is found by it");
         }
     }
 }
