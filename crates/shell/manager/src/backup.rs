@@ -5,6 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use control::{ControlError, recovery};
+use manager_store::ledger::Ledger;
+use manager_store::machine::Captured;
+use manager_store::quorum::Quorum;
+use manager_store::{clock, raft};
 use replica::Storage;
 use storage::StateDir;
 use store::State;
@@ -15,12 +19,8 @@ use types::NodeId;
 use wire::backup::Header;
 use wire::swarm::v1::BackupChunk;
 
-use crate::ledger::Ledger;
-use crate::machine::Captured;
-use crate::manager::StartError;
-use crate::quorum::Quorum;
+use crate::config::StartError;
 use crate::seed::{self, Seed};
-use crate::{clock, raft};
 
 /// Pieces that wait for a slow reader; most have 256 KiB.
 const QUEUE: usize = 4;

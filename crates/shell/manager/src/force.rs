@@ -9,6 +9,7 @@ use consensus::{LogPosition, RaftId};
 use control::recovery;
 pub use control::recovery::Alive;
 use futures_util::future::join_all;
+use manager_store::{former, survey};
 use replica::Storage;
 use replica::net::Forks;
 use tonic::Code;
@@ -16,8 +17,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use transport::{DialError, Dialer};
 use types::NodeId;
 
-use crate::manager::{ManagerConfig, StartError};
-use crate::{former, survey};
+pub use crate::config::Force;
+use crate::config::{ManagerConfig, StartError};
 
 /// In the raft directory: raft id, term and index for each member that was removed by force.
 const FORKS_FILE: &str = "forks";
@@ -25,15 +26,6 @@ const FORKS_METADATA: &str = "swarm-forks-bin";
 
 /// Time in which a leader without a majority steps down, and a majority without a leader elects.
 const SETTLE: Duration = Duration::from_secs(3);
-
-/// An operator's order to go on alone.
-#[derive(Debug, Clone, Default)]
-pub struct Force {
-    /// Addresses of managers to ask besides those in the log.
-    pub managers: Vec<String>,
-    /// Whether it holds although the cluster lives.
-    pub allow_second_cluster: bool,
-}
 
 /// What the managers at these addresses say against a cluster of node `own` alone.
 pub async fn objection(dialer: &Dialer, addrs: &BTreeSet<String>, own: NodeId) -> Option<Alive> {

@@ -2,6 +2,14 @@
 //!
 //! [`LeaderLifecycle`] says when.
 
+mod addresses;
+mod certificate_life;
+mod level;
+pub mod pipeline;
+pub mod roles;
+mod rotation;
+mod route_certificates;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +17,8 @@ use bytes::Bytes;
 use consensus::{Membership, RaftId, Role};
 use leadership::stages::MakeStages;
 use leadership::{End, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
+use manager_store::ledger::{Ledger, Proposal};
+use manager_store::quorum::Quorum;
 use replica::net::Addresses;
 use replica::{Disk, Handle, ProposeError, Status, Threads};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -16,14 +26,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 
-use crate::addresses;
-use crate::dispatch::{DispatchApi, Managers};
-use crate::ledger::{Ledger, Proposal};
-use crate::logs::LogBroker;
-use crate::pipeline;
-use crate::quorum::Quorum;
-use crate::roles;
 use crate::seed::{self, Seed};
+use crate::services::dispatch::{DispatchApi, Managers};
+use crate::services::logs::LogBroker;
 
 /// How often learners are tried for votes, while there are any. A new manager is ready only when
 /// it votes, which is to take less than 200 ms in all.
@@ -47,9 +52,9 @@ pub struct Leader {
     /// The log broker.
     pub logs: LogBroker,
     /// The autoscaler.
-    pub scaling: Arc<crate::scaling::Scaling>,
+    pub scaling: Arc<crate::services::scaling::Scaling>,
     /// The CPU use of tasks, which it reads.
-    pub usage: crate::usage::UsageTable,
+    pub usage: crate::services::usage::UsageTable,
     /// Makes the stages of the pipeline.
     pub stages: Arc<MakeStages>,
     /// Where the threads of the pipeline and the dispatcher come from.
@@ -191,22 +196,22 @@ impl Leader {
         });
         let (ledger, quorum) = (self.ledger.clone(), self.quorum.clone());
         parts.spawn(async move {
-            crate::level::run(ledger, quorum).await;
+            level::run(ledger, quorum).await;
             "feature level"
         });
         let ledger = self.ledger.clone();
         parts.spawn(async move {
-            crate::certificate_life::run(ledger).await;
+            certificate_life::run(ledger).await;
             "life of certificates"
         });
         let ledger = self.ledger.clone();
         parts.spawn(async move {
-            crate::rotation::run(ledger).await;
+            rotation::run(ledger).await;
             "rotation of the root"
         });
         let ledger = self.ledger.clone();
         parts.spawn(async move {
-            Box::pin(crate::ingress::certificates::run(ledger)).await;
+            Box::pin(route_certificates::run(ledger)).await;
             "certificates of routes"
         });
         let logs = self.logs.clone();

@@ -1,21 +1,13 @@
-//! Carries out what [`leadership::level`] decides, and says what the level waits for.
+//! The feature levels that managers know, and what the level of the cluster waits for.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use control::{ControlError, crud};
-use leadership::level::{GRACE, Outlook, Rise, Support, outlook};
-use store::{Draft, State};
+use leadership::level::{GRACE, Outlook, Support, outlook};
+use manager_store::quorum::Quorum;
+use manager_store::survey;
+use store::State;
 use types::level::{NEWEST, OLDEST};
-
-use crate::ledger::Ledger;
-use crate::quorum::Quorum;
-use crate::survey;
 
 /// Metadata of a request to join the log: the newest level that the caller knows.
 const LEVEL_MAX: &str = "swarm-feature-level-max";
-
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
 /// A request that says which levels this program knows.
 pub(crate) fn announced<T>(message: T) -> tonic::Request<T> {
@@ -31,37 +23,14 @@ pub(crate) fn known_to<T>(request: &tonic::Request<T>) -> u32 {
         .unwrap_or(OLDEST)
 }
 
-fn support(quorum: &dyn Quorum) -> Vec<Support> {
+/// The newest level that each manager knows.
+pub(crate) fn support(quorum: &dyn Quorum) -> Vec<Support> {
     let reports = quorum.reports();
     let of = |member: &control::Member| Support {
         node: member.node_id,
         level_max: reports.get(&member.raft_id).map(|report| report.level_max),
     };
     quorum.members().iter().map(of).collect()
-}
-
-/// Raises the level when it is due. Runs on the leader until it is dropped.
-pub(crate) async fn run(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) {
-    let mut rise = Rise::new(GRACE);
-    while ledger.state().feature_level() < NEWEST {
-        tokio::time::sleep(LOOK_PERIOD).await;
-        let raise = |draft: &mut Draft| -> Result<_, ControlError> {
-            // Asked while the head is held: see `leadership::level`.
-            let mut members = support(&*quorum);
-            // A report is seconds old, and its member may have been stopped since.
-            for (support, member) in members.iter_mut().zip(quorum.members()) {
-                support.level_max = support.level_max.filter(|_| member.reachable);
-            }
-            let due = rise.look(draft.state(), &members, draft.state().time());
-            due.map(|raise| crud::run(draft, raise)).transpose()
-        };
-        // What was not written is due again, here or under the next leader.
-        if let Ok(Some(_)) = ledger.write(raise).await {
-            let level = ledger.state().feature_level();
-            tracing::info!(level, "the feature level of the cluster has risen");
-        }
-    }
-    std::future::pending().await
 }
 
 /// Why the level is not the newest; empty where it is.

@@ -1,51 +1,52 @@
 //! A manager from its start to its end.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use authority::Authority;
 use consensus::{Member, Membership, RaftId, Removal};
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::Ledger;
+use manager_store::machine::Machine;
+use manager_store::quorum::Quorum;
+use manager_store::raft::Raft;
+use manager_store::{former, health, raft, survey};
 use overlay::Registry;
 use replica::net::{Addresses, Dial, DialError, GrpcPeers, Identity, RaftService};
-use replica::{Config, Failure, Handle, Replica, Status, Stopped, Storage, SystemThreads, Threads};
+use replica::{Config, Failure, Handle, Replica, Status, Stopped, Storage};
 use store::State;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use transport::{Caller, Credentials, Dialer, Leader as LeaderAt, Routes};
-use types::{ClusterId, Entropy, NodeId};
+use transport::{Caller, Dialer, Leader as LeaderAt, Routes};
+use types::Entropy;
 use wire::{api, swarm::v1 as pb};
 
-use crate::alerts::Alerts;
-use crate::ca::CaApi;
-use crate::clock::{self, Wall};
-use crate::cluster_api::ClusterApi;
-use crate::control_api::ControlApi;
-use crate::dispatch::DispatchApi;
-use crate::entropy::SystemEntropy;
-use crate::events::EventsApi;
-use crate::exec::ExecBroker;
-use crate::force::{self, Alive, Force};
-use crate::images::ImageStore;
+use crate::config::{ManagerConfig, Origin, StartError};
+use crate::force;
 use crate::leader::Leader;
-use crate::ledger::Ledger;
-use crate::logs::LogBroker;
-use crate::machine::Machine;
-use crate::membership::MembershipApi;
-use crate::networks::{self, NetworksApi};
-use crate::overview::OverviewApi;
-use crate::quorum::Quorum;
-use crate::raft::Raft;
+use crate::level;
 use crate::seed::Seed;
+use crate::services::alerts::Alerts;
+use crate::services::ca::{CaApi, LedgerHost};
+use crate::services::cluster_api::ClusterApi;
+use crate::services::control_api::ControlApi;
+use crate::services::dispatch::DispatchApi;
+use crate::services::events::EventsApi;
+use crate::services::exec::ExecBroker;
+use crate::services::images::ImageStore;
+use crate::services::logs::LogBroker;
+use crate::services::membership::MembershipApi;
+use crate::services::networks::{self, NetworksApi};
+use crate::services::overview::OverviewApi;
+use crate::services::usage::{UsageApi, UsageTable};
+use crate::services::view::{View, follow_leader, follow_standings};
+use crate::services::watch::WatchApi;
 use crate::settings::follow_retention;
-use crate::usage::{UsageApi, UsageTable};
-use crate::view::{View, follow_leader, follow_standings};
 use crate::voter_progress::VoterProgress;
-use crate::watch::WatchApi;
-use crate::{former, health, level, raft, survey};
 
 /// Largest request a manager accepts, as in SwarmKit. Clients accept as much in an answer.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -63,111 +64,6 @@ const ASSIGNMENTS_BYTES_MAX: usize = 2 << 30;
 /// How long a manager may take to let another one in: it waits for a leader, perhaps for another
 /// change of the members, and for a quorum.
 const JOIN_MAX: Duration = Duration::from_secs(20);
-
-/// What becomes of the replicated log when a manager starts.
-#[derive(Clone)]
-pub enum Origin {
-    /// A new cluster begins with this manager.
-    Found(Seed),
-    /// The log on disk goes on; the seed serves a founder that died before its first write.
-    Resume(Option<Seed>),
-    /// This manager joins the others, through any of these addresses.
-    Join(Vec<String>),
-    /// The log on disk goes on with this manager alone. Only an operator may decide this.
-    ForceNewCluster(Force),
-    /// The log on disk was just made from a backup.
-    Restored,
-}
-
-/// What a manager needs to start.
-pub struct ManagerConfig {
-    /// This node.
-    pub node_id: NodeId,
-    /// Its cluster.
-    pub cluster_id: ClusterId,
-    /// Address at which others reach this manager, `HOST:PORT`.
-    pub advertise_addr: String,
-    /// Keys and certificates.
-    pub credentials: Arc<Credentials>,
-    /// Directory of the replicated log.
-    pub raft_dir: PathBuf,
-    /// Directory of the blobs of stored images.
-    pub image_dir: PathBuf,
-    /// What the log is sealed with.
-    pub vault: storage::Vault,
-    /// What becomes of the log.
-    pub origin: Origin,
-    /// Root certificate, PEM, for joiners that come before the tables are filled.
-    pub root_pem: Vec<u8>,
-    /// Its threads and its clock.
-    pub environment: Environment,
-}
-
-/// What a manager takes from the process that it runs in; by default, the system's.
-pub struct Environment {
-    /// Where its threads come from.
-    pub threads: Arc<dyn Threads>,
-    /// The clock that its leaderships begin by.
-    pub wall: Wall,
-}
-
-impl Default for Environment {
-    fn default() -> Self {
-        Self {
-            threads: Arc::new(SystemThreads),
-            wall: Arc::new(clock::now),
-        }
-    }
-}
-
-/// Why a manager cannot start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// Its replica cannot start.
-    #[error(transparent)]
-    Replica(#[from] replica::StartError),
-    /// The file that names the replica is damaged.
-    #[error(
-        "cannot start the manager: {path} does not name a raft member; remove this manager \
-             and let it join again"
-    )]
-    MemberFile {
-        /// The file.
-        path: String,
-    },
-    /// The directory holds no log to go on with.
-    #[error("cannot start the manager: {path} holds no raft log")]
-    NoLog {
-        /// The directory.
-        path: String,
-    },
-    /// Its log would take no entry.
-    #[error(
-        "cannot join the managers: the disk of {path} has too little room for their log; free \
-         {missing_mib} MiB"
-    )]
-    NoRoom {
-        /// The directory.
-        path: String,
-        /// How much is missing.
-        missing_mib: u64,
-    },
-    /// It is to go on alone, and its cluster lives.
-    #[error(
-        "cannot force a new cluster: {0}; start without --force-new-cluster, or add \
-         --allow-second-cluster for a cluster beside it that runs every service once more"
-    )]
-    NotLost(Alive),
-    /// The other managers did not let it in.
-    #[error("cannot join the managers: {0}")]
-    Join(String),
-    /// The advertised address cannot travel with a call.
-    #[error("cannot start the manager: {0:?} is not an address; set --advertise-addr HOST:PORT")]
-    Address(String),
-    /// The file system refused.
-    #[error("cannot start the manager: {0}")]
-    Io(#[from] std::io::Error),
-}
 
 /// A running manager.
 pub struct Manager {
@@ -197,7 +93,7 @@ struct Services {
     raft: RaftService,
     usage: UsageTable,
     watch: WatchApi,
-    scaling: Arc<crate::scaling::Scaling>,
+    scaling: Arc<crate::services::scaling::Scaling>,
 }
 
 /// The replica, its members, and where some of them say that they are.
@@ -265,7 +161,7 @@ async fn join_through(
     let reply = reply.map_err(|_| format!("{addr}: no answer in time"))?;
     let reply = reply.map_err(|e| format!("{addr}: {}", e.message()))?;
     force::take_over(reply.metadata(), &config.raft_dir).map_err(|e| e.to_string())?;
-    crate::keys::take_over(reply.metadata(), &config.vault).map_err(|e| e.to_string())?;
+    crate::services::keys::take_over(reply.metadata(), &config.vault).map_err(|e| e.to_string())?;
     RaftId::new(reply.into_inner().raft_id)
         .ok_or_else(|| format!("{addr} answered without an identity"))
 }
@@ -384,7 +280,9 @@ impl Manager {
         manager.spawn(survey);
         manager.spawn(rivals);
         let (ledger, replica) = (manager.ledger.clone(), manager.handle.clone());
-        manager.spawn(crate::load::shed_removals(ledger, move || replica.shrunk()));
+        manager.spawn(manager_store::load::shed_removals(ledger, move || {
+            replica.shrunk()
+        }));
         let events = manager.services.events.clone();
         manager.spawn(events.record(manager.ledger.clone()));
         manager.spawn(manager.alerts().notify());
@@ -417,7 +315,7 @@ impl Manager {
         let (dir, dialer) = (config.image_dir, Dialer::member(config.credentials.clone()));
         let images = ImageStore::new(dir, ledger.clone(), quorum.clone(), dialer, own);
         control.images = Some(images.peers.clone());
-        let authority = Authority::new(ledger.clone(), config.credentials);
+        let authority = Authority::new(Arc::new(LedgerHost(ledger.clone())), config.credentials);
         let root_pem = config.root_pem.into();
         let services = Services {
             alerts: Alerts::new(ledger.clone(), quorum.clone(), own),
@@ -508,15 +406,16 @@ impl Manager {
         use pb::scaling_server;
         use pb::volumes_server as volumes;
         use pb::{alerts_server, backups_server, ingress_server, users_server};
-        let users = crate::users::UsersApi(s.control.clone());
-        let volumes_api = crate::volumes::VolumesApi(s.control.clone());
+        let users = crate::services::users::UsersApi(s.control.clone());
+        let volumes_api = crate::services::volumes::VolumesApi(s.control.clone());
         let (control, ledger) = (s.control.clone(), self.ledger.clone());
-        let backups = crate::backups::BackupsApi {
+        let backups = crate::services::backups::BackupsApi {
             control,
             ledger,
             transfers: <_>::default(),
         };
-        let ingress = crate::ingress::IngressApi::new(&s.control, &self.ledger, &s.scaling);
+        let ingress =
+            crate::services::ingress::IngressApi::new(&s.control, &self.ledger, &s.scaling);
         let scaling = ingress.scaling_api();
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus::{Membership, RaftId};
+use manager_store::ledger::Ledger;
+use manager_store::machine::Machine;
+use manager_store::raft::Raft;
 use replica::Storage;
 use storage::{OpenLogError, StateDir};
 use store::State;
 use types::NodeId;
 
-use crate::StartError;
-use crate::ledger::Ledger;
-use crate::machine::Machine;
-use crate::raft::Raft;
+use crate::config::StartError;
 
 /// The file of a raft directory that names its member.
 pub const MEMBER_FILE: &str = "member";

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::Ledger;
 use store::{Action, Draft, State};
 use types::cluster::{CLUSTER_NAME, RootCa};
 use types::node::Availability;
@@ -9,8 +11,6 @@ use types::{
     Annotations, Cluster, ClusterId, ClusterOptions, ClusterSpec, NodeId, SecretBytes, defaults,
 };
 
-use crate::entropy::SystemEntropy;
-use crate::ledger::Ledger;
 use control::ControlError;
 use control::cluster::fresh_token;
 use control::crud;

@@ -4,13 +4,12 @@
 
 use std::sync::Arc;
 
+use manager_store::ledger::Ledger;
 use replica::{Handle, Retention};
 use store::{Change, State};
 use tokio_util::sync::CancellationToken;
 use types::cluster::RaftConfig;
 use types::defaults;
-
-use crate::ledger::Ledger;
 
 /// What a replica keeps by these settings. One older snapshot always stays: it serves when the
 /// newest turns out damaged.

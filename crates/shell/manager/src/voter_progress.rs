@@ -23,8 +23,8 @@ impl VoterProgress {
     }
 
     /// What keeps the manager from its work.
-    pub fn problems(&self) -> Vec<crate::health::Problem> {
-        crate::health::problems(&self.status.borrow())
+    pub fn problems(&self) -> Vec<manager_store::health::Problem> {
+        manager_store::health::problems(&self.status.borrow())
     }
 
     /// Waits until the manager votes. Never returns if it ends before.

@@ -3,10 +3,15 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
+use std::time::Duration;
 
-use consensus::{Member, Message, Removal};
+use consensus::{Member, Message, RaftId, Removal};
 use futures_util::FutureExt;
 use leadership::stages::{Stage, StageKind};
+use manager_store::clock::Steady;
+use manager_store::entropy::SystemEntropy;
+use manager_store::machine::Machine;
+use manager_store::raft::{Raft, fresh_raft_id};
 use replica::{
     Applied, Config, PeerReports, Peers, Replica, RestoreError, SnapshotSource, StateMachine,
     Storage, SystemThreads, ThreadWork,
@@ -17,10 +22,6 @@ use types::node::{Availability, Certificate};
 use types::{Annotations, Entropy, Extension, ExtensionId, Meta, NodeRole, Timestamp};
 
 use super::*;
-use crate::clock::Steady;
-use crate::entropy::SystemEntropy;
-use crate::machine::Machine;
-use crate::raft::{Raft, fresh_raft_id};
 use control::certificate::new_node;
 
 /// Everything that is waited for happens within this, or the test fails.

@@ -1,0 +1,169 @@
+//! What keeps a manager from its work, in one form for its status, its metrics and its log.
+
+use std::sync::Arc;
+
+use consensus::{Role, Stall};
+use replica::{Disk, Status};
+use tokio::sync::watch;
+use wire::swarm::v1 as pb;
+
+/// A state that lasts until its cause is gone.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Problem {
+    /// No room for entries.
+    #[error("the disk of this manager is full: free some space on it")]
+    DiskFull,
+    /// A write or a sync has failed.
+    #[error("{0}")]
+    DiskFailed(String),
+    /// A write hangs.
+    #[error("a write to the disk of this manager hangs: check the disk{}", leads_on(*leads))]
+    DiskStalled {
+        /// Whether it leads all the same.
+        leads: bool,
+    },
+    /// The state machine hangs.
+    #[error("this manager is stuck applying its log: restart it if that lasts{}", leads_on(*leads))]
+    ApplyStalled {
+        /// Whether it leads all the same.
+        leads: bool,
+    },
+    /// Its log and the leader's differ in this committed entry.
+    #[error(
+        "this manager has committed another entry {0} than its leader and takes no more, since a \
+         majority was put back to an earlier state: copy its state directory if you need what only \
+         it has, then `swarmctl node demote` it and `swarmctl node promote` it again"
+    )]
+    LogDiverged(u64),
+    /// Its tables and the leader's differ since this version.
+    #[error(
+        "the cluster state of this manager differs from the leader's since version {0}: `swarmctl \
+         cluster status` on it says what to do"
+    )]
+    TablesDiffer(u64),
+    /// The manager at this address was forced and lacks something.
+    #[error(
+        "the manager at {0} was forced to continue alone, without changes that this one has: \
+         there are two clusters; {GIVE_ONE_UP}"
+    )]
+    SecondCluster(String),
+    /// The manager at this address was left behind by a recovery, and runs with its old log.
+    #[error(
+        "the former manager at {0} is running with its state from before the recovery, so there \
+         may be two clusters; {GIVE_ONE_UP}"
+    )]
+    FormerManager(String),
+}
+
+const GIVE_ONE_UP: &str = "stop the managers of the one to give up, move `raft` out of their state \
+                           directories, and `swarmd run --manager ADDR` with a manager of \
+                           the other";
+
+fn leads_on(leads: bool) -> &'static str {
+    match leads {
+        true => "; it gives leadership away as soon as a majority of other managers can write",
+        false => "",
+    }
+}
+
+impl Problem {
+    /// Its name for programs.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::DiskFull => "disk-full",
+            Self::DiskFailed(_) => "disk-failed",
+            Self::DiskStalled { .. } => "disk-stalled",
+            Self::ApplyStalled { .. } => "apply-stalled",
+            Self::LogDiverged(_) => "log-diverged",
+            Self::TablesDiffer(_) => "tables-differ",
+            Self::SecondCluster(_) | Self::FormerManager(_) => "second-cluster",
+        }
+    }
+}
+
+impl From<&Problem> for pb::ManagerProblem {
+    fn from(problem: &Problem) -> Self {
+        Self {
+            kind: problem.kind().to_owned(),
+            message: problem.to_string(),
+        }
+    }
+}
+
+/// Why a replica refuses writes, if it does.
+pub(crate) fn of_disk(disk: &Disk) -> Option<Problem> {
+    match disk {
+        Disk::Ok => None,
+        Disk::Full => Some(Problem::DiskFull),
+        Disk::Failed(why) => Some(Problem::DiskFailed(why.clone())),
+    }
+}
+
+/// The problems of a replica.
+pub fn problems(status: &Status) -> Vec<Problem> {
+    let (health, leads) = (status.health, status.role == Role::Leader);
+    let stall = health.stall.map(|stall| match stall {
+        Stall::Disk => Problem::DiskStalled { leads },
+        Stall::Apply => Problem::ApplyStalled { leads },
+    });
+    let rival = health
+        .rival
+        .and_then(|id| status.membership.members.get(&id));
+    let all = [
+        // A write that waits for room is no second problem.
+        of_disk(&status.disk).or(stall),
+        health.diverged_at.map(Problem::LogDiverged),
+        rival.map(|rival| Problem::SecondCluster(rival.addr.clone())),
+    ];
+    all.into_iter().flatten().collect()
+}
+
+/// What these problems say of the disk.
+pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
+    use pb::disk_status::State;
+    let of_disk = |problem: &Problem| {
+        let state = match problem {
+            Problem::DiskFull => State::Full,
+            Problem::DiskFailed(_) => State::Failed,
+            Problem::DiskStalled { .. } => State::Stalled,
+            _ => return None,
+        };
+        Some((state, problem.to_string()))
+    };
+    let (state, message) = problems
+        .iter()
+        .find_map(of_disk)
+        .unwrap_or((State::Ok, String::new()));
+    pb::DiskStatus {
+        state: state.into(),
+        message,
+        ..Default::default()
+    }
+}
+
+/// Logs each problem when it begins and when it is over, until the replica ends.
+pub async fn log_changes(mut status: watch::Receiver<Arc<Status>>) {
+    let lacks = |list: &[Problem], one: &Problem| list.iter().all(|p| p.kind() != one.kind());
+    let mut before = Vec::new();
+    loop {
+        let changed = status.wait_for(|status| problems(status) != before).await;
+        let Ok(now) = changed.map(|status| problems(&status)) else {
+            return;
+        };
+        for problem in now.iter().filter(|problem| lacks(&before, problem)) {
+            match problem {
+                Problem::LogDiverged(_) | Problem::SecondCluster(_) => {
+                    tracing::error!(problem = problem.kind(), "{problem}");
+                }
+                _ => tracing::warn!(problem = problem.kind(), "{problem}"),
+            }
+        }
+        for problem in before.iter().filter(|problem| lacks(&now, problem)) {
+            tracing::info!(
+                problem = problem.kind(),
+                "a problem of this manager is over"
+            );
+        }
+        before = now;
+    }
+}

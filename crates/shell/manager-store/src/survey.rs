@@ -1,0 +1,86 @@
+//! What the other managers say of themselves: version, feature levels, problems.
+//!
+//! Every manager asks every other for its status. That needs no leader and no write, which matters
+//! most when neither is to be had, and every release answers it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::Member;
+use futures_util::future::join_all;
+use tonic::Status;
+use tonic::transport::Channel;
+use transport::Dialer;
+use wire::swarm::v1 as pb;
+
+use crate::quorum::Quorum;
+use crate::raft::Raft;
+use crate::report::{Report, Reports};
+
+/// Pause between two rounds.
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// How long a manager may take to answer, connecting included.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// The status of the manager behind a channel.
+pub async fn ask(channel: Channel) -> Result<pb::StatusResponse, Status> {
+    let mut client = pb::cluster_client::ClusterClient::new(channel);
+    let answer = tokio::time::timeout(ANSWER_MAX, client.status(pb::StatusRequest {})).await;
+    let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))?;
+    answer.map(tonic::Response::into_inner)
+}
+
+/// Keeps the reports of `raft` up to date until it is dropped.
+pub async fn run(raft: Arc<Raft>, dialer: Dialer, own: u64) {
+    let mut channels = BTreeMap::new();
+    loop {
+        let mut kept = std::mem::take(&mut channels);
+        let connected = |member: Member| {
+            let key = (member.raft_id, member.addr);
+            let dial = || dialer.connect_lazily(&key.1, Some(member.node_id)).ok();
+            let channel = kept.remove(&key).or_else(dial)?;
+            Some((key, channel))
+        };
+        let others = raft
+            .members()
+            .into_iter()
+            .filter(|member| member.raft_id != own);
+        channels.extend(others.filter_map(connected));
+        let answers = join_all(channels.values().cloned().map(ask)).await;
+        let answers = channels.keys().zip(answers);
+        let reports =
+            answers.filter_map(|((id, _), answer)| Some((*id, Report::of(answer.ok()?)?)));
+        let reports: Reports = reports.collect();
+        // A connection keeps the certificate that it was made with, which may be why it failed.
+        channels.retain(|(id, _), _| reports.contains_key(id));
+        raft.surveyed(reports);
+        tokio::time::sleep(PERIOD).await;
+    }
+}
+
+/// The host name of a node, or its id.
+pub fn name(state: &store::State, node: types::NodeId) -> String {
+    let name = state
+        .nodes()
+        .get(node)
+        .map(|node| node.hostname())
+        .filter(|name| !name.is_empty());
+    name.map_or_else(|| node.to_string(), str::to_owned)
+}
+
+/// The problems of all managers in one line; `None` if there are none.
+pub fn problems(state: &store::State, quorum: &dyn Quorum) -> Option<String> {
+    let reports = quorum.reports();
+    let told = |member: &Member| {
+        let problem = reports.get(&member.raft_id)?.problems.first()?;
+        Some(format!(
+            "{}: {}",
+            name(state, member.node_id),
+            problem.message
+        ))
+    };
+    let all: Vec<_> = quorum.members().iter().filter_map(told).collect();
+    (!all.is_empty()).then(|| all.join("; "))
+}

@@ -1,0 +1,193 @@
+//! Drives the leader's [`Pipeline`]: proposes what it plans, and sleeps between its passes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leadership::Pipeline;
+use leadership::stages::MakeStages;
+use manager_store::clock::{Steady, sleep_until};
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::{Head, Leadership, Ledger, Proposal};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// After a pass that found nothing to do, the next one waits so long. Many small writes then share
+/// one, and none of them has to wake this thread.
+const IDLE_PAUSE: Duration = Duration::from_millis(3);
+
+/// Runs the stages until the leadership is over. A pass may take long: give it a thread of its own.
+///
+/// `proposals` takes what was proposed, so that a refused one is noticed.
+pub async fn run(
+    ledger: &Ledger,
+    leadership: Leadership,
+    make: Arc<MakeStages>,
+    proposals: &mpsc::Sender<Proposal>,
+) {
+    let Some(Head { state, clock, .. }) = ledger.head(leadership, 0) else {
+        return;
+    };
+    let pipeline = Pipeline::new(make, state, clock.now());
+    let mut driver = Driver {
+        ledger,
+        leadership,
+        proposals,
+        pipeline,
+        clock,
+    };
+    while let Some(has_planned) = driver.pass().await {
+        if !has_planned {
+            tokio::time::sleep(IDLE_PAUSE).await;
+        }
+        driver.rest().await;
+    }
+}
+
+struct Driver<'a> {
+    ledger: &'a Ledger,
+    leadership: Leadership,
+    proposals: &'a mpsc::Sender<Proposal>,
+    pipeline: Pipeline,
+    clock: Steady,
+}
+
+impl Driver<'_> {
+    /// Waits until something changed that was not seen yet, or the next pass is due.
+    async fn rest(&mut self) {
+        let due = self.pipeline.next_pass(self.clock.now());
+        let due = due.map(|at| self.clock.instant(at));
+        if due.is_some_and(|due| due <= Instant::now()) {
+            return;
+        }
+        let seen = self.pipeline.head().version();
+        tokio::select! {
+            biased;
+            () = self.ledger.head_moved(self.leadership, seen) => {}
+            () = sleep_until(due) => {}
+        }
+    }
+
+    /// `None` when the leadership is over.
+    fn catch_up(&mut self) -> Option<()> {
+        let head = self
+            .ledger
+            .head(self.leadership, self.pipeline.head().version())?;
+        self.pipeline
+            .catch_up(head.state, head.news, self.clock.now());
+        Some(())
+    }
+
+    /// Runs every stage once, and says whether any had something to do. `None` when the leadership
+    /// is over.
+    async fn pass(&mut self) -> Option<bool> {
+        let mut has_planned = false;
+        self.catch_up()?;
+        self.pipeline.begin();
+        while let Some(stage) = self.pipeline.advance() {
+            let plan = self.pipeline.plan(self.clock.now(), &mut SystemEntropy);
+            let planned = plan.steps.len();
+            if planned == 0 {
+                continue;
+            }
+            has_planned = true;
+            let (proposals, dropped) = self.ledger.propose_plan(self.leadership, plan)?;
+            tracing::debug!(stage = stage.name(), planned, dropped, "planned");
+            for proposal in proposals {
+                // The receiver ends with the leadership, and so does this loop.
+                let _gone = self.proposals.send(proposal).await;
+            }
+            self.ledger.is_roomy(self.leadership).await;
+            self.catch_up()?;
+        }
+        Some(has_planned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use bytes::Bytes;
+    use leadership::stages::{Stage, StageKind};
+    use store::{Change, Plan, State};
+    use types::{Annotations, Entropy, Extension, ExtensionId, Meta, Timestamp};
+
+    use super::*;
+    use manager_store::ledger::Log;
+
+    const LEADERSHIP: Leadership = Leadership { term: 1, epoch: 0 };
+    /// When the stage below wants to look again after its first look.
+    const LATER: Duration = Duration::from_secs(60);
+
+    /// A log that keeps everything in flight.
+    struct Silent;
+
+    impl Log for Silent {
+        fn propose(&self, _: Leadership, _: Bytes) -> Proposal {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    /// Counts its looks, and wants one more after a while.
+    struct Counting(Arc<AtomicUsize>);
+
+    impl Stage for Counting {
+        fn kind(&self) -> StageKind {
+            StageKind::Reaper
+        }
+
+        fn observe(&mut self, _: &Change) {}
+
+        fn plan(&mut self, _: &State, now: Timestamp, _: &mut dyn Entropy) -> Plan {
+            let is_first = self.0.fetch_add(1, Ordering::Relaxed) == 0;
+            Plan {
+                wake_at: is_first.then(|| now.plus(LATER)),
+                ..Plan::default()
+            }
+        }
+    }
+
+    fn extension() -> Extension {
+        Extension {
+            id: ExtensionId::random(&mut SystemEntropy),
+            meta: Meta::default(),
+            annotations: Annotations::default(),
+            description: String::new(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stages_look_when_something_changed_or_their_moment_has_come_and_never_else() {
+        let ledger = Ledger::new(State::default(), Box::new(Silent), |_| Bytes::new());
+        ledger.lead(LEADERSHIP);
+        let looks = Arc::new(AtomicUsize::new(0));
+        let (proposals, _outcomes) = mpsc::channel(1);
+        let (of_run, counter) = (ledger.clone(), looks.clone());
+        let running = tokio::spawn(async move {
+            let make = move |_: &State, _: Timestamp| {
+                let stage: Box<dyn Stage> = Box::new(Counting(counter.clone()));
+                vec![stage]
+            };
+            run(&of_run, LEADERSHIP, Arc::new(make), &proposals).await;
+        });
+        let after = async |span: Duration| {
+            tokio::time::advance(span).await;
+            tokio::task::yield_now().await;
+            looks.load(Ordering::Relaxed)
+        };
+        assert_eq!(after(Duration::ZERO).await, 1);
+        assert_eq!(after(LATER / 2).await, 1);
+        assert_eq!(after(LATER).await, 2);
+        assert_eq!(after(LATER * 60).await, 2);
+        let written = ledger.propose_plan(LEADERSHIP, {
+            let mut plan = Plan::default();
+            let create = store::Action::Create(extension().into());
+            plan.push(store::Step::unguarded(create));
+            plan
+        });
+        assert!(written.is_some());
+        assert_eq!(after(Duration::ZERO).await, 3);
+        ledger.follow();
+        running.await.unwrap();
+    }
+}

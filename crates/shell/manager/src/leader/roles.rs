@@ -1,0 +1,258 @@
+//! The role manager: carries out what [`leadership::roles`] asks for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leadership::member::Member;
+use leadership::roles::{Duty, duties};
+use manager_store::ledger::{Cursor, Ledger};
+use manager_store::quorum::Quorum;
+use store::{Draft, State};
+use types::{NodeId, NodeRole};
+
+/// How often roles are looked at although nothing changed: a refused step is tried again.
+const RETRY_PERIOD: Duration = Duration::from_secs(2);
+
+/// Runs on the leader until it is dropped.
+pub async fn run(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, own: NodeId) {
+    let (mut state, mut cursor) = ledger.subscribe();
+    loop {
+        let members = quorum.members();
+        let mut moved = false;
+        for duty in duties(&state, &members, own) {
+            match fulfil(&ledger, &*quorum, &members, &duty).await {
+                Ok(()) => moved = true,
+                Err(why) => tracing::warn!(?duty, %why, "a role change has to wait"),
+            }
+        }
+        if moved {
+            // What was done may lead to the next step, and leaving the log is no change
+            // of a node.
+            state = ledger.state();
+            continue;
+        }
+        let Some(newest) = next_of_interest(&mut cursor, &ledger).await else {
+            return;
+        };
+        state = newest;
+    }
+}
+
+/// The state after the next change of a node, or after the retry period.
+async fn next_of_interest(cursor: &mut Cursor, ledger: &Ledger) -> Option<Arc<State>> {
+    let wait = cursor.next_where(|c| c.kind() == store::Kind::Node);
+    tokio::time::timeout(RETRY_PERIOD, wait)
+        .await
+        .unwrap_or_else(|_| Some(ledger.state()))
+}
+
+async fn fulfil(
+    ledger: &Ledger,
+    quorum: &dyn Quorum,
+    members: &[Member],
+    duty: &Duty,
+) -> Result<(), String> {
+    match *duty {
+        Duty::Promote(id) => set_role(ledger, id, NodeRole::Manager).await,
+        Duty::Demote(id) => set_role(ledger, id, NodeRole::Worker).await,
+        _ if duty.costs_quorum(members) => {
+            Err("the remaining managers would have no quorum".into())
+        }
+        Duty::StepDown(_) => quorum.transfer(None).await,
+        Duty::Remove(_, raft_id) => quorum.remove(raft_id).await,
+    }
+}
+
+async fn set_role(ledger: &Ledger, id: NodeId, role: NodeRole) -> Result<(), String> {
+    let edit = |draft: &mut Draft| control::node::follow_role(draft, id, role);
+    ledger.write(edit).await.map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Mutex, OnceLock, Weak};
+
+    use super::*;
+    use bytes::Bytes;
+    use control::certificate::new_node;
+    use manager_store::ledger::{Leadership, Log, Proposal};
+    use manager_store::quorum::{BoxFuture, RaftStatus};
+    use store::{Action, Transaction};
+    use types::node::{Availability, Certificate, IssuanceState};
+
+    fn id(n: u128) -> NodeId {
+        NodeId::from_u128(n).unwrap()
+    }
+
+    fn state(nodes: &[(u128, NodeRole, NodeRole)]) -> State {
+        let create = |(n, role, desired): &(u128, NodeRole, NodeRole)| {
+            let certificate = Certificate::default();
+            let mut node = new_node(id(*n), *role, Availability::Active, certificate, 0);
+            node.spec.desired_role = *desired;
+            Action::Create(node.into())
+        };
+        let mut state = State::default();
+        let actions = nodes.iter().map(create).collect();
+        let at = types::Timestamp::ZERO;
+        state
+            .apply(&Transaction {
+                digest: None,
+                version: 1,
+                at,
+                actions,
+            })
+            .unwrap();
+        state
+    }
+
+    fn member(n: u128) -> Member {
+        Member {
+            raft_id: n as u64,
+            node_id: id(n),
+            addr: String::new(),
+            leader: n == 1,
+            voter: true,
+            reachable: true,
+            match_index: 0,
+        }
+    }
+
+    #[test]
+    fn a_demoted_manager_leaves_the_log_before_it_loses_its_role() {
+        use NodeRole::{Manager, Worker};
+        let state = state(&[(1, Manager, Manager), (2, Manager, Worker)]);
+        let both = [member(1), member(2)];
+        assert_eq!(duties(&state, &both, id(1)), [Duty::Remove(id(2), 2)]);
+        assert_eq!(duties(&state, &both[..1], id(1)), [Duty::Demote(id(2))]);
+    }
+
+    #[test]
+    fn a_leader_that_has_to_go_gives_leadership_away_first() {
+        use NodeRole::{Manager, Worker};
+        let state = state(&[(1, Manager, Worker), (2, Manager, Manager)]);
+        assert_eq!(
+            duties(&state, &[member(1), member(2)], id(1)),
+            [Duty::StepDown(id(1))]
+        );
+    }
+
+    /// A log that commits whatever is waited for.
+    #[derive(Default)]
+    struct Committing(OnceLock<Weak<Ledger>>);
+
+    impl Log for Arc<Committing> {
+        fn propose(&self, leadership: Leadership, _: Bytes) -> Proposal {
+            let ledger = self.0.get().and_then(Weak::upgrade).expect("a ledger");
+            Box::pin(async move {
+                let decode = || panic!("the leader does not decode its own");
+                ledger.apply([(leadership.term, decode)]);
+                Ok(())
+            })
+        }
+    }
+
+    struct Members(Mutex<Vec<Member>>);
+
+    impl Quorum for Members {
+        fn members(&self) -> Vec<Member> {
+            self.0.lock().unwrap().clone()
+        }
+
+        fn standing(&self) -> RaftStatus {
+            RaftStatus::default()
+        }
+
+        fn join(&self, _: NodeId, _: String) -> BoxFuture<'_, Result<u64, String>> {
+            Box::pin(async { Err("nobody joins".into()) })
+        }
+
+        fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>> {
+            Box::pin(async { Ok(()) })
+        }
+
+        fn remove(&self, raft_id: u64) -> BoxFuture<'_, Result<(), String>> {
+            self.0.lock().unwrap().retain(|m| m.raft_id != raft_id);
+            Box::pin(async { Ok(()) })
+        }
+
+        fn transfer(&self, _: Option<u64>) -> BoxFuture<'_, Result<(), String>> {
+            Box::pin(async { Err("nobody takes it".into()) })
+        }
+
+        fn reports(&self) -> manager_store::report::Reports {
+            manager_store::report::Reports::new()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_cannot_be_spared_goes_on_leading() {
+        let log = Arc::new(Committing::default());
+        let ledger = Ledger::new(State::default(), Box::new(log), |_| Bytes::new());
+        let mut members = vec![member(1), member(2), member(3)];
+        members[2].reachable = false;
+        let quorum = Members(Mutex::new(members.clone()));
+        let step_down = Duty::StepDown(id(1));
+        let why = fulfil(&ledger, &quorum, &members, &step_down).await;
+        assert!(why.unwrap_err().contains("no quorum"));
+        members[2].reachable = true;
+        let why = fulfil(&ledger, &quorum, &members, &step_down).await;
+        assert_eq!(why.unwrap_err(), "nobody takes it");
+    }
+
+    #[tokio::test]
+    async fn a_manager_that_has_left_the_log_is_a_worker_at_once_and_is_asked_for_its_certificate()
+    {
+        use NodeRole::{Manager, Worker};
+        let state = state(&[
+            (1, Manager, Manager),
+            (2, Manager, Worker),
+            (3, Manager, Manager),
+        ]);
+        let log = Arc::new(Committing::default());
+        let ledger = Ledger::new(state, Box::new(log.clone()), |_| Bytes::new());
+        assert!(log.0.set(Arc::downgrade(&ledger)).is_ok());
+        ledger.lead(Leadership { term: 1, epoch: 1 });
+        let members = Members(Mutex::new(vec![member(1), member(2), member(3)]));
+        let (_, mut changes) = ledger.subscribe();
+        let demoted = async {
+            loop {
+                changes.next().await.expect("the ledger lives");
+                let node = ledger
+                    .state()
+                    .nodes()
+                    .get(id(2))
+                    .cloned()
+                    .expect("the node");
+                if node.role == Worker {
+                    return node.certificate.state;
+                }
+            }
+        };
+        let running = run(ledger.clone(), Arc::new(members), id(1));
+        let state = tokio::select! {
+            () = running => panic!("it runs until it is dropped"),
+            state = tokio::time::timeout(RETRY_PERIOD / 2, demoted) => state,
+        };
+        assert_eq!(
+            state.expect("not with the next retry"),
+            IssuanceState::Rotate
+        );
+    }
+
+    #[test]
+    fn promotion_is_immediate_and_strays_are_removed() {
+        use NodeRole::{Manager, Worker};
+        let state = state(&[(1, Manager, Manager), (2, Worker, Manager)]);
+        assert_eq!(duties(&state, &[member(1)], id(1)), [Duty::Promote(id(2))]);
+        let removed_leader = [member(9), member(1)];
+        assert_eq!(
+            duties(&state, &removed_leader, id(9)),
+            [Duty::Promote(id(2)), Duty::StepDown(id(9))]
+        );
+        let stray = [member(1), member(9)];
+        assert_eq!(
+            duties(&state, &stray, id(1)),
+            [Duty::Promote(id(2)), Duty::Remove(id(9), 9)]
+        );
+    }
+}

@@ -1,0 +1,308 @@
+//! Serves `swarm.v1.Alerts`, and tells webhooks when the list of problems changes.
+
+mod post;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use control::counters::Counters;
+use control::problems::{self, Managers};
+use control::webhook::{self, Pending};
+use futures_util::future::join_all;
+use manager_store::clock;
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::{FeedItem, Ledger};
+use manager_store::load::aside;
+use manager_store::quorum::Quorum;
+use serde_json::{Value, json};
+use store::State;
+use tonic::{Request, Response, Status};
+use types::NodeId;
+use types::id::WebhookId;
+use types::webhook::Webhook;
+use wire::swarm::v1 as pb;
+
+use self::post::Url;
+use crate::services::control_api::ControlApi;
+use crate::services::control_api::status::OrRefuse;
+
+/// How often the leader looks for problems, and tries a failed delivery again.
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// Most problems in an answer or a report.
+const PROBLEMS_MAX: usize = 1_000;
+
+/// Most characters of a report's text. Discord takes 2,000.
+const TEXT_CHARS_MAX: usize = 1_900;
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// The problems of the cluster, as one manager knows them.
+#[derive(Clone)]
+pub struct Alerts {
+    control: ControlApi,
+    ledger: Arc<Ledger>,
+    quorum: Arc<dyn Quorum>,
+    own: NodeId,
+    /// Why the last delivery to a webhook failed.
+    errors: Arc<Mutex<BTreeMap<WebhookId, String>>>,
+    counters: Arc<Mutex<Counters>>,
+}
+
+impl Alerts {
+    pub(crate) fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, own: NodeId) -> Self {
+        let control = ControlApi::new(ledger.clone(), quorum.clone());
+        Self {
+            control,
+            ledger,
+            quorum,
+            own,
+            errors: Arc::default(),
+            counters: Arc::default(),
+        }
+    }
+
+    /// The managers as this one sees them.
+    pub fn managers(&self) -> Managers {
+        let (mut members, reports) = (self.quorum.members(), self.quorum.reports());
+        let has_quorum = control::recovery::has_quorum(&members, self.own);
+        let leads = members.iter().any(|m| m.leader && m.node_id == self.own);
+        let mut problems = Vec::new();
+        for member in &mut members {
+            let report = reports.get(&member.raft_id);
+            // Only the leader hears of everybody through the log; the others ask.
+            member.reachable |= !leads && report.is_some();
+            let own = report.iter().flat_map(|report| &report.problems);
+            problems.extend(own.map(|problem| (member.node_id, problem.clone())));
+        }
+        Managers {
+            members,
+            has_quorum,
+            problems,
+        }
+    }
+
+    /// All problems, the critical ones first.
+    pub fn problems(&self) -> Vec<pb::Problem> {
+        let (state, managers) = (self.ledger.state(), self.managers());
+        aside(state.tasks().len(), || {
+            problems::list(&state, &managers, clock::now())
+        })
+    }
+
+    /// What has happened to tasks since this manager started.
+    pub fn counted(&self) -> Counters {
+        self.counters().clone()
+    }
+
+    fn counters(&self) -> MutexGuard<'_, Counters> {
+        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the counters up to date until it is dropped.
+    pub(crate) async fn count(self) {
+        let (state, mut cursor) = self.ledger.subscribe();
+        self.counters().follow_services(&state);
+        drop(state);
+        while let Some(news) = cursor.next().await {
+            let mut counters = self.counters();
+            match news {
+                FeedItem::Afresh(state) => counters.follow_services(&state),
+                FeedItem::Commits(commits, _) => {
+                    let changes = commits.iter().flat_map(|commit| &commit.changes);
+                    changes.for_each(|change| counters.observe(change));
+                }
+            }
+        }
+    }
+
+    fn errors(&self) -> MutexGuard<'_, BTreeMap<WebhookId, String>> {
+        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells the webhooks whenever this manager leads, until it is dropped.
+    pub(crate) async fn notify(self) {
+        let mut pending = BTreeMap::<WebhookId, Pending>::new();
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            let (webhooks, leads) = (
+                self.ledger.state().webhooks().clone(),
+                self.ledger.leadership().is_some(),
+            );
+            pending.retain(|id, _| leads && webhooks.contains(*id));
+            self.errors()
+                .retain(|id, _| leads && webhooks.contains(*id));
+            if !leads || webhooks.is_empty() {
+                continue;
+            }
+            let mut current = self.problems();
+            current.truncate(PROBLEMS_MAX);
+            let (keys, now) = (current.iter().map(problems::key).collect(), clock::now());
+            let mut deliveries = Vec::new();
+            for webhook in webhooks.iter() {
+                let due = pending
+                    .entry(webhook.id)
+                    .or_default()
+                    .due(webhook, &keys, now);
+                deliveries.extend(due.map(|due| self.deliver(webhook, &current, due)));
+            }
+            join_all(deliveries).await;
+        }
+    }
+
+    async fn deliver(&self, webhook: &Webhook, current: &[pb::Problem], due: BTreeSet<String>) {
+        let body = report(&self.ledger.state(), &webhook.reported, current, &due);
+        if let Err(error) = Box::pin(send(webhook, &body)).await {
+            if self.errors().insert(webhook.id, error.clone()).is_none() {
+                let webhook = &webhook.annotations.name;
+                tracing::warn!(webhook, error, "cannot deliver a webhook; retrying");
+            }
+            return;
+        }
+        self.errors().remove(&webhook.id);
+        // If this fails the report is sent again, which is better than losing one.
+        let record = |draft: &mut _| webhook::delivered(draft, webhook.id, due);
+        let _repeated = self.ledger.write(record).await;
+    }
+}
+
+fn url_of(webhook: &Webhook) -> Result<Url, String> {
+    String::from_utf8_lossy(webhook.url.expose()).parse()
+}
+
+async fn send(webhook: &Webhook, body: &Value) -> Result<(), String> {
+    url_of(webhook)?.post(body.to_string()).await
+}
+
+/// Chat services read markup and mentions in a text, and names are chosen by users.
+fn inert(text: &str) -> String {
+    let plain = |c| match c {
+        '<' | '[' => '(',
+        '>' | ']' => ')',
+        '@' | '`' | '*' | '&' => '_',
+        c if char::is_control(c) => ' ',
+        c => c,
+    };
+    text.chars().map(plain).collect()
+}
+
+/// The body that takes a receiver from the problems `before` to those `after`.
+fn report(
+    state: &State,
+    before: &BTreeSet<String>,
+    current: &[pb::Problem],
+    after: &BTreeSet<String>,
+) -> Value {
+    let all: Vec<_> = current
+        .iter()
+        .filter(|p| after.contains(&problems::key(p)))
+        .collect();
+    let is_new = |problem: &pb::Problem| !before.contains(&problems::key(problem));
+    let resolved: Vec<_> = before.difference(after).collect();
+    let mut text = format!("swarmd: {} open problem(s)", after.len());
+    for problem in all.iter().filter(|problem| is_new(problem)) {
+        let word = if problem.critical {
+            "CRITICAL"
+        } else {
+            "Warning"
+        };
+        text += &format!("\n{word}: {}", inert(&problem.message));
+    }
+    text.extend(
+        resolved
+            .iter()
+            .map(|key| format!("\nResolved: {}", inert(key))),
+    );
+    let text: String = text.chars().take(TEXT_CHARS_MAX).collect();
+    let shown = |problem: &&pb::Problem| {
+        json!({
+            "key": problems::key(problem),
+            "kind": problem.kind,
+            "severity": if problem.critical { "critical" } else { "warning" },
+            "object_kind": problem.object_kind,
+            "object_name": problem.object_name,
+            "message": problem.message,
+            "hint": problem.hint,
+            "new": is_new(problem),
+        })
+    };
+    json!({
+        "cluster": state.cluster().map(|cluster| cluster.id.to_string()),
+        "text": text,
+        "content": text,
+        "problems": all.iter().map(shown).collect::<Vec<_>>(),
+        "resolved": resolved,
+    })
+}
+
+#[tonic::async_trait]
+impl pb::alerts_server::Alerts for Alerts {
+    async fn list_problems(
+        &self,
+        _: Request<pb::ListProblemsRequest>,
+    ) -> Reply<pb::ListProblemsResponse> {
+        let mut problems = self.problems();
+        let omitted = u32::try_from(problems.len().saturating_sub(PROBLEMS_MAX));
+        problems.truncate(PROBLEMS_MAX);
+        let omitted = omitted.unwrap_or(u32::MAX);
+        Ok(Response::new(pb::ListProblemsResponse {
+            problems,
+            omitted,
+        }))
+    }
+
+    async fn add_webhook(
+        &self,
+        request: Request<pb::AddWebhookRequest>,
+    ) -> Reply<pb::WebhookResponse> {
+        let request = request.into_inner();
+        request
+            .url
+            .parse::<Url>()
+            .map_err(Status::invalid_argument)?;
+        let add = |draft: &mut _| webhook::add(draft, &request, &mut SystemEntropy);
+        self.control.edit(add).await?;
+        Ok(Response::new(pb::WebhookResponse {}))
+    }
+
+    async fn remove_webhook(
+        &self,
+        request: Request<pb::WebhookRequest>,
+    ) -> Reply<pb::WebhookResponse> {
+        let remove = |draft: &mut _| webhook::remove(draft, &request.get_ref().name);
+        self.control.edit(remove).await?;
+        Ok(Response::new(pb::WebhookResponse {}))
+    }
+
+    async fn test_webhook(
+        &self,
+        request: Request<pb::WebhookRequest>,
+    ) -> Reply<pb::WebhookResponse> {
+        let state = self.control.read().await?;
+        let webhook = webhook::find(&state, &request.get_ref().name).or_refuse()?;
+        let mut current = self.problems();
+        current.truncate(PROBLEMS_MAX);
+        let keys = current.iter().map(problems::key).collect();
+        let body = report(&state, &BTreeSet::new(), &current, &keys);
+        Box::pin(send(webhook, &body))
+            .await
+            .map_err(Status::failed_precondition)?;
+        Ok(Response::new(pb::WebhookResponse {}))
+    }
+
+    async fn list_webhooks(
+        &self,
+        _: Request<pb::ListWebhooksRequest>,
+    ) -> Reply<pb::ListWebhooksResponse> {
+        let state = self.control.read().await?;
+        let summary = |webhook: &Arc<Webhook>| pb::WebhookSummary {
+            name: webhook.annotations.name.clone(),
+            origin: url_of(webhook).map(|url| url.origin()).unwrap_or_default(),
+            delay_secs: webhook.delay.as_secs(),
+            error: self.errors().get(&webhook.id).cloned().unwrap_or_default(),
+        };
+        let webhooks = state.webhooks().by_name_prefix("").map(summary).collect();
+        Ok(Response::new(pb::ListWebhooksResponse { webhooks }))
+    }
+}

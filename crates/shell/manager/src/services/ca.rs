@@ -1,0 +1,159 @@
+//! SwarmKit's services of the certificate authority, and what [`authority`] needs of a manager.
+
+use std::sync::Arc;
+
+use authority::{Authority, Host};
+use manager_store::clock;
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::Ledger;
+use storage::Vault;
+use store::{Draft, State};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::{Request, Response, Status};
+use transport::Caller;
+use types::node::{Availability, IssuanceState, MANAGER_TIME_KEY, OWN_AGENT_LABEL};
+use types::{Entropy, Timestamp};
+use wire::api;
+
+use crate::services::control_api::ControlApi;
+use crate::services::control_api::status::{OrRefuse, refusal, write_status};
+use control::{ControlError, crud};
+
+/// Serves certificates.
+#[derive(Clone)]
+pub struct CaApi {
+    ledger: Arc<Ledger>,
+    root_pem: Arc<[u8]>,
+    control: ControlApi,
+    vault: Vault,
+    pub(crate) authority: Arc<Authority<LedgerHost>>,
+}
+
+impl CaApi {
+    /// Serves from a manager's tables; `root_pem` answers joiners before the tables hold the
+    /// cluster object.
+    pub fn new(
+        authority: Authority<LedgerHost>,
+        root_pem: Arc<[u8]>,
+        control: ControlApi,
+        vault: Vault,
+    ) -> Self {
+        Self {
+            ledger: authority.host.0.clone(),
+            root_pem,
+            control,
+            vault,
+            authority: Arc::new(authority),
+        }
+    }
+}
+
+/// The ledger, as the certificate authority uses it.
+pub struct LedgerHost(pub Arc<Ledger>);
+
+impl Host for LedgerHost {
+    fn tables(&self) -> Arc<State> {
+        self.0.state()
+    }
+
+    async fn commit<R: Send>(
+        &self,
+        edit: impl FnOnce(&mut Draft) -> Result<R, ControlError> + Send,
+    ) -> Result<R, Status> {
+        self.0.write(edit).await.map_err(write_status)
+    }
+
+    fn refusal(error: ControlError) -> Status {
+        refusal(error)
+    }
+
+    fn now() -> Timestamp {
+        clock::now()
+    }
+
+    fn entropy() -> impl Entropy {
+        SystemEntropy
+    }
+}
+
+fn availability(given: api::node_spec::Availability) -> Result<Availability, Status> {
+    Ok(match given {
+        api::node_spec::Availability::Active => Availability::Active,
+        api::node_spec::Availability::Pause => Availability::Pause,
+        api::node_spec::Availability::Drain => Availability::Drain,
+    })
+}
+
+#[tonic::async_trait]
+impl api::ca_server::Ca for CaApi {
+    async fn get_root_ca_certificate(
+        &self,
+        _: Request<api::GetRootCaCertificateRequest>,
+    ) -> Result<Response<api::GetRootCaCertificateResponse>, Status> {
+        let state = self.ledger.state();
+        let stored = state.cluster().map(|c| c.root_ca.ca_cert.clone());
+        let pem = stored.unwrap_or_else(|| self.root_pem.to_vec());
+        let mut reply = Response::new(api::GetRootCaCertificateResponse { certificate: pem });
+        let time = AsciiMetadataValue::from(clock::now().0);
+        reply.metadata_mut().insert(MANAGER_TIME_KEY, time);
+        Ok(reply)
+    }
+
+    async fn get_unlock_key(
+        &self,
+        _: Request<api::GetUnlockKeyRequest>,
+    ) -> Result<Response<api::GetUnlockKeyResponse>, Status> {
+        let state = self.control.read().await?;
+        Ok(crate::services::keys::shown(&state, &self.vault).await)
+    }
+}
+
+#[tonic::async_trait]
+impl api::node_ca_server::NodeCa for CaApi {
+    async fn issue_node_certificate(
+        &self,
+        request: Request<api::IssueNodeCertificateRequest>,
+    ) -> Result<Response<api::IssueNodeCertificateResponse>, Status> {
+        let subject = Caller::of(&request)?.subject;
+        let is_own = request.metadata().contains_key(OWN_AGENT_LABEL);
+        let request = request.into_inner();
+        let availability = availability(request.availability())?;
+        let (authority, csr) = (&self.authority, request.csr);
+        let node = match subject {
+            Some(subject) => authority.renew(subject.node_id, csr, is_own).await?,
+            None => {
+                authority
+                    .first(&request.token, csr, availability, is_own)
+                    .await?
+            }
+        };
+        Ok(Response::new(api::IssueNodeCertificateResponse {
+            node_id: node.id.to_string(),
+            node_membership: api::node_spec::Membership::from(node.spec.membership).into(),
+        }))
+    }
+
+    async fn node_certificate_status(
+        &self,
+        request: Request<api::NodeCertificateStatusRequest>,
+    ) -> Result<Response<api::NodeCertificateStatusResponse>, Status> {
+        let id = request.into_inner().node_id;
+        let (mut state, mut cursor) = self.ledger.subscribe();
+        loop {
+            let node = crud::find(state.nodes(), &id).or_refuse()?;
+            if !matches!(
+                node.certificate.state,
+                IssuanceState::Unknown | IssuanceState::Renew | IssuanceState::Pending
+            ) {
+                let certificate = api::Certificate::from(&node.certificate);
+                return Ok(Response::new(api::NodeCertificateStatusResponse {
+                    status: certificate.status.clone(),
+                    certificate: Some(certificate),
+                }));
+            }
+            let gone = || Status::unavailable("this manager is stopping; try another one");
+            let next = cursor.next_where(|c| c.kind() == store::Kind::Node);
+            state = next.await.ok_or_else(gone)?;
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! What SwarmKit's API lacks: status of the managers, paged lists, progress, explanations.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use manager_store::entropy::SystemEntropy;
+use manager_store::health::Problem;
+use manager_store::ledger::{Cursor, FeedItem, Ledger};
+use manager_store::load::aside;
+use manager_store::quorum::Quorum;
+use manager_store::report::Report;
+use store::{Draft, State};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status};
+use types::{NodeId, ServiceId};
+use wire::{api, swarm::v1 as pb};
+
+use crate::services::control_api::ControlApi;
+use crate::services::control_api::status::{OrRefuse, write_status};
+use crate::{backup, level};
+use control::Member;
+use control::crud;
+use control::progress::Progress;
+use control::rebalance::{self, Asked};
+use control::recovery::has_quorum;
+use control::removal::Removal;
+use control::standalone;
+
+/// Messages waiting for a slow reader.
+const QUEUE: usize = 4;
+
+/// Shortest time between two progress messages: people read no faster.
+const PROGRESS_PERIOD_MIN: Duration = Duration::from_millis(100);
+
+/// After a change of the service or of a node, progress takes a look at every task. With this much
+/// more time for each, that is about a tenth of a processor, however large the service is.
+const PROGRESS_PERIOD_PER_TASK: Duration = Duration::from_micros(10);
+
+/// Time between two messages about a removal, but for the last.
+const REMOVAL_PERIOD: Duration = Duration::from_millis(300);
+
+/// Serves `swarm.v1.Cluster`.
+#[derive(Clone)]
+pub struct ClusterApi {
+    ledger: Arc<Ledger>,
+    quorum: Arc<dyn Quorum>,
+    control: ControlApi,
+    node_id: NodeId,
+}
+
+impl ClusterApi {
+    /// Serves for the manager on `node_id`.
+    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
+        let control = ControlApi::new(ledger.clone(), quorum.clone());
+        Self {
+            ledger,
+            quorum,
+            control,
+            node_id,
+        }
+    }
+}
+
+fn member(member: &Member, report: Report, state: &State, by_leader: bool) -> pb::Member {
+    use pb::member::{Reachability, Role};
+    let role = match (member.leader, member.voter) {
+        (true, _) => Role::Leader,
+        (false, true) => Role::Follower,
+        (false, false) => Role::Learner,
+    };
+    let reachability = match (member.reachable, by_leader) {
+        (true, _) => Reachability::Reachable,
+        (false, true) => Reachability::Unreachable,
+        // Only the leader hears of everybody.
+        (false, false) => Reachability::Unspecified,
+    };
+    let node = state.nodes().get(member.node_id);
+    pb::Member {
+        raft_id: member.raft_id,
+        node_id: member.node_id.to_string(),
+        hostname: node.map(|n| n.hostname().to_owned()).unwrap_or_default(),
+        addr: member.addr.clone(),
+        role: role.into(),
+        reachability: reachability.into(),
+        match_index: member.match_index,
+        feature_level_max: report.level_max,
+        disk: report.disk,
+        version: report.version,
+        problems: report.problems,
+        ..Default::default()
+    }
+}
+
+async fn watch_service(
+    (mut state, mut cursor): (Arc<State>, Cursor),
+    (id, rows, until_settled): (ServiceId, usize, bool),
+    out: mpsc::Sender<Result<pb::ServiceProgress, Status>>,
+) {
+    use pb::service_progress::Phase;
+    let mut progress = Progress::new(id);
+    loop {
+        let (tasks, counts_anew) = (state.tasks().len(), progress.counts_anew());
+        let message = aside(tasks, || progress.message(&state, rows));
+        let counted = message.tasks_desired.min(tasks as u64) * u64::from(counts_anew);
+        let pause = PROGRESS_PERIOD_PER_TASK * u32::try_from(counted).unwrap_or(u32::MAX);
+        let phase = message.phase();
+        let settled = matches!(phase, Phase::Converged | Phase::Failed | Phase::Paused);
+        let is_last = phase == Phase::Removed || (settled && until_settled);
+        if out.capacity() == 0 {
+            // A client that does not read must not keep these tables in memory.
+            (progress, state) = (Progress::new(id), Arc::default());
+        }
+        if out.send(Ok(message)).await.is_err() || is_last {
+            return;
+        }
+        let due = Instant::now() + pause.max(PROGRESS_PERIOD_MIN);
+        loop {
+            // The tables come with the first of their commits.
+            let is_abreast = cursor.seen() == state.version();
+            if is_abreast {
+                progress.keep_up(&state);
+            }
+            let news = tokio::select! {
+                biased;
+                () = out.closed() => return,
+                () = sleep_until(due), if is_abreast && progress.has_news() => break,
+                news = cursor.next() => news,
+            };
+            match news {
+                Some(FeedItem::Commits(commits, newest)) => {
+                    let changes = commits.iter().flat_map(|commit| &commit.changes);
+                    changes.for_each(|change| progress.observe(change));
+                    state = newest;
+                }
+                Some(FeedItem::Afresh(newest)) => (progress, state) = (Progress::new(id), newest),
+                None => return,
+            }
+        }
+    }
+}
+
+async fn watch_removal(
+    ledger: Arc<Ledger>,
+    mut cursor: Cursor,
+    mut removal: Removal,
+    out: mpsc::Sender<Result<pb::RemovalProgress, Status>>,
+) {
+    loop {
+        let progress = removal.progress(&ledger.state());
+        let is_last = progress.tasks_running == 0;
+        if out.send(Ok(progress)).await.is_err() || is_last {
+            return;
+        }
+        let due = Instant::now() + REMOVAL_PERIOD;
+        while !removal.is_over()
+            && let Ok(news) = tokio::time::timeout_at(due, cursor.next()).await
+        {
+            match news {
+                Some(FeedItem::Commits(commits, _)) => {
+                    let changes = commits.iter().flat_map(|commit| &commit.changes);
+                    changes.for_each(|change| removal.observe(change));
+                }
+                Some(FeedItem::Afresh(state)) => {
+                    aside(state.tasks().len(), || removal.count(&state))
+                }
+                None => return,
+            }
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::cluster_server::Cluster for ClusterApi {
+    async fn status(
+        &self,
+        _: Request<pb::StatusRequest>,
+    ) -> Result<Response<pb::StatusResponse>, Status> {
+        let state = self.ledger.state();
+        let members = self.quorum.members();
+        let standing = self.quorum.standing();
+        let leader = members.iter().find(|m| m.leader);
+        let leads = leader.is_some_and(|m| m.node_id == self.node_id);
+        let mut reports = self.quorum.reports();
+        let own = reports.entry(standing.raft_id).or_default();
+        let differ = self.ledger.differ_since().map(Problem::TablesDiffer);
+        own.problems.extend(differ.as_ref().map(Into::into));
+        let disk = own.disk.clone();
+        let shown = |m: &Member| {
+            member(
+                m,
+                reports.remove(&m.raft_id).unwrap_or_default(),
+                &state,
+                leads,
+            )
+        };
+        Ok(Response::new(pb::StatusResponse {
+            cluster_id: state
+                .cluster()
+                .map(|c| c.id.to_string())
+                .unwrap_or_default(),
+            node_id: self.node_id.to_string(),
+            leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
+            term: standing.term,
+            commit_index: standing.committed,
+            applied_index: standing.applied,
+            feature_level: state.cluster().map_or(0, |c| c.feature_level),
+            feature_level_waits_for: level::waits_for(&state, &*self.quorum),
+            volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
+            nodes_with_full_disk: control::volume::nodes_with_full_disk(&state),
+            members: members.iter().map(shown).collect(),
+            disk,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            has_quorum: has_quorum(&members, self.node_id),
+            counts: Some(control::cluster::counts(&state)),
+            tables_differ_since: self.ledger.differ_since().unwrap_or_default(),
+            ..Default::default()
+        }))
+    }
+
+    type BackupStream = backup::Chunks;
+
+    async fn backup(
+        &self,
+        _: Request<pb::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        let state = self.control.read().await?;
+        Ok(Response::new(backup::chunks(
+            state,
+            &self.ledger,
+            &*self.quorum,
+        )))
+    }
+
+    async fn transfer_leadership(
+        &self,
+        request: Request<pb::TransferLeadershipRequest>,
+    ) -> Result<Response<pb::TransferLeadershipResponse>, Status> {
+        let node = request.into_inner().node_id;
+        let members = self.quorum.members();
+        let to = match node.as_str() {
+            "" => None,
+            id => {
+                let found = members
+                    .iter()
+                    .find(|m| m.node_id.to_string() == id && m.voter);
+                let text = || Status::not_found(format!("node {id} is not a voting manager"));
+                Some(found.ok_or_else(text)?.raft_id)
+            }
+        };
+        self.quorum
+            .transfer(to)
+            .await
+            .map_err(Status::failed_precondition)?;
+        let leader = self.quorum.members().into_iter().find(|m| m.leader);
+        Ok(Response::new(pb::TransferLeadershipResponse {
+            leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
+            term: self.quorum.standing().term,
+        }))
+    }
+
+    async fn rotate_certificate(
+        &self,
+        request: Request<pb::RotateCertificateRequest>,
+    ) -> Result<Response<pb::RotateCertificateResponse>, Status> {
+        let id = request.into_inner().node_id;
+        let edit = |draft: &mut store::Draft| control::node::rotate(draft, &id);
+        let node = self.ledger.write(edit).await.map_err(write_status)?;
+        tracing::info!(node = %node.id, "asked for a new certificate");
+        let node = control::node::shown(&node, &self.quorum.members());
+        Ok(Response::new(pb::RotateCertificateResponse {
+            node: Some(node),
+        }))
+    }
+
+    type StreamTasksStream = BoxStream<pb::StreamTasksResponse>;
+
+    async fn stream_tasks(
+        &self,
+        request: Request<pb::StreamTasksRequest>,
+    ) -> Result<Response<Self::StreamTasksStream>, Status> {
+        self.control.stream_tasks(request.into_inner()).await
+    }
+
+    type StreamServicesStream = BoxStream<api::Service>;
+
+    async fn stream_services(
+        &self,
+        request: Request<api::ListServicesRequest>,
+    ) -> Result<Response<Self::StreamServicesStream>, Status> {
+        self.control.stream_services(request.into_inner()).await
+    }
+
+    type WatchRemovalStream = ReceiverStream<Result<pb::RemovalProgress, Status>>;
+
+    async fn watch_removal(
+        &self,
+        request: Request<pb::WatchRemovalRequest>,
+    ) -> Result<Response<Self::WatchRemovalStream>, Status> {
+        self.control.read().await?;
+        let (state, cursor) = self.ledger.subscribe();
+        let count = || Removal::new(&state, request.get_ref());
+        let removal = aside(state.tasks().len(), count);
+        let (out, stream) = mpsc::channel(QUEUE);
+        tokio::spawn(watch_removal(self.ledger.clone(), cursor, removal, out));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn explain(
+        &self,
+        request: Request<pb::ExplainRequest>,
+    ) -> Result<Response<pb::ExplainResponse>, Status> {
+        let request = request.into_inner();
+        let state = self.control.read().await?;
+        let task = control::task::find(&state, &request.task_id).or_refuse()?;
+        Ok(Response::new(control::explain::of(
+            &state,
+            task,
+            request.examples_max as usize,
+            manager_store::clock::now(),
+        )))
+    }
+
+    type WatchServiceStream = ReceiverStream<Result<pb::ServiceProgress, Status>>;
+
+    async fn watch_service(
+        &self,
+        request: Request<pb::WatchServiceRequest>,
+    ) -> Result<Response<Self::WatchServiceStream>, Status> {
+        let request = request.into_inner();
+        let state = self.control.read().await?;
+        let service = crud::find(state.services(), &request.service_id).or_refuse()?;
+        // Progress quotes the output of health checks.
+        let principal = crate::services::control_api::access::principal(&self.ledger.state())?;
+        principal.require_service(&state, service).or_refuse()?;
+        let id = service.id;
+        let (out, stream) = mpsc::channel(QUEUE);
+        let what = (id, request.tasks_max as usize, request.until_settled);
+        tokio::spawn(watch_service(self.ledger.subscribe(), what, out));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn plan_service(
+        &self,
+        request: Request<pb::PlanServiceRequest>,
+    ) -> Result<Response<pb::PlanServiceResponse>, Status> {
+        let change = control::plan::Change::read(request.into_inner()).or_refuse()?;
+        let state = self.control.read().await?;
+        let rehearse = move || control::plan::of(&state, change, manager_store::clock::now());
+        let reply = tokio::task::spawn_blocking(rehearse).await;
+        let reply = reply.map_err(|e| Status::internal(format!("the dry run ended: {e}")))?;
+        Ok(Response::new(reply.or_refuse()?))
+    }
+
+    async fn check_changes(
+        &self,
+        request: Request<tonic::Streaming<pb::ProposedChange>>,
+    ) -> Result<Response<pb::CheckChangesResponse>, Status> {
+        self.control.check_changes(request.into_inner()).await
+    }
+
+    type StreamConfigsStream = BoxStream<api::Config>;
+
+    async fn stream_configs(
+        &self,
+        request: Request<api::ListConfigsRequest>,
+    ) -> Result<Response<Self::StreamConfigsStream>, Status> {
+        self.control.stream_configs(request.into_inner()).await
+    }
+
+    async fn place_container(
+        &self,
+        request: Request<pb::PlaceContainerRequest>,
+    ) -> Result<Response<pb::PlaceContainerResponse>, Status> {
+        let request = request.into_inner();
+        let place = |draft: &mut Draft| {
+            let task = standalone::place(draft, request, &mut SystemEntropy)?;
+            let task_id = task.to_string();
+            Ok(pb::PlaceContainerResponse { task_id })
+        };
+        self.control.edit(place).await
+    }
+
+    async fn rename_container(
+        &self,
+        request: Request<pb::RenameContainerRequest>,
+    ) -> Result<Response<pb::RenameContainerResponse>, Status> {
+        let rename = |draft: &mut Draft| standalone::rename(draft, request.get_ref());
+        self.control.edit(rename).await?;
+        Ok(Response::new(pb::RenameContainerResponse {}))
+    }
+
+    async fn rebalance(
+        &self,
+        request: Request<pb::RebalanceRequest>,
+    ) -> Result<Response<pb::RebalanceResponse>, Status> {
+        let request = request.into_inner();
+        let state = self.control.read().await?;
+        let asked = Asked::read(&state, &request).or_refuse()?;
+        let now = manager_store::clock::now();
+        if request.stop {
+            self.control.edit(rebalance::stop).await?;
+            let state = self.control.read().await?;
+            return Ok(Response::new(rebalance::plan(&state, asked, now)));
+        }
+        let look = move || rebalance::plan(&state, asked, now);
+        let planned = tokio::task::spawn_blocking(look).await;
+        let mut reply =
+            planned.map_err(|e| Status::internal(format!("the planning ended: {e}")))?;
+        let moves = u32::try_from(reply.moves.len()).unwrap_or(u32::MAX);
+        if !request.plan_only && moves > 0 {
+            // Dated by the draft: the pipeline compares it with the time of the leadership.
+            let ask = |draft: &mut Draft| {
+                let now = draft.state().time();
+                rebalance::ask(draft, asked, moves, now)
+            };
+            self.control.edit(ask).await?;
+            (reply.in_progress, reply.moves_left) = (true, moves);
+        }
+        Ok(Response::new(reply))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Five voters of whom the first leads, as one of them sees them.
+    fn members(reachable: [bool; 5]) -> Vec<Member> {
+        let member = |(i, reachable): (usize, bool)| Member {
+            raft_id: i as u64 + 1,
+            node_id: id(i as u128 + 1),
+            addr: String::new(),
+            leader: i == 0,
+            voter: true,
+            reachable,
+            match_index: 0,
+        };
+        reachable.into_iter().enumerate().map(member).collect()
+    }
+
+    fn id(n: u128) -> NodeId {
+        NodeId::from_u128(n).unwrap()
+    }
+
+    #[test]
+    fn a_follower_that_hears_of_a_leader_knows_that_there_is_a_majority_and_nothing_of_the_others()
+    {
+        let by_follower = members([true, true, false, false, false]);
+        assert!(has_quorum(&by_follower, id(2)));
+        assert!(
+            !has_quorum(&by_follower, id(1)),
+            "a leader hears of everybody"
+        );
+        assert!(!has_quorum(&by_follower[1..], id(2)), "nobody leads");
+        let state = State::default();
+        let other = member(&by_follower[4], Report::default(), &state, false);
+        assert_eq!(other.reachability(), pb::member::Reachability::Unspecified);
+        let other = member(&by_follower[4], Report::default(), &state, true);
+        assert_eq!(other.reachability(), pb::member::Reachability::Unreachable);
+    }
+}

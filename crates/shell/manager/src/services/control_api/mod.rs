@@ -1,0 +1,191 @@
+//! The control API: what users and tools ask of the cluster.
+//!
+//! Every call runs on the leader; followers forward. A read first makes sure that the tables
+//! hold every write acknowledged before it began. A write is one transaction: it is checked
+//! against everything in flight and answered when it is committed.
+
+pub mod access;
+pub mod status;
+
+mod rpc;
+mod streams;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::{ANSWER_BYTES_MAX, ControlError};
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::{Leadership, Ledger, ProposeFailure, WriteError};
+use manager_store::load::aside;
+use manager_store::quorum::Quorum;
+use prost::Message;
+use store::{Draft, State};
+use tonic::{Response, Status};
+use types::cluster::{ClusterSpec, RootCa};
+
+use status::{refusal, write_status};
+
+/// Metadata of the answer to a read: the version of the tables that it was made from.
+pub const VERSION_KEY: &str = "swarm-version";
+
+/// How long a write waits for room on the disk before its caller is told.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+
+/// How long a call waits before it is told of the managers' problems: `swarmctl` gives up at 10 s.
+const HELD_UP_AFTER: Duration = Duration::from_secs(8);
+
+const DOUBT: &str = "the change was under way and may take effect then: look before trying again";
+
+/// Refuses an answer that no client would take.
+fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
+    if answer.encoded_len() <= ANSWER_BYTES_MAX {
+        return Ok(answer);
+    }
+    let text = "the list does not fit into one answer; narrow the filters down";
+    Err(ControlError::TooLarge(text.into()))
+}
+
+/// Serves the control API of a leader.
+#[derive(Clone)]
+pub struct ControlApi {
+    ledger: Arc<Ledger>,
+    quorum: Arc<dyn Quorum>,
+    masks: access::Masks,
+    /// What external authorities are shown when they are tried.
+    pub(crate) credentials: Option<Arc<transport::Credentials>>,
+    /// Knows which managers have which images.
+    pub(crate) images: Option<Arc<crate::services::images::Peers>>,
+}
+
+impl ControlApi {
+    /// The control API over a manager's tables.
+    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) -> Self {
+        Self {
+            ledger,
+            quorum,
+            masks: access::Masks::default(),
+            credentials: None,
+            images: None,
+        }
+    }
+
+    /// The newest state as the caller may see it, with all that was acknowledged before this call.
+    pub(crate) async fn read(&self) -> Result<Arc<State>, Status> {
+        let state = self.read_unmasked().await?;
+        let principal = access::principal(&state)?;
+        Ok(self.masks.visible(state, principal))
+    }
+
+    /// The same with all secrets, for an answer that holds nothing that a viewer may not see.
+    pub(crate) async fn read_unmasked(&self) -> Result<Arc<State>, Status> {
+        let read = tokio::select! {
+            read = self.quorum.read_barrier() => read,
+            problems = self.held_up() => Err(problems),
+        };
+        read.map_err(|why| refusal(ControlError::Read(why)))?;
+        Ok(self.ledger.state())
+    }
+
+    /// Reads the newest state.
+    async fn view<R>(
+        &self,
+        read: impl FnOnce(&State) -> Result<R, ControlError>,
+    ) -> Result<Response<R>, Status> {
+        self.view_of(usize::MAX, read).await
+    }
+
+    /// The same for no more than so many rows, which an index finds: going aside would cost more.
+    async fn view_of<R>(
+        &self,
+        rows_max: usize,
+        read: impl FnOnce(&State) -> Result<R, ControlError>,
+    ) -> Result<Response<R>, Status> {
+        let state = self.read().await?;
+        let rows = rows_max.min(state.tasks().len() + state.services().len());
+        let answer = aside(rows, || read(&state));
+        let mut answer = Response::new(answer.map_err(refusal)?);
+        answer
+            .metadata_mut()
+            .insert(VERSION_KEY, state.version().into());
+        Ok(answer)
+    }
+
+    /// Writes one transaction.
+    pub(crate) async fn edit<R>(
+        &self,
+        edit: impl FnOnce(&mut Draft) -> Result<R, ControlError> + Clone,
+    ) -> Result<Response<R>, Status> {
+        let (login, mut replay) = (transport::current_login()?, None);
+        let edit = |draft: &mut Draft| access::judged(draft, (login, edit), &mut replay);
+        let written = tokio::select! {
+            biased;
+            written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,
+            trouble = self.stuck() => return Err(Status::unknown(format!("{trouble}; {DOUBT}"))),
+        };
+        // Not before: a mask costs too much to be made while the ledger is locked.
+        if let (Err(WriteError::Refused(_)), Some(replay)) = (&written, replay) {
+            let answer = aside(self.ledger.state().tasks().len(), || replay.answer());
+            return answer.map(Response::new).map_err(refusal);
+        }
+        let failed = |error| match (error, self.quorum.standing().disk_trouble) {
+            (WriteError::NotLeader, Some(why)) => WriteError::Log(ProposeFailure::Refused(why)),
+            (error, _) => error,
+        };
+        let written = written.map_err(|error| write_status(failed(error)));
+        written.map(Response::new)
+    }
+
+    /// The roots that go with new settings of the cluster, if those concern them.
+    async fn roots(&self, change: (u64, &mut ClusterSpec)) -> Result<Option<RootCa>, Status> {
+        let (state, now) = (self.ledger.state(), manager_store::clock::now());
+        let own = self.credentials.as_ref().map(|own| own.current());
+        let shown = own.as_ref().map(|own| own.node());
+        let roots = Box::pin(authority::prepare(
+            &state,
+            change,
+            shown,
+            now,
+            &mut SystemEntropy,
+        ))
+        .await;
+        roots.map_err(refusal)
+    }
+
+    /// Whether this manager leads now as it did in a leadership: a majority says so, and in no
+    /// later term.
+    async fn still_leads(&self, leadership: Leadership) -> bool {
+        self.quorum.read_barrier().await.is_ok() && self.quorum.standing().term == leadership.term
+    }
+
+    /// Waits until a call has taken long and some manager knows why.
+    async fn held_up(&self) -> String {
+        loop {
+            tokio::time::sleep(HELD_UP_AFTER).await;
+            if let Some(problems) =
+                manager_store::survey::problems(&self.ledger.state(), &*self.quorum)
+            {
+                return problems;
+            }
+        }
+    }
+
+    /// The same for a write, or until the disk has had no room for a while: what is under way then
+    /// waits for room. One timer does for both, since every write sets it.
+    async fn stuck(&self) -> String {
+        let (mut waited, mut was_full) = (Duration::ZERO, false);
+        loop {
+            tokio::time::sleep(STUCK_AFTER / 2).await;
+            waited += STUCK_AFTER / 2;
+            match self.quorum.standing().disk_trouble {
+                Some(trouble) if was_full => return trouble,
+                trouble => was_full = trouble.is_some(),
+            }
+            if waited >= HELD_UP_AFTER
+                && let Some(problems) =
+                    manager_store::survey::problems(&self.ledger.state(), &*self.quorum)
+            {
+                return problems;
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Calls about more objects than one message holds.
+
+use std::sync::Arc;
+
+use control::check::Checker;
+use control::pages::Pages;
+use control::{objects, service};
+use tonic::codegen::BoxStream;
+use tonic::{Response, Status, Streaming};
+use types::Config;
+use wire::{api, swarm::v1 as pb};
+
+use super::ControlApi;
+use super::status::OrRefuse;
+
+impl ControlApi {
+    /// Tries changes as they come, on a copy of the tables and without the ledger's lock.
+    pub(crate) async fn check_changes(
+        &self,
+        mut changes: Streaming<pb::ProposedChange>,
+    ) -> Result<Response<pb::CheckChangesResponse>, Status> {
+        let state = self.read().await?;
+        let principal = super::access::principal(&self.ledger.state())?;
+        let mut checker = Checker::new(&state, manager_store::clock::now()).on_behalf_of(principal);
+        while let Some(change) = changes.message().await? {
+            checker.take(change).or_refuse()?;
+            // Thousands may have arrived at once, and heartbeats share this runtime.
+            tokio::task::yield_now().await;
+        }
+        Ok(Response::new(checker.finish()))
+    }
+
+    /// Tasks in pages.
+    pub(crate) async fn stream_tasks(
+        &self,
+        request: pb::StreamTasksRequest,
+    ) -> Result<Response<BoxStream<pb::StreamTasksResponse>>, Status> {
+        let pages = self.view(|state| Pages::new(state, request)).await?;
+        Ok(streamed(pages.into_inner()))
+    }
+
+    /// Services, one by one.
+    pub(crate) async fn stream_services(
+        &self,
+        request: api::ListServicesRequest,
+    ) -> Result<Response<BoxStream<api::Service>>, Status> {
+        let filters = request.filters.unwrap_or_default();
+        let found = self.view(|state| Ok(service::select(state, &filters)));
+        let found = found.await?.into_inner().into_iter();
+        Ok(streamed(found.map(|one| service::shown(&one))))
+    }
+
+    /// Configs without their data.
+    pub(crate) async fn stream_configs(
+        &self,
+        request: api::ListConfigsRequest,
+    ) -> Result<Response<BoxStream<api::Config>>, Status> {
+        let state = self.read().await?;
+        let found = objects::configs(&state, &request.filters.unwrap_or_default());
+        let found: Vec<_> = found.into_iter().cloned().collect();
+        Ok(streamed(found.into_iter().map(without_data)))
+    }
+}
+
+/// Messages that are made as the reader takes them.
+fn streamed<T: 'static>(
+    messages: impl Iterator<Item = T> + Send + 'static,
+) -> Response<BoxStream<T>> {
+    Response::new(Box::pin(tokio_stream::iter(messages.map(Ok))))
+}
+
+fn without_data(config: Arc<Config>) -> api::Config {
+    let mut config = api::Config::from(config.as_ref());
+    config.spec.iter_mut().for_each(|spec| spec.data.clear());
+    config
+}

@@ -1,0 +1,496 @@
+//! The leader's side of all agents: carries the dispatcher's inputs and effects.
+//!
+//! One task owns the dispatcher for one term. Streams have room for one message; the dispatcher
+//! is told when it was taken, so that a slow agent is sent the newest state and never a backlog.
+
+mod convert;
+mod rpc;
+mod streams;
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, RwLock};
+
+use consensus::Membership;
+use control::member::{Member, member_of};
+use dispatcher::{
+    Absence, Answer, BatchId, BatchOutcome, CallError, CallId, Dispatcher, Effect, Input,
+    LeaderInfo, Manager, OpenSession,
+};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use leadership::member::announced;
+use manager_store::clock::{Steady, sleep_until};
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::{Cursor, FeedItem, Leadership, Ledger, Proposal};
+use manager_store::quorum::{BoxFuture, Quorum};
+use store::{Change, State};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+use tonic::Status;
+use types::node::NodeDescription;
+use types::{NodeId, NodeState, TaskId, TaskStatus};
+use wire::api;
+
+use streams::Streams;
+
+/// Calls waiting for the dispatcher. It answers in microseconds; a full queue makes callers wait.
+const CALLS_QUEUE: usize = 1_024;
+
+/// How often the managers are looked at, beside every change: their list, and which are silent.
+const MANAGERS_PERIOD: std::time::Duration = std::time::Duration::from_secs(1);
+
+type SessionOut = mpsc::Sender<Result<api::SessionMessage, Status>>;
+type AssignmentsOut = mpsc::Sender<Result<api::AssignmentsMessage, Status>>;
+type Reply = oneshot::Sender<Result<Answer, CallError>>;
+
+/// What an agent's call asks of the dispatcher.
+enum Command {
+    Session {
+        node: NodeId,
+        description: Option<Arc<NodeDescription>>,
+        session: String,
+        addr: String,
+        machine: Option<u64>,
+        out: SessionOut,
+    },
+    Assignments {
+        node: NodeId,
+        session: String,
+        out: AssignmentsOut,
+    },
+    Heartbeat {
+        node: NodeId,
+        session: String,
+        reply: Reply,
+    },
+    Absent {
+        node: NodeId,
+        absence: Absence,
+        reply: Reply,
+    },
+    Status {
+        node: NodeId,
+        session: String,
+        updates: Vec<(TaskId, TaskStatus)>,
+        reply: Reply,
+    },
+}
+
+/// Serves `Dispatcher`; answers only while this manager leads.
+#[derive(Clone, Default)]
+pub struct DispatchApi {
+    calls: Arc<RwLock<Option<mpsc::Sender<Command>>>>,
+    /// When this manager was started from a backup or by force, if it was.
+    recovered_at: Option<Instant>,
+}
+
+impl DispatchApi {
+    /// Serves nobody yet.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The same for a manager that was restored or forced just now: workers may be slow to find it.
+    pub fn after_recovery() -> Self {
+        Self {
+            recovered_at: Some(Instant::now()),
+            ..Self::default()
+        }
+    }
+
+    fn install(&self, calls: Option<mpsc::Sender<Command>>) {
+        *self.calls.write().unwrap_or_else(|e| e.into_inner()) = calls;
+    }
+
+    fn calls(&self) -> Result<mpsc::Sender<Command>, Status> {
+        let calls = self.calls.read().unwrap_or_else(|e| e.into_inner());
+        calls
+            .clone()
+            .ok_or_else(|| Status::unavailable("this manager is not the leader"))
+    }
+
+    /// Begins to take calls; they wait until [`DispatchApi::lead`] answers them.
+    pub fn open(&self) -> (Calls, Uninstall) {
+        let (calls, queue) = mpsc::channel(CALLS_QUEUE);
+        self.install(Some(calls));
+        let calls = Calls {
+            queue,
+            recovered_at: self.recovered_at,
+        };
+        (calls, Uninstall(self.clone()))
+    }
+
+    /// Runs the dispatcher of a leadership until it is dropped.
+    pub async fn lead(
+        calls: Calls,
+        ledger: Arc<Ledger>,
+        managers: Managers,
+        leadership: Leadership,
+        own: NodeId,
+    ) {
+        if let Some(clock) = ledger.clock(leadership) {
+            let mut owner = Owner::new(ledger, managers, (leadership, clock), own);
+            if let Some(at) = calls.recovered_at {
+                owner.core.follow_recovery(at.elapsed(), &owner.view);
+            }
+            owner.run(calls).await;
+        }
+    }
+}
+
+/// The managers that agents are told of. A change is told at once: an agent that knows too few may
+/// not find the next leader.
+pub struct Managers {
+    quorum: Arc<dyn Quorum>,
+    changes: watch::Receiver<Arc<Membership>>,
+}
+
+impl Managers {
+    /// The voters of a quorum, looked at again with every change.
+    pub fn new(quorum: Arc<dyn Quorum>, changes: watch::Receiver<Arc<Membership>>) -> Self {
+        Self { quorum, changes }
+    }
+
+    /// The voters, and the nodes whose managers did not answer lately.
+    fn look(&self) -> (Arc<[Manager]>, BTreeSet<NodeId>) {
+        let members = self.quorum.members();
+        let silent = members.iter().filter(|m| !m.reachable && !m.leader);
+        (announced(&members), silent.map(|m| m.node_id).collect())
+    }
+}
+
+/// Calls of agents to the leader.
+pub struct Calls {
+    queue: mpsc::Receiver<Command>,
+    recovered_at: Option<Instant>,
+}
+
+/// Ends service when leadership ends, however it ends.
+pub struct Uninstall(DispatchApi);
+
+impl Drop for Uninstall {
+    fn drop(&mut self) {
+        self.0.install(None);
+    }
+}
+
+/// An assignments stream that waits for the majority to confirm that this manager leads. Without
+/// it, a leader that was deposed and does not know it yet would send an old complete set, and the
+/// agent would stop what is not in it.
+struct Opening {
+    node: NodeId,
+    session: String,
+    out: AssignmentsOut,
+    confirmed: Result<(), String>,
+}
+
+struct Owner {
+    ledger: Arc<Ledger>,
+    members: Managers,
+    leadership: Leadership,
+    core: Dispatcher,
+    view: Arc<State>,
+    cursor: Cursor,
+    clock: Steady,
+    streams: Streams,
+    calls: std::collections::BTreeMap<CallId, Reply>,
+    settling: FuturesUnordered<BoxFuture<'static, (BatchId, BatchOutcome)>>,
+    opening: FuturesUnordered<BoxFuture<'static, Opening>>,
+    next_call: u64,
+}
+
+impl Owner {
+    fn new(
+        ledger: Arc<Ledger>,
+        members: Managers,
+        (leadership, clock): (Leadership, Steady),
+        own: NodeId,
+    ) -> Self {
+        let (view, cursor) = ledger.subscribe();
+        let leader_info = LeaderInfo {
+            term: leadership.term,
+            node: own,
+            managers: members.look().0,
+        };
+        let core = Dispatcher::new(leader_info, &view, clock.now());
+        Self {
+            ledger,
+            members,
+            leadership,
+            core,
+            view,
+            cursor,
+            clock,
+            streams: Streams::default(),
+            calls: std::collections::BTreeMap::new(),
+            settling: FuturesUnordered::new(),
+            opening: FuturesUnordered::new(),
+            next_call: 0,
+        }
+    }
+
+    async fn run(mut self, mut calls: Calls) {
+        let mut managers_due = tokio::time::interval(MANAGERS_PERIOD);
+        loop {
+            let wake = self.core.wake_at().map(|at| self.clock.instant(at));
+            tokio::select! {
+                command = calls.queue.recv() => match command {
+                    Some(command) => self.command(command),
+                    None => return,
+                },
+                news = self.cursor.next() => match news {
+                    Some(news) => self.news(news),
+                    None => return,
+                },
+                Some(opening) = self.opening.next() => self.open_assignments(opening),
+                Some((batch, outcome)) = self.settling.next() => {
+                    self.catch_up();
+                    self.feed(Input::Settled { batch, outcome });
+                }
+                (stream, open) = self.streams.next_ready() => self.feed(match open {
+                    true => Input::StreamReady { stream },
+                    false => Input::StreamClosed { stream },
+                }),
+                Ok(()) = self.members.changes.changed() => self.check_managers(),
+                _ = managers_due.tick() => self.check_managers(),
+                () = sleep_until(wake) => self.feed(Input::Tick),
+            }
+        }
+    }
+
+    fn news(&mut self, news: FeedItem) {
+        match news {
+            FeedItem::Commits(commits, state) => {
+                self.view = state;
+                for commit in commits {
+                    commit.changes.iter().for_each(log_presence);
+                    self.feed(Input::Committed(commit));
+                }
+            }
+            FeedItem::Afresh(state) => {
+                self.view = state;
+                self.feed(Input::Resync);
+            }
+        }
+    }
+
+    fn check_managers(&mut self) {
+        let (managers, silent) = self.members.look();
+        self.feed(Input::Managers(managers));
+        self.feed(Input::Silent(silent));
+    }
+
+    fn command(&mut self, command: Command) {
+        let input = match command {
+            Command::Session {
+                node,
+                description,
+                session,
+                addr,
+                machine,
+                out,
+            } => {
+                let stream = self.streams.add_session(out);
+                Input::OpenSession(OpenSession {
+                    stream,
+                    node,
+                    description,
+                    session,
+                    addr: whereabouts(&self.members.quorum.members(), node, addr),
+                    machine,
+                })
+            }
+            Command::Assignments { node, session, out } => {
+                return self.confirm_assignments(node, session, out);
+            }
+            Command::Heartbeat {
+                node,
+                session,
+                reply,
+            } => Input::Heartbeat {
+                call: self.call(reply),
+                node,
+                session,
+            },
+            Command::Absent {
+                node,
+                absence,
+                reply,
+            } => Input::Absent {
+                call: self.call(reply),
+                node,
+                absence,
+            },
+            Command::Status {
+                node,
+                session,
+                updates,
+                reply,
+            } => Input::UpdateStatus {
+                call: self.call(reply),
+                node,
+                session,
+                updates,
+            },
+        };
+        self.feed(input);
+    }
+
+    fn confirm_assignments(&mut self, node: NodeId, session: String, out: AssignmentsOut) {
+        let quorum = self.members.quorum.clone();
+        self.opening.push(Box::pin(async move {
+            let confirmed = quorum.read_barrier().await;
+            Opening {
+                node,
+                session,
+                out,
+                confirmed,
+            }
+        }));
+    }
+
+    fn open_assignments(&mut self, opening: Opening) {
+        let Opening {
+            node,
+            session,
+            out,
+            confirmed,
+        } = opening;
+        if let Err(why) = confirmed {
+            // The agent may have gone; the stream ends either way.
+            let _gone = out.try_send(Err(Status::unavailable(why)));
+            return;
+        }
+        // The majority confirmed what is applied by now: the set must hold it.
+        self.catch_up();
+        let stream = self.streams.add_assignments(out);
+        self.feed(Input::OpenAssignments {
+            stream,
+            node,
+            session,
+        });
+    }
+
+    fn catch_up(&mut self) {
+        while let Some(news) = self.cursor.try_next() {
+            self.news(news);
+        }
+    }
+
+    fn call(&mut self, reply: Reply) -> CallId {
+        self.next_call += 1;
+        self.calls.insert(CallId(self.next_call), reply);
+        CallId(self.next_call)
+    }
+
+    fn feed(&mut self, input: Input) {
+        let now = self.clock.now();
+        for effect in self.core.handle(input, &self.view, now, &mut SystemEntropy) {
+            self.carry_out(effect);
+        }
+    }
+
+    fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Answer { call, result } => {
+                if let Some(reply) = self.calls.remove(&call) {
+                    // The caller may have gone; its answer goes with it.
+                    let _gone = reply.send(result);
+                }
+            }
+            Effect::SendSession { stream, message } => {
+                self.streams
+                    .send_session(stream, convert::session_message(&message));
+            }
+            Effect::SendAssignments { stream, message } => {
+                self.streams
+                    .send_assignments(stream, convert::assignments(&message));
+            }
+            Effect::Close { stream, error } => {
+                if let dispatcher::CallError::Duplicate {
+                    node,
+                    original,
+                    copy,
+                } = &error
+                {
+                    tracing::warn!(%node, original, copy, "refused a copy of a node that is alive");
+                }
+                self.streams.close(stream, convert::status(&error));
+            }
+            Effect::Propose { batch, plan } => {
+                let proposals = self.ledger.propose_plan(self.leadership, plan);
+                self.settling
+                    .push(Box::pin(settle(batch, proposals.map(|(p, _)| p))));
+            }
+        }
+    }
+}
+
+/// Logs that a node went or came back. A change of leaders, after which all nodes are unknown for a
+/// moment, is neither.
+fn log_presence(change: &Change) {
+    let Change::Node(diff) = change else { return };
+    let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
+        return;
+    };
+    let (node, hostname, reason) = (new.id, new.hostname(), new.status.message.as_str());
+    match (old.status.state, new.status.state) {
+        (was, is) if was == is => {}
+        (_, NodeState::Down) => tracing::warn!(%node, hostname, reason, "a node is down"),
+        (_, NodeState::Disconnected) => tracing::info!(%node, hostname, "a node is awaited"),
+        (NodeState::Down | NodeState::Disconnected, NodeState::Ready) => {
+            tracing::info!(%node, hostname, "a node is back");
+        }
+        _ => {}
+    }
+}
+
+/// Where a node is that calls from `addr`. The agent of a manager calls it on loopback, which would
+/// say nothing of the node: the address that its manager is known by does.
+fn whereabouts(members: &[Member], node: NodeId, addr: String) -> String {
+    let ip = addr.parse::<IpAddr>();
+    if !ip.is_ok_and(|ip| ip.to_canonical().is_loopback()) {
+        return addr;
+    }
+    let known = member_of(members, node).and_then(|m| m.addr.parse::<SocketAddr>().ok());
+    known.map_or(addr, |known| known.ip().to_string())
+}
+
+async fn settle(batch: BatchId, proposals: Option<Vec<Proposal>>) -> (BatchId, BatchOutcome) {
+    let Some(proposals) = proposals else {
+        return (batch, BatchOutcome::Refused);
+    };
+    for proposal in proposals {
+        if proposal.await.is_err() {
+            return (batch, BatchOutcome::Refused);
+        }
+    }
+    (batch, BatchOutcome::Committed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manager_whose_agent_calls_on_loopback_is_where_its_manager_is() {
+        let member = |addr: &str| Member {
+            raft_id: 1,
+            node_id: NodeId::MIN,
+            addr: addr.to_owned(),
+            leader: true,
+            voter: true,
+            reachable: true,
+            match_index: 0,
+        };
+        let at = |members: &[Member], node, addr: &str| whereabouts(members, node, addr.to_owned());
+        let members = [member("10.0.0.1:2377")];
+        for loopback in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
+            assert_eq!(at(&members, NodeId::MIN, loopback), "10.0.0.1");
+            assert_eq!(at(&members, NodeId::MAX, loopback), loopback);
+            assert_eq!(at(&[member("m1:2377")], NodeId::MIN, loopback), loopback);
+        }
+        assert_eq!(at(&members, NodeId::MIN, "10.0.0.9"), "10.0.0.9");
+    }
+}

@@ -1,0 +1,124 @@
+//! Serves `swarm.v1.Events`. The rules are in `control::events`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::events::EventLog;
+use manager_store::ledger::Ledger;
+use manager_store::load::aside;
+use store::Resume;
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+use wire::swarm::v1 as pb;
+
+/// Commits that follow one another this closely are read at once.
+const COALESCING_PAUSE: Duration = Duration::from_millis(20);
+
+/// Most values in a filter.
+const FILTER_VALUES_MAX: usize = 100;
+
+/// Serves `swarm.v1.Events`.
+#[derive(Clone, Default)]
+pub(crate) struct EventsApi(watch::Sender<EventLog>);
+
+impl EventsApi {
+    /// Adds the events of every commit, beginning with those that were replayed from the log.
+    pub(crate) async fn record(self, ledger: Arc<Ledger>) {
+        let (_, mut cursor) = ledger.subscribe();
+        loop {
+            self.catch_up(&ledger);
+            if cursor.next().await.is_none() {
+                return;
+            }
+            tokio::time::sleep(COALESCING_PAUSE).await;
+        }
+    }
+
+    fn catch_up(&self, ledger: &Ledger) {
+        let seen = self.0.borrow().version();
+        let feed = ledger.feed();
+        let after = oldest_kept(&feed, seen);
+        let Resume::Commits(commits) = feed.after(after, usize::MAX) else {
+            return;
+        };
+        drop(feed);
+        let (state, rows) = (ledger.state(), commits.iter().map(|c| c.changes.len()));
+        let add = |log: &mut EventLog| {
+            log.skip_to(after);
+            commits.iter().for_each(|commit| log.add(&state, commit));
+            log.version() != seen
+        };
+        aside(rows.sum(), || self.0.send_if_modified(add));
+    }
+}
+
+/// The first version from `seen` on after which the feed has all commits.
+fn oldest_kept(feed: &store::History, seen: u64) -> u64 {
+    let (mut low, mut high) = (seen, feed.version());
+    while low < high {
+        let middle = low.midpoint(high);
+        match feed.after(middle, 0) {
+            Resume::Commits(_) => high = middle,
+            Resume::Compacted => low = middle + 1,
+        }
+    }
+    low
+}
+
+async fn relay(
+    mut request: pb::WatchEventsRequest,
+    is_confined: bool,
+    mut log: watch::Receiver<EventLog>,
+    out: mpsc::Sender<Result<pb::EventBatch, Status>>,
+) {
+    let mut is_first = true;
+    loop {
+        let mut batch = log.borrow_and_update().read(&request);
+        if is_confined {
+            batch
+                .events
+                .iter_mut()
+                .for_each(control::access::mask_event);
+        }
+        (request.after, request.tail) = (batch.position, None);
+        let has_news = std::mem::take(&mut is_first) || batch.missed || !batch.events.is_empty();
+        if (has_news && out.send(Ok(batch)).await.is_err()) || !request.follow {
+            return;
+        }
+        tokio::select! {
+            Ok(()) = log.changed() => {}
+            () = out.closed() => return,
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::events_server::Events for EventsApi {
+    type WatchStream = ReceiverStream<Result<pb::EventBatch, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<pb::WatchEventsRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let is_confined = transport::Caller::of(&request)?.is_confined();
+        let request = request.into_inner();
+        let lists = request.filter.iter().flat_map(|f| {
+            [
+                &f.kinds,
+                &f.actions,
+                &f.objects,
+                &f.services,
+                &f.nodes,
+                &f.stacks,
+            ]
+        });
+        if lists.map(Vec::len).sum::<usize>() > FILTER_VALUES_MAX {
+            let why = format!("at most {FILTER_VALUES_MAX} filters are allowed");
+            return Err(Status::invalid_argument(why));
+        }
+        let (out, stream) = mpsc::channel(1);
+        tokio::spawn(relay(request, is_confined, self.0.subscribe(), out));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}

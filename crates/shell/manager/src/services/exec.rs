@@ -1,0 +1,255 @@
+//! Brings commands that operators run in tasks to the nodes that have them, and back what they say.
+//!
+//! The operator's stream and the node's are joined here. When one of them breaks, so does the
+//! other, and the node ends the command.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use manager_store::entropy::fresh_id;
+use manager_store::ledger::Ledger;
+use store::State;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status, Streaming};
+use transport::Caller;
+use types::{NodeId, Task, TaskState};
+use wire::swarm::v1 as pb;
+use wire::swarm::v1::exec_input::Input;
+use wire::swarm::v1::exec_output::Output;
+
+use crate::services::control_api::access::principal;
+use crate::services::control_api::status::OrRefuse;
+
+/// Pieces of input or output on their way.
+const QUEUE: usize = 32;
+
+/// Offers waiting for a node to take them. A node takes them at once or is gone.
+const OFFERS_QUEUE: usize = 256;
+
+/// How long a node may take to begin with a command.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+
+type Inputs = mpsc::Receiver<Result<pb::ExecInput, Status>>;
+type Outputs = mpsc::Sender<Result<pb::ExecOutput, Status>>;
+
+/// A command that a node was told of and did not take yet.
+struct Offered {
+    node: NodeId,
+    inputs: Inputs,
+    outputs: Outputs,
+    /// Cancelled when either stream ends: the other must not go on alone.
+    over: CancellationToken,
+}
+
+#[derive(Default)]
+struct Parties {
+    listeners: BTreeMap<NodeId, mpsc::Sender<Result<pb::ExecOffer, Status>>>,
+    offered: BTreeMap<String, Offered>,
+}
+
+/// Serves `swarm.v1.Exec`.
+#[derive(Clone)]
+pub struct ExecBroker {
+    ledger: Arc<Ledger>,
+    parties: Arc<Mutex<Parties>>,
+}
+
+impl ExecBroker {
+    /// A broker that no node listens to.
+    pub fn new(ledger: Arc<Ledger>) -> Self {
+        Self {
+            ledger,
+            parties: Arc::default(),
+        }
+    }
+
+    fn parties(&self) -> MutexGuard<'_, Parties> {
+        self.parties.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    /// Tells a node of a command.
+    fn offer(&self, offered: Offered) -> Result<String, Status> {
+        let node = offered.node;
+        let id = fresh_id();
+        let mut parties = self.parties();
+        let offer = pb::ExecOffer { id: id.clone() };
+        let listener = parties.listeners.get(&node);
+        if listener.is_none_or(|listener| listener.try_send(Ok(offer)).is_err()) {
+            drop(parties);
+            let name = self.ledger.state().node_name(node);
+            return Err(Status::failed_precondition(format!(
+                "node {name} takes no commands: it is not connected, or a stock Docker Engine"
+            )));
+        }
+        parties.offered.insert(id.clone(), offered);
+        Ok(id)
+    }
+
+    /// Carries what an operator says to the node, until either has no more.
+    async fn carry(
+        self,
+        id: String,
+        first: pb::ExecInput,
+        mut said: Streaming<pb::ExecInput>,
+        inputs: mpsc::Sender<Result<pb::ExecInput, Status>>,
+        over: CancellationToken,
+    ) {
+        let _ends_both = over.clone().drop_guard();
+        let mut next = Some(first);
+        let feed = async {
+            while let Some(input) = next {
+                if inputs.send(Ok(input)).await.is_err() {
+                    return;
+                }
+                next = said.message().await.ok().flatten();
+            }
+        };
+        let late = async {
+            sleep(ANSWER_TIME_MAX).await;
+            let offered = self.parties().offered.remove(&id);
+            match offered {
+                Some(offered) => {
+                    let name = self.ledger.state().node_name(offered.node);
+                    let text = format!("node {name} did not begin with the command");
+                    let _nobody_waits = offered.outputs.send(Err(Status::unavailable(text))).await;
+                }
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = feed => {}
+            () = late => {}
+            () = inputs.closed() => {}
+            () = over.cancelled() => {}
+        }
+        self.parties().offered.remove(&id);
+    }
+}
+
+/// The node that a first message is for. A command needs a task that runs, a request does not.
+fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
+    let (id, must_run) = match &first.input {
+        Some(Input::Command(command)) if command.words.is_empty() => {
+            return Err(Status::invalid_argument("name a command"));
+        }
+        Some(Input::Command(command)) => (&command.task_id, true),
+        Some(Input::Request(request)) if request.task_id.is_empty() => {
+            let node = control::crud::find(state.nodes(), &request.node_id);
+            return Ok(node.or_refuse()?.id);
+        }
+        Some(Input::Examine(examine)) => {
+            let node = control::crud::find(state.nodes(), &examine.node_id);
+            return Ok(node.or_refuse()?.id);
+        }
+        Some(Input::Request(request)) => (&request.task_id, false),
+        _ => {
+            let text = "the first message names no command";
+            return Err(Status::invalid_argument(text));
+        }
+    };
+    let task = id.parse().ok().and_then(|id| state.tasks().get(id));
+    let task = task.ok_or_else(|| Status::not_found(format!("task {id} not found")))?;
+    let is_fit = |task: &&Arc<Task>| !must_run || task.status.state == TaskState::Running;
+    let running = Some(task).filter(is_fit).and_then(|task| task.node_id);
+    running.ok_or_else(|| {
+        let text = format!("task {id} does not run, it is {}", task.status.state);
+        Status::failed_precondition(text)
+    })
+}
+
+/// Carries what a node says of a command to the operator.
+async fn relay(mut said: Streaming<pb::ExecOutput>, outputs: Outputs, over: CancellationToken) {
+    let _ends_both = over.clone().drop_guard();
+    loop {
+        let output = tokio::select! {
+            output = said.message() => output,
+            () = outputs.closed() => return,
+            () = over.cancelled() => Ok(None),
+        };
+        let (output, is_last) = match output {
+            Ok(Some(output)) => {
+                let is_last = matches!(
+                    output.output,
+                    Some(Output::ExitCode(_) | Output::Failure(_) | Output::Examination(_))
+                );
+                (Ok(output), is_last)
+            }
+            _ => {
+                let text = "the connection to the task's node broke, and the command was ended";
+                (Err(Status::unavailable(text)), true)
+            }
+        };
+        if outputs.send(output).await.is_err() || is_last {
+            return;
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::exec_server::Exec for ExecBroker {
+    type RunStream = ReceiverStream<Result<pb::ExecOutput, Status>>;
+    type ListenStream = ReceiverStream<Result<pb::ExecOffer, Status>>;
+    type ServeStream = ReceiverStream<Result<pb::ExecInput, Status>>;
+
+    async fn run(
+        &self,
+        request: Request<Streaming<pb::ExecInput>>,
+    ) -> Result<Response<Self::RunStream>, Status> {
+        let mut said = request.into_inner();
+        let first = said.message().await?.unwrap_or_default();
+        let state = self.ledger.state();
+        principal(&state)?.may_run(&state, &first).or_refuse()?;
+        let node = node_of(&state, &first)?;
+        let (sender, inputs) = mpsc::channel(QUEUE);
+        let (outputs, reader) = mpsc::channel(QUEUE);
+        let over = CancellationToken::new();
+        let id = self.offer(Offered {
+            node,
+            inputs,
+            outputs,
+            over: over.clone(),
+        })?;
+        tokio::spawn(self.clone().carry(id, first, said, sender, over));
+        Ok(Response::new(ReceiverStream::new(reader)))
+    }
+
+    async fn listen(
+        &self,
+        request: Request<pb::ListenExecRequest>,
+    ) -> Result<Response<Self::ListenStream>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let (listener, offers) = mpsc::channel(OFFERS_QUEUE);
+        self.parties().listeners.insert(node, listener);
+        Ok(Response::new(ReceiverStream::new(offers)))
+    }
+
+    async fn serve(
+        &self,
+        request: Request<Streaming<pb::ExecOutput>>,
+    ) -> Result<Response<Self::ServeStream>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let mut said = request.into_inner();
+        let first = said.message().await?.unwrap_or_default();
+        let Some(Output::OfferId(id)) = first.output else {
+            return Err(Status::invalid_argument("the first message names no offer"));
+        };
+        let mut parties = self.parties();
+        let is_its = parties
+            .offered
+            .get(&id)
+            .is_some_and(|offered| offered.node == node);
+        let offered = if is_its {
+            parties.offered.remove(&id)
+        } else {
+            None
+        };
+        drop(parties);
+        let offered = offered.ok_or_else(|| Status::not_found(format!("no command {id}")))?;
+        tokio::spawn(relay(said, offered.outputs, offered.over));
+        Ok(Response::new(ReceiverStream::new(offered.inputs)))
+    }
+}

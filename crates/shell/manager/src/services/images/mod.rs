@@ -1,0 +1,192 @@
+//! The image store: blobs as files on every manager, and their names in the cluster state.
+//!
+//! A push goes to the leader, which records the image once a majority has its blobs. Each manager
+//! fetches what it lacks, and deletes a blob only when the leader says that nothing needs it.
+
+mod files;
+mod peers;
+mod rpc;
+mod upkeep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use control::ControlError;
+use image_archive::{Archive, ArchiveError};
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::Ledger;
+use manager_store::load::blocking;
+use manager_store::quorum::Quorum;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tonic::Status;
+use transport::Dialer;
+use types::NodeId;
+use types::image::{Blob, ImageKind, Manifest};
+
+use self::files::{CHUNK_BYTES, Files, disk_error};
+pub(crate) use self::peers::Peers;
+use self::peers::malformed;
+use crate::services::control_api::ControlApi;
+use crate::services::control_api::status::refusal;
+
+/// How long the blobs of a push are kept after its last sign of life.
+const LEASE: Duration = Duration::from_secs(60 * 60);
+
+/// Most pushes that have begun and not ended.
+const PUSHES_MAX: usize = 256;
+
+/// The blobs of each unfinished push, with the end of its lease.
+type Pushes = BTreeMap<BTreeSet<Blob>, Instant>;
+
+/// Serves `swarm.v1.ImageStore`.
+#[derive(Clone)]
+pub struct ImageStore {
+    pub(crate) peers: Arc<Peers>,
+    control: ControlApi,
+    ledger: Arc<Ledger>,
+    pushes: Arc<Mutex<Pushes>>,
+    /// Why registry images could not be copied.
+    copy_errors: Arc<Mutex<BTreeMap<String, String>>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The answer to a step of a push whose earlier steps this leader does not know.
+fn interrupted() -> Status {
+    Status::aborted("the push was interrupted by a change of the leader")
+}
+
+impl ImageStore {
+    pub(crate) fn new(
+        dir: PathBuf,
+        ledger: Arc<Ledger>,
+        quorum: Arc<dyn Quorum>,
+        dialer: Dialer,
+        own: NodeId,
+    ) -> Self {
+        Self {
+            control: ControlApi::new(ledger.clone(), quorum.clone()),
+            ledger,
+            peers: Arc::new(Peers {
+                files: Files::open(dir),
+                quorum,
+                dialer,
+                own,
+                fetches: Mutex::default(),
+            }),
+            pushes: Arc::default(),
+            copy_errors: Arc::default(),
+        }
+    }
+
+    fn pushes(&self) -> MutexGuard<'_, Pushes> {
+        let mut pushes = locked(&self.pushes);
+        pushes.retain(|_, until| *until > Instant::now());
+        pushes
+    }
+
+    /// Begins a push, and returns the blobs that this manager lacks.
+    fn begin(&self, manifest: &Manifest) -> Result<Vec<Blob>, Status> {
+        let state = self.ledger.state();
+        control::image::check_manifest(&state, manifest).map_err(refusal)?;
+        let principal = crate::services::control_api::access::principal(&state)?;
+        principal.may_push(&state, manifest).map_err(refusal)?;
+        let blobs = manifest.blobs();
+        let mut pushes = self.pushes();
+        if pushes.len() >= PUSHES_MAX {
+            // The oldest is most likely abandoned. If not, it begins again.
+            let oldest = pushes.values().min().copied();
+            pushes.retain(|_, until| Some(*until) != oldest);
+        }
+        pushes.insert(blobs.clone(), Instant::now() + LEASE);
+        drop(pushes);
+        blocking(|| self.peers.files.claim(&blobs))
+    }
+
+    /// Extends the lease of the pushes that have a blob.
+    fn renew(&self, blob: Blob) -> Result<(), Status> {
+        let mut result = Err(());
+        for (_, until) in self.pushes().iter_mut().filter(|(b, _)| b.contains(&blob)) {
+            (*until, result) = (Instant::now() + LEASE, Ok(()));
+        }
+        result.map_err(|()| interrupted())
+    }
+
+    /// Ends a push whose blobs this manager has, and returns the reference to the image.
+    async fn finish(&self, manifest: Manifest, kind: ImageKind) -> Result<String, Status> {
+        let leadership = self.ledger.leadership();
+        if !self.begin(&manifest)?.is_empty() {
+            return Err(interrupted());
+        }
+        let blobs = manifest.blobs();
+        self.peers.replicate(&blobs, &self.ledger.state()).await?;
+        let commit =
+            |draft: &mut _| control::image::commit(draft, manifest, kind, &mut SystemEntropy);
+        // Another leader in between knew nothing of this push, and may have had its blobs deleted.
+        if self.ledger.leadership() != leadership {
+            return Err(interrupted());
+        }
+        let reference = self.control.edit(commit).await?.into_inner();
+        self.pushes().remove(&blobs);
+        Ok(reference)
+    }
+
+    /// Those of some blobs that belong to no image and to no push. Only the leader can tell.
+    async fn select_unused(&self, mut blobs: BTreeSet<Blob>) -> Result<BTreeSet<Blob>, Status> {
+        // Pushes first: one that ends meanwhile is in the state that is read afterwards.
+        let pushed: BTreeSet<_> = self.pushes().keys().flatten().copied().collect();
+        let used = control::image::blobs(&*self.control.read().await?);
+        blobs.retain(|blob| !pushed.contains(blob) && !used.contains(blob));
+        Ok(blobs)
+    }
+
+    /// Stores a copy of a registry image from the output of `docker save`. Only the leader can.
+    ///
+    /// # Errors
+    /// If the archive is incomplete, a disk has no room, or this manager does not lead.
+    pub async fn import(
+        &self,
+        name: &str,
+        mut chunks: mpsc::Receiver<Bytes>,
+    ) -> Result<(), Status> {
+        let files = &self.peers.files;
+        let mut spool = blocking(|| files.partial())?;
+        while let Some(chunk) = chunks.recv().await {
+            blocking(|| spool.write(&chunk))?;
+        }
+        let read = || -> Result<_, ArchiveError> {
+            let mut archive = Archive::open(&spool.file)?;
+            let image = archive.images()?.swap_remove(0);
+            Ok((archive.verify(&image, name)?, archive))
+        };
+        let (manifest, mut archive) = blocking(read).map_err(malformed)?;
+        let mut chunk = vec![0; CHUNK_BYTES];
+        for blob in self.begin(&manifest)? {
+            let mut writer = blocking(|| files.writer(blob))?;
+            let mut content = archive.content(blob).map_err(disk_error)?;
+            while let length @ 1.. = blocking(|| content.read(&mut chunk)).map_err(disk_error)? {
+                blocking(|| writer.write(&chunk[..length]))?;
+                // Lets a manager that stops cancel this.
+                tokio::task::yield_now().await;
+            }
+            blocking(|| writer.finish())?;
+        }
+        if !control::image::copies_due(&self.ledger.state()).contains_key(name) {
+            let why = "no service needs a copy any more".to_owned();
+            return Err(refusal(ControlError::Precondition(why)));
+        }
+        self.finish(manifest, ImageKind::Copy).await.map(drop)
+    }
+
+    /// Replaces the reasons why registry images could not be copied, which the list shows.
+    pub fn set_copy_errors(&self, errors: BTreeMap<String, String>) {
+        *locked(&self.copy_errors) = errors;
+    }
+}

@@ -1,0 +1,210 @@
+//! This manager's blobs in relation to those of the other managers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use control::Member;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use manager_store::load::blocking;
+use manager_store::quorum::Quorum;
+use store::State;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+use transport::Dialer;
+use types::NodeId;
+use types::image::{Blob, ImageKind};
+use wire::swarm::v1 as pb;
+use wire::swarm::v1::image_store_client::ImageStoreClient;
+
+use super::files::Files;
+
+/// How long a question to another manager may take.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long a transfer may stand still.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The list of all blobs that the limits allow fits.
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
+
+/// The files of this manager, and the way to the others.
+pub(crate) struct Peers {
+    pub(super) files: Files,
+    pub(super) quorum: Arc<dyn Quorum>,
+    pub(super) dialer: Dialer,
+    pub(super) own: NodeId,
+    /// One lock for each blob that is being fetched, so that it is fetched once.
+    pub(super) fetches: Mutex<BTreeMap<Blob, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_| Status::unavailable(format!("no answer in {} s", limit.as_secs()));
+    timeout(limit, Box::pin(work)).await.map_err(late)?
+}
+
+/// The next message of a transfer.
+pub(super) async fn next_chunk(
+    chunks: &mut Streaming<pb::BlobChunk>,
+) -> Result<Option<pb::BlobChunk>, Status> {
+    within(STALL_TIMEOUT, chunks.message()).await
+}
+
+pub(super) fn malformed(why: impl ToString) -> Status {
+    Status::invalid_argument(why.to_string())
+}
+
+impl Peers {
+    /// A connection of its own, which holds up neither raft's messages nor heartbeats.
+    async fn client(&self, member: &Member) -> Result<ImageStoreClient<Channel>, Status> {
+        let channel = self.dialer.connect_to(&member.addr, member.node_id).await;
+        let channel = channel.map_err(|why| Status::unavailable(why.to_string()))?;
+        Ok(ImageStoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Fetches the missing ones of some blobs. One that nobody has does not keep back the others.
+    pub(super) async fn fetch_missing(&self, blobs: &BTreeSet<Blob>) -> Result<(), Status> {
+        let mut result = Ok(());
+        for blob in blocking(|| self.files.claim(blobs))? {
+            result = result.and(self.fetch(blob).await);
+        }
+        result
+    }
+
+    async fn fetch(&self, blob: Blob) -> Result<(), Status> {
+        let turn = {
+            let mut fetches = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
+            fetches.retain(|_, turn| Arc::strong_count(turn) > 1);
+            fetches.entry(blob).or_default().clone()
+        };
+        let _turn = turn.lock().await;
+        let mut others = self.quorum.members();
+        others.retain(|member| member.node_id != self.own);
+        others.sort_by_key(|member| (!member.leader, !member.reachable));
+        let mut first_error = None;
+        for member in &others {
+            if !self.files.has(blob) {
+                first_error = first_error.or(self.fetch_from(member, blob).await.err());
+            }
+        }
+        let nobody = || Status::not_found(format!("no manager has blob {}", blob.digest));
+        match self.files.has(blob) {
+            true => Ok(()),
+            false => Err(first_error.unwrap_or_else(nobody)),
+        }
+    }
+
+    async fn fetch_from(&self, member: &Member, blob: Blob) -> Result<(), Status> {
+        let mut client = self.client(member).await?;
+        let chunks = within(STALL_TIMEOUT, client.read(pb::ImageBlob::from(blob))).await?;
+        let mut chunks = chunks.into_inner();
+        let mut writer = blocking(|| self.files.writer(blob))?;
+        while let Some(chunk) = next_chunk(&mut chunks).await? {
+            blocking(|| writer.write(&chunk.data))?;
+        }
+        blocking(|| writer.finish())
+    }
+
+    /// Waits until a majority of the voters has blobs that this manager has. The rest continue to
+    /// fetch them afterwards.
+    pub(super) async fn replicate(
+        self: &Arc<Self>,
+        blobs: &BTreeSet<Blob>,
+        state: &State,
+    ) -> Result<(), Status> {
+        let mut voters = self.quorum.members();
+        voters.retain(|member| member.voter);
+        let needed = voters.len() / 2 + 1;
+        let ask = |member: Member| {
+            let (this, name) = (self.clone(), state.node_name(member.node_id));
+            let list = pb::BlobList::from_iter(blobs.iter().copied());
+            tokio::spawn(async move {
+                let asked = async { this.client(&member).await?.replicate(list).await };
+                let failed = |status: Status| format!("{name}: {}", status.message());
+                asked.await.map(drop).map_err(failed)
+            })
+        };
+        let others = voters.into_iter().filter(|m| m.node_id != self.own);
+        let mut answers: FuturesUnordered<_> = others.map(ask).collect();
+        let (mut copies, mut failures) = (1, Vec::new());
+        while copies < needed {
+            match answers.next().await {
+                Some(Ok(Ok(()))) => copies += 1,
+                Some(Ok(Err(why))) => failures.push(why),
+                Some(Err(why)) => failures.push(why.to_string()),
+                None => {
+                    return Err(Status::failed_precondition(format!(
+                        "{needed} managers must store the image, but only {copies} did: {}",
+                        failures.join("; ")
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The blobs of each manager that answers.
+    pub(super) async fn holdings(&self) -> BTreeMap<NodeId, BTreeSet<Blob>> {
+        let members = self.quorum.members();
+        let answers = join_all(members.iter().map(|member| self.holdings_of(member))).await;
+        let answers = members.iter().zip(answers);
+        answers
+            .filter_map(|(member, held)| Some((member.node_id, held.ok()?)))
+            .collect()
+    }
+
+    async fn holdings_of(&self, member: &Member) -> Result<BTreeSet<Blob>, Status> {
+        if member.node_id == self.own {
+            return Ok(blocking(|| self.files.list()));
+        }
+        let request = pb::HoldingsRequest {};
+        let asked = async { self.client(member).await?.holdings(request).await };
+        let held = within(QUESTION_TIMEOUT, asked).await?;
+        held.into_inner().read().map_err(malformed)
+    }
+
+    /// Asks the leader which of some blobs nothing needs.
+    pub(super) async fn ask_unused(&self, blobs: BTreeSet<Blob>) -> Result<BTreeSet<Blob>, Status> {
+        let leader = self.quorum.members().into_iter().find(|m| m.leader);
+        let leader = leader.ok_or_else(|| Status::unavailable("there is no leader"))?;
+        let request = pb::BlobList::from_iter(blobs);
+        let asked = async { self.client(&leader).await?.unused(request).await };
+        let unused = within(QUESTION_TIMEOUT, asked).await?;
+        unused.into_inner().read().map_err(malformed)
+    }
+
+    /// Refuses to demote a manager that has the only copy of a pushed image.
+    pub(crate) async fn check_demotion(&self, state: &State, node: NodeId) -> Result<(), Status> {
+        let members = self.quorum.members();
+        let is_one_of_several = members.len() > 1 && members.iter().any(|m| m.node_id == node);
+        if state.stored_images().is_empty() || !is_one_of_several {
+            return Ok(());
+        }
+        let mut holdings = self.holdings().await;
+        let mut only_there = holdings.remove(&node).unwrap_or_default();
+        // A manager whose demotion is under way is about to delete its blobs.
+        let stays = |id| {
+            let node = state.nodes().get(id);
+            node.is_some_and(|node| node.spec.desired_role == types::NodeRole::Manager)
+        };
+        holdings.retain(|id, _| stays(*id));
+        only_there.retain(|blob| !holdings.values().any(|held| held.contains(blob)));
+        let images = state.stored_images().iter();
+        let mut pushed = images.filter(|image| image.kind != ImageKind::Copy);
+        match pushed.find(|image| !image.manifest.blobs().is_disjoint(&only_there)) {
+            Some(image) => Err(Status::failed_precondition(format!(
+                "node {} has the only copy of image {}\nhint: wait until another manager has \
+                 fetched it, or remove the image",
+                state.node_name(node),
+                image.manifest.name
+            ))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! The calls of `swarm.v1.ImageStore`. The rules are in `control::image`.
+
+use control::image;
+use manager_store::load::{aside, blocking};
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status, Streaming};
+use transport::Caller;
+use types::NodeRole;
+use types::image::{Blob, ImageKind, Manifest};
+use wire::swarm::v1 as pb;
+
+use super::peers::{malformed, next_chunk};
+use super::{ImageStore, locked};
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// Reads the manifest of a push, whose name is a tag.
+fn pushed(request: Request<pb::ImageManifest>) -> Result<Manifest, Status> {
+    let mut manifest = Manifest::try_from(request.into_inner()).map_err(malformed)?;
+    if manifest.name.contains('@') {
+        return Err(malformed("the name of a pushed image cannot have a digest"));
+    }
+    manifest.name = types::image::short_name(&manifest.name);
+    Ok(manifest)
+}
+
+#[tonic::async_trait]
+impl pb::image_store_server::ImageStore for ImageStore {
+    type ReadStream = BoxStream<pb::BlobChunk>;
+
+    async fn prepare(&self, request: Request<pb::ImageManifest>) -> Reply<pb::BlobList> {
+        let missing = self.begin(&pushed(request)?)?;
+        Ok(Response::new(missing.into_iter().collect()))
+    }
+
+    async fn upload(
+        &self,
+        request: Request<Streaming<pb::BlobChunk>>,
+    ) -> Reply<pb::UploadBlobResponse> {
+        let mut chunks = request.into_inner();
+        let mut next = next_chunk(&mut chunks).await?;
+        let blob = next.as_mut().and_then(|first| first.blob.take());
+        let blob = Blob::try_from(blob.unwrap_or_default()).map_err(malformed)?;
+        let mut writer = blocking(|| self.peers.files.writer(blob))?;
+        while let Some(chunk) = next {
+            self.renew(blob)?;
+            blocking(|| writer.write(&chunk.data))?;
+            next = next_chunk(&mut chunks).await?;
+        }
+        blocking(|| writer.finish())?;
+        Ok(Response::new(pb::UploadBlobResponse {}))
+    }
+
+    async fn commit(&self, request: Request<pb::ImageManifest>) -> Reply<pb::CommitImageResponse> {
+        let reference = self.finish(pushed(request)?, ImageKind::Tagged).await?;
+        Ok(Response::new(pb::CommitImageResponse { reference }))
+    }
+
+    async fn list(&self, _: Request<pb::ListImagesRequest>) -> Reply<pb::ListImagesResponse> {
+        let state = self.control.read().await?;
+        let holdings = match state.stored_images().is_empty() {
+            true => Vec::new(),
+            false => self.peers.holdings().await.into_values().collect(),
+        };
+        let errors = locked(&self.copy_errors).clone();
+        let warning = |name: &str| {
+            let why = errors
+                .get(name)
+                .map_or("it is being fetched", String::as_str);
+            format!("the managers have no copy of {name}: {why}")
+        };
+        Ok(Response::new(pb::ListImagesResponse {
+            images: aside(state.tasks().len(), || image::list(&state, &holdings)),
+            managers: u32::try_from(self.peers.quorum.members().len()).unwrap_or(u32::MAX),
+            warnings: image::copies_due(&state).into_keys().map(warning).collect(),
+        }))
+    }
+
+    async fn find(&self, request: Request<pb::FindImageRequest>) -> Reply<pb::FindImageResponse> {
+        let state = self.control.read().await?;
+        let found = image::named(&state, &request.get_ref().name);
+        let found = found.map(|image| pb::FindImageResponse {
+            reference: image.reference(),
+            os: image.manifest.platform.os.clone(),
+            architecture: image.manifest.platform.architecture.clone(),
+        });
+        Ok(Response::new(found.unwrap_or_default()))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<pb::RemoveImageRequest>,
+    ) -> Reply<pb::RemoveImagesResponse> {
+        let remove = |draft: &mut _| image::remove(draft, request.get_ref());
+        self.control.edit(remove).await
+    }
+
+    async fn prune(
+        &self,
+        request: Request<pb::PruneImagesRequest>,
+    ) -> Reply<pb::RemoveImagesResponse> {
+        let all = request.get_ref().all;
+        self.control.edit(|draft| image::prune(draft, all)).await
+    }
+
+    async fn set_policy(
+        &self,
+        request: Request<pb::SetImagePolicyRequest>,
+    ) -> Reply<pb::SetImagePolicyResponse> {
+        let set = |draft: &mut _| image::set_policy(draft, request.get_ref().keep_images);
+        let changed = self.control.edit(set).await?.into_inner();
+        Ok(Response::new(pb::SetImagePolicyResponse { changed }))
+    }
+
+    async fn describe(&self, request: Request<pb::FindImageRequest>) -> Reply<pb::ImageManifest> {
+        let (state, name) = (self.ledger.state(), &request.get_ref().name);
+        let mut allowed = image::of_node(&state, Caller::of(&request)?.node_id()?);
+        match allowed.find(|i| i.reference() == *name || i.manifest.engine_name() == *name) {
+            Some(image) => Ok(Response::new((&image.manifest).into())),
+            None => Err(Status::not_found(
+                "no task of this node uses a stored image of that name",
+            )),
+        }
+    }
+
+    async fn read(&self, request: Request<pb::ImageBlob>) -> Reply<Self::ReadStream> {
+        let (state, caller) = (self.ledger.state(), Caller::of(&request)?);
+        let blob = Blob::try_from(request.get_ref().clone()).map_err(malformed)?;
+        let node = caller.node_id()?;
+        // By the cluster state: a certificate still says "manager" for a while after a demotion.
+        let is_manager = caller.subject.is_some_and(|s| s.role == NodeRole::Manager)
+            && (state.nodes().get(node)).is_some_and(|n| n.role == NodeRole::Manager);
+        let mut allowed = image::of_node(&state, node);
+        if !is_manager && !allowed.any(|image| image.manifest.blobs().contains(&blob)) {
+            return Err(Status::permission_denied(
+                "no task of this node uses that blob",
+            ));
+        }
+        let mut reader = self.peers.files.reader(blob)?;
+        let chunk = |data| pb::BlobChunk { blob: None, data };
+        let chunks = std::iter::from_fn(move || Some(blocking(|| reader.next())?.map(chunk)));
+        Ok(Response::new(Box::pin(tokio_stream::iter(chunks))))
+    }
+
+    async fn replicate(&self, request: Request<pb::BlobList>) -> Reply<pb::ReplicateBlobsResponse> {
+        let blobs = request.into_inner().read().map_err(malformed)?;
+        self.peers.fetch_missing(&blobs).await?;
+        Ok(Response::new(pb::ReplicateBlobsResponse {}))
+    }
+
+    async fn holdings(&self, _: Request<pb::HoldingsRequest>) -> Reply<pb::BlobList> {
+        let held = blocking(|| self.peers.files.list());
+        Ok(Response::new(held.into_iter().collect()))
+    }
+
+    async fn unused(&self, request: Request<pb::BlobList>) -> Reply<pb::BlobList> {
+        let blobs = request.into_inner().read().map_err(malformed)?;
+        let unused = self.select_unused(blobs).await?;
+        Ok(Response::new(unused.into_iter().collect()))
+    }
+}

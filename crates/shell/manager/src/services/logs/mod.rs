@@ -1,0 +1,382 @@
+//! The log broker: carries the output of tasks from the nodes that have it to whoever asks.
+//!
+//! A subscription is pushed to the nodes that run matching tasks; each node opens a stream of
+//! its own to publish. Queues are bounded: a reader that is slow slows the nodes down and costs
+//! no memory. A node that cannot be reached costs its own lines and a warning; one that was
+//! removed is cut off.
+
+mod api;
+mod subscription;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use leadership::logs::{Selector, Source, StreamEnd};
+use manager_store::entropy::fresh_id;
+use manager_store::ledger::{FeedItem, Ledger};
+use store::{Change, State};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use types::NodeId;
+use wire::api as pb;
+
+/// Batches of lines waiting for a reader. With the agents' batches of up to 1 MiB and two queues
+/// this bounds a reader that stands still to 8 MiB.
+const LINES_QUEUE: usize = 4;
+
+/// Subscriptions waiting for a node to take them. A node takes them at once or is gone.
+const LISTENER_QUEUE: usize = 256;
+
+/// What happened to a subscription.
+#[derive(Debug)]
+enum Event {
+    /// A node sent lines.
+    Lines(Source, Vec<pb::LogMessage>),
+    /// A node is about to send.
+    Began(Source),
+    /// A node sends no more.
+    Ended(Source, StreamEnd),
+    /// A node that was not there is listening now.
+    Listening(NodeId),
+}
+
+struct Subscription {
+    message: pb::SubscriptionMessage,
+    events: mpsc::Sender<Event>,
+    /// Cancelled when another manager leads.
+    over: CancellationToken,
+}
+
+type Listener = mpsc::Sender<Result<pb::SubscriptionMessage, Status>>;
+
+#[derive(Default)]
+struct Parties {
+    subscriptions: BTreeMap<String, Arc<Subscription>>,
+    listeners: BTreeMap<NodeId, Listener>,
+    /// Open streams of lines, by node, to be cut off when the node is removed.
+    publishing: BTreeMap<NodeId, CancellationToken>,
+    /// Streams of lines that were opened so far.
+    streams: u64,
+    /// Ends with the leadership.
+    over: CancellationToken,
+}
+
+impl Parties {
+    /// Cuts a node off.
+    fn forget(&mut self, node: NodeId) {
+        self.listeners.remove(&node);
+        if let Some(cut) = self.publishing.remove(&node) {
+            cut.cancel();
+        }
+    }
+}
+
+/// The log broker of a leader.
+#[derive(Clone)]
+pub struct LogBroker {
+    ledger: Arc<Ledger>,
+    parties: Arc<Mutex<Parties>>,
+}
+
+impl LogBroker {
+    /// A broker without subscriptions.
+    pub fn new(ledger: Arc<Ledger>) -> Self {
+        Self {
+            ledger,
+            parties: Arc::default(),
+        }
+    }
+
+    /// Ends every subscription and every listener: another manager leads now.
+    pub fn reset(&self) {
+        let ended = std::mem::take(&mut *self.parties());
+        ended.over.cancel();
+        for cut in ended.publishing.values() {
+            cut.cancel();
+        }
+    }
+
+    /// Cuts removed nodes off, as long as this manager leads. Runs until it is dropped.
+    pub async fn watch_removals(self) {
+        let (_, mut cursor) = self.ledger.subscribe();
+        while let Some(news) = cursor.next().await {
+            match news {
+                FeedItem::Commits(commits, _) => {
+                    for change in commits.iter().flat_map(|c| &c.changes) {
+                        match change {
+                            Change::Node(diff) if diff.new.is_none() => {
+                                self.parties().forget(diff.latest().id);
+                            }
+                            _ => {}
+                        }
+                    }
+                }
+                FeedItem::Afresh(state) => self.forget_unknown(&state),
+            }
+        }
+    }
+
+    fn forget_unknown(&self, state: &State) {
+        let mut parties = self.parties();
+        let known = parties.listeners.keys().chain(parties.publishing.keys());
+        let gone: Vec<_> = known
+            .copied()
+            .filter(|id| !state.nodes().contains(*id))
+            .collect();
+        gone.into_iter().for_each(|id| parties.forget(id));
+    }
+
+    /// What ends when a node's lines must not be taken any more.
+    ///
+    /// The node's record is looked at afterwards, so that a removal is never missed.
+    fn admit(&self, node: NodeId) -> Result<CancellationToken, Status> {
+        let cut = {
+            let mut parties = self.parties();
+            let cut = parties.publishing.entry(node).or_default();
+            cut.clone()
+        };
+        if self.ledger.state().nodes().contains(node) {
+            return Ok(cut);
+        }
+        self.parties().forget(node);
+        let text = format!("node {node} was removed from the cluster");
+        Err(wire::Refusal::Removed.mark(Status::permission_denied(text)))
+    }
+
+    fn parties(&self) -> MutexGuard<'_, Parties> {
+        self.parties.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    /// A name for a node's new stream of lines.
+    fn source(&self, node: NodeId) -> Source {
+        let mut parties = self.parties();
+        parties.streams += 1;
+        let stream = parties.streams;
+        Source { node, stream }
+    }
+
+    fn find(&self, id: &str) -> Option<Arc<Subscription>> {
+        self.parties().subscriptions.get(id).cloned()
+    }
+
+    fn register(
+        &self,
+        selector: pb::LogSelector,
+        options: pb::LogSubscriptionOptions,
+        events: mpsc::Sender<Event>,
+    ) -> Arc<Subscription> {
+        let mut parties = self.parties();
+        let id = fresh_id();
+        let message = pb::SubscriptionMessage {
+            id: id.clone(),
+            selector: Some(selector),
+            options: Some(options),
+            close: false,
+        };
+        let over = parties.over.clone();
+        let subscription = Arc::new(Subscription {
+            message,
+            events,
+            over,
+        });
+        parties.subscriptions.insert(id, subscription.clone());
+        subscription
+    }
+
+    /// Forgets a subscription and tells the nodes to stop.
+    fn unregister(&self, id: &str) {
+        let mut parties = self.parties();
+        if let Some(subscription) = parties.subscriptions.remove(id) {
+            let close = pb::SubscriptionMessage {
+                close: true,
+                ..subscription.message.clone()
+            };
+            for listener in parties.listeners.values() {
+                // A node that does not take it ends its stream when the broker refuses it.
+                let _full_or_gone = listener.try_send(Ok(close.clone()));
+            }
+        }
+    }
+
+    /// Hands a subscription to a node. Returns whether the node is listening.
+    fn push(&self, node: NodeId, message: &pb::SubscriptionMessage) -> bool {
+        let parties = self.parties();
+        let listener = parties.listeners.get(&node);
+        listener.is_some_and(|l| l.try_send(Ok(message.clone())).is_ok())
+    }
+
+    /// Whether a node takes subscriptions, as far as is known.
+    fn is_listening(&self, node: NodeId) -> bool {
+        let parties = self.parties();
+        let listener = parties.listeners.get(&node);
+        listener.is_some_and(|l| !l.is_closed())
+    }
+
+    fn listen(
+        &self,
+        node: NodeId,
+    ) -> Result<mpsc::Receiver<Result<pb::SubscriptionMessage, Status>>, Status> {
+        // Admitted first: a removal from here on finds the node.
+        self.admit(node)?;
+        let (sender, receiver) = mpsc::channel(LISTENER_QUEUE);
+        let mut parties = self.parties();
+        parties.listeners.insert(node, sender);
+        for subscription in parties.subscriptions.values() {
+            tell(&subscription.events, Event::Listening(node));
+        }
+        Ok(receiver)
+    }
+}
+
+/// Tells a subscription what it must not miss, also if its reader is slow: a node that comes back
+/// would not be asked again, one that ends would be waited for.
+fn tell(events: &mpsc::Sender<Event>, event: Event) {
+    let Err(mpsc::error::TrySendError::Full(event)) = events.try_send(event) else {
+        return;
+    };
+    // Without a runtime the manager is ending, and its subscriptions with it.
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        let events = events.clone();
+        runtime.spawn(async move {
+            let _reader_gone = events.send(event).await;
+        });
+    }
+}
+
+/// What a selector names. A text that is no id names nothing.
+fn selector(named: &pb::LogSelector) -> Selector {
+    fn ids<T: std::str::FromStr>(texts: &[String]) -> Vec<T> {
+        texts.iter().filter_map(|text| text.parse().ok()).collect()
+    }
+    Selector {
+        services: ids(&named.service_ids),
+        tasks: ids(&named.task_ids),
+        nodes: ids(&named.node_ids),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use store::{Action, Transaction};
+    use types::NodeRole;
+    use types::node::{Availability, Certificate};
+
+    use super::*;
+    use control::certificate::new_node;
+    use manager_store::ledger::{Leadership, Log, Proposal, ProposeFailure};
+
+    struct NoLog;
+
+    impl Log for NoLog {
+        fn propose(&self, _: Leadership, _: Bytes) -> Proposal {
+            Box::pin(std::future::ready(Err(ProposeFailure::Unknown)))
+        }
+    }
+
+    /// A broker of a cluster with one node.
+    fn broker(node: NodeId) -> LogBroker {
+        let certificate = Certificate::default();
+        let node = new_node(node, NodeRole::Worker, Availability::Active, certificate, 0);
+        let mut state = State::default();
+        let create = Transaction {
+            digest: None,
+            version: 1,
+            at: types::Timestamp::ZERO,
+            actions: vec![Action::Create(node.into())],
+        };
+        state.apply(&create).unwrap();
+        LogBroker::new(Ledger::new(state, Box::new(NoLog), |_| Bytes::new()))
+    }
+
+    #[tokio::test]
+    async fn a_node_that_comes_back_is_noticed_although_the_reader_is_slow() {
+        let node = NodeId::from_u128(1).unwrap();
+        let broker = broker(node);
+        let (events, mut queue) = mpsc::channel(1);
+        let selector = pb::LogSelector::default();
+        broker.register(
+            selector,
+            pb::LogSubscriptionOptions::default(),
+            events.clone(),
+        );
+        let waiting = Event::Lines(broker.source(node), Vec::new());
+        events.send(waiting).await.unwrap();
+        let _listening = broker.listen(node).unwrap();
+        assert!(matches!(queue.recv().await, Some(Event::Lines(..))));
+        let next = tokio::time::timeout(std::time::Duration::from_secs(5), queue.recv());
+        assert!(matches!(next.await, Ok(Some(Event::Listening(n))) if n == node));
+    }
+
+    fn line(node: NodeId, number: u64) -> pb::LogMessage {
+        pb::LogMessage {
+            context: Some(pb::LogContext {
+                node_id: node.to_string(),
+                ..pb::LogContext::default()
+            }),
+            timestamp: wire::convert::timestamp(types::Timestamp::from_secs(number)),
+            data: number.to_string().into(),
+            ..pb::LogMessage::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_that_was_asked_twice_is_read_once() {
+        let node = NodeId::from_u128(1).unwrap();
+        let broker = broker(node);
+        let (events, queue) = mpsc::channel(16);
+        let (reader, mut read) = mpsc::channel(16);
+        let options = pb::LogSubscriptionOptions {
+            follow: true,
+            ..pb::LogSubscriptionOptions::default()
+        };
+        let subscription = broker.register(pb::LogSelector::default(), options, events.clone());
+        let (first, second) = (broker.source(node), broker.source(node));
+        let lines = |source, numbers: std::ops::RangeInclusive<u64>| {
+            Event::Lines(source, numbers.map(|n| line(node, n)).collect())
+        };
+        for event in [
+            Event::Began(first),
+            lines(first, 1..=3),
+            Event::Began(second),
+            lines(second, 1..=3),
+            lines(first, 4..=5),
+            lines(second, 4..=4),
+            Event::Ended(first, StreamEnd::Complete),
+            lines(second, 5..=6),
+        ] {
+            events.send(event).await.unwrap();
+        }
+        tokio::spawn(subscription::carry(broker, subscription, queue, reader));
+        let mut shown = String::new();
+        while shown.len() < 6 {
+            let batch = read.recv().await.unwrap().unwrap();
+            let texts = batch.messages.iter();
+            texts.for_each(|m| shown.push_str(&String::from_utf8_lossy(&m.data)));
+        }
+        assert_eq!(shown, "123456");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_finds_no_line_for_long_is_waited_for_as_long_as_it_is_there() {
+        let node = NodeId::from_u128(1).unwrap();
+        let broker = broker(node);
+        let listening = broker.listen(node).unwrap();
+        let (events, queue) = mpsc::channel(16);
+        let (reader, mut read) = mpsc::channel(16);
+        let selector = pb::LogSelector {
+            node_ids: vec![node.to_string()],
+            ..pb::LogSelector::default()
+        };
+        let subscription = broker.register(selector, pb::LogSubscriptionOptions::default(), events);
+        tokio::spawn(subscription::carry(broker, subscription, queue, reader));
+        let hour = std::time::Duration::from_secs(3_600);
+        let said = tokio::time::timeout(hour, read.recv()).await;
+        assert!(said.is_err(), "{said:?}");
+        drop(listening);
+        let said = tokio::time::timeout(hour, read.recv()).await.unwrap();
+        let status = said.unwrap().unwrap_err();
+        assert!(status.message().contains("did not answer"), "{status}");
+    }
+}

@@ -1,0 +1,157 @@
+//! Carries the lines of one subscription from its nodes to its reader, as [`Relay`] decides.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leadership::logs::Relay;
+use manager_store::ledger::Cursor;
+use store::State;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tonic::Status;
+use types::NodeId;
+use wire::{Seen, api as pb};
+
+use super::{Event, LogBroker, Subscription, selector};
+
+type Reader = mpsc::Sender<Result<pb::SubscribeLogsMessage, Status>>;
+
+struct Carrier {
+    broker: LogBroker,
+    subscription: Arc<Subscription>,
+    events: mpsc::Receiver<Event>,
+    reader: Reader,
+    follow: bool,
+    relay: Relay,
+    began: Instant,
+    /// What a reader that follows was sent of each node: one that comes back is asked for the rest.
+    seen: BTreeMap<NodeId, Seen>,
+}
+
+/// Runs until every node is finished, or for ever when following.
+pub(super) async fn carry(
+    broker: LogBroker,
+    subscription: Arc<Subscription>,
+    events: mpsc::Receiver<Event>,
+    reader: Reader,
+) {
+    let (state, mut cursor) = broker.ledger.subscribe();
+    let message = &subscription.message;
+    let follow = message.options.as_ref().is_some_and(|o| o.follow);
+    let named = message.selector.as_ref().map(selector).unwrap_or_default();
+    let mut carrier = Carrier {
+        relay: Relay::new(&state, named, follow),
+        began: Instant::now(),
+        seen: BTreeMap::new(),
+        broker,
+        subscription,
+        events,
+        reader,
+        follow,
+    };
+    carrier.ask(&state);
+    drop(state);
+    while !carrier.relay.is_over() && carrier.step(&mut cursor).await {}
+    carrier.broker.unregister(&carrier.subscription.message.id);
+    // It comes as the stream's status, after all lines.
+    if let Some(warning) = carrier.relay.warning() {
+        let end = wire::Refusal::IncompleteLogs.mark(Status::unavailable(warning));
+        let _gone = carrier.reader.send(Err(end)).await;
+    }
+}
+
+impl Carrier {
+    /// Returns whether the subscription goes on.
+    async fn step(&mut self, cursor: &mut Cursor) -> bool {
+        let due = self.relay.due().map(|due| self.began + due);
+        let late = async {
+            match due {
+                Some(at) => tokio::time::sleep_until(at).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            () = self.reader.closed() => return false,
+            () = self.subscription.over.cancelled() => {
+                self.deposed().await;
+                return false;
+            }
+            event = self.events.recv() => match event {
+                Some(event) => return self.take(event).await,
+                None => return false,
+            },
+            state = cursor.next_where(Relay::is_moved_by), if self.follow => match state {
+                Some(state) => self.ask(&state),
+                None => return false,
+            },
+            () = late => {
+                let (state, now) = (self.broker.ledger.state(), self.began.elapsed());
+                self.relay.give_up_late(&state, now, |node| self.broker.is_listening(node));
+            }
+        }
+        true
+    }
+
+    async fn deposed(&mut self) {
+        self.relay.deposed();
+        if self.follow {
+            let end = Status::aborted("another manager leads now; ask it for the rest");
+            let _gone = self.reader.send(Err(end)).await;
+        }
+    }
+
+    /// Returns whether the reader is still there.
+    async fn take(&mut self, event: Event) -> bool {
+        let asks_again = match event {
+            Event::Lines(source, _) if self.relay.is_overtaken(source) => false,
+            Event::Lines(source, messages) => return self.pass_on(source.node, messages).await,
+            Event::Began(source) => {
+                self.relay.begins(source);
+                // What it repeats of an earlier stream is left out.
+                if let Some(seen) = self.seen.get_mut(&source.node) {
+                    seen.interrupted();
+                }
+                false
+            }
+            Event::Ended(source, end) => self.relay.ends(&self.broker.ledger.state(), source, end),
+            Event::Listening(node) => self.relay.listens(node),
+        };
+        if asks_again {
+            self.ask(&self.broker.ledger.state());
+        }
+        true
+    }
+
+    /// Sends what the reader was not sent before. A node that listens anew sends some of it again.
+    async fn pass_on(&mut self, node: NodeId, mut messages: Vec<pb::LogMessage>) -> bool {
+        if self.follow {
+            let began = manager_store::clock::now();
+            let seen = self.seen.entry(node).or_insert(Seen::new(began, true));
+            messages.retain(|message| seen.is_new(message));
+        }
+        if messages.is_empty() {
+            return true;
+        }
+        let message = pb::SubscribeLogsMessage { messages };
+        self.reader.send(Ok(message)).await.is_ok()
+    }
+
+    fn ask(&mut self, state: &State) {
+        self.relay.ask(state, self.began.elapsed(), |node| {
+            let question = question(&self.subscription.message, self.seen.get_mut(&node));
+            self.broker.push(node, &question)
+        });
+    }
+}
+
+/// What a node is asked: everything, or what comes after what it has sent.
+fn question(all: &pb::SubscriptionMessage, seen: Option<&mut Seen>) -> pb::SubscriptionMessage {
+    let mut message = all.clone();
+    let seen = seen.filter(|seen| seen.count() > 0);
+    if let (Some(seen), Some(options)) = (seen, message.options.as_mut()) {
+        seen.interrupted();
+        options.tail = 0;
+        options.since = wire::convert::timestamp(seen.resume_from());
+    }
+    message
+}

@@ -1,0 +1,217 @@
+//! Joining and leaving the replicated log, and the health check that goes with it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use leadership::roles::{Unwelcome, may_join};
+use manager_store::ledger::Ledger;
+use manager_store::quorum::Quorum;
+use replica::net::Forks;
+use store::State;
+use tonic::{Request, Response, Status};
+use transport::Caller;
+use types::NodeId;
+use wire::api;
+
+use control::{Member, member::member_of, member::survives_without};
+
+/// Serves `RaftMembership` and `Health`.
+#[derive(Clone)]
+pub struct MembershipApi {
+    ledger: Arc<Ledger>,
+    quorum: Arc<dyn Quorum>,
+    forks: Arc<Forks>,
+}
+
+impl MembershipApi {
+    /// Serves for a manager.
+    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
+        Self {
+            ledger,
+            quorum,
+            forks: Arc::new(forks),
+        }
+    }
+
+    /// Whether a program that knows this level could read all that is in the log or on its way.
+    async fn check_level(&self, known: u32) -> Result<(), Status> {
+        // A leader proposes no level that it does not know itself.
+        if known >= types::level::NEWEST {
+            return Ok(());
+        }
+        let admit = |draft: &mut store::Draft| leadership::level::admit(draft.state(), known);
+        let admitted = self.ledger.write(admit).await;
+        admitted.map_err(|why| Status::failed_precondition(why.to_string()))
+    }
+}
+
+fn check_may_join(state: &State, id: NodeId) -> Result<(), Status> {
+    may_join(state, id).map_err(|why| match why {
+        Unwelcome::Unknown(_) | Unwelcome::Worker(_) => Status::permission_denied(why.to_string()),
+        Unwelcome::Pending(_) => Status::failed_precondition(why.to_string()),
+    })
+}
+
+/// Whether others can dial it: a host and a port.
+pub(crate) fn is_reachable(addr: &str) -> bool {
+    let port = addr.rsplit_once(':').filter(|(host, _)| !host.is_empty());
+    let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
+    let nowhere = addr
+        .parse::<SocketAddr>()
+        .is_ok_and(|a| a.ip().is_unspecified());
+    port.is_some_and(|port| port != 0) && !nowhere
+}
+
+/// An address that others can dial, with the host that the call came from where none is given.
+fn reachable_addr(addr: &str, from: Option<SocketAddr>) -> Result<String, Status> {
+    let addr = with_host(addr, from);
+    if !is_reachable(&addr) {
+        let text = format!(
+            "addr: {addr:?} is not an address at which other managers can reach this one; expected \
+             HOST:PORT"
+        );
+        return Err(Status::invalid_argument(text));
+    }
+    Ok(addr)
+}
+
+fn shown(member: &Member) -> api::RaftMember {
+    let reachability = match member.reachable {
+        true => api::raft_member_status::Reachability::Reachable,
+        false => api::raft_member_status::Reachability::Unreachable,
+    };
+    api::RaftMember {
+        raft_id: member.raft_id,
+        node_id: member.node_id.to_string(),
+        addr: member.addr.clone(),
+        status: Some(api::RaftMemberStatus {
+            leader: member.leader,
+            reachability: reachability.into(),
+            message: String::new(),
+        }),
+    }
+}
+
+#[tonic::async_trait]
+impl api::raft_membership_server::RaftMembership for MembershipApi {
+    async fn join(
+        &self,
+        request: Request<api::JoinRequest>,
+    ) -> Result<Response<api::JoinResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        let node = caller.node_id()?;
+        let addr = reachable_addr(&request.get_ref().addr, caller.remote_addr)?;
+        check_may_join(&self.ledger.state(), node)?;
+        let known = crate::level::known_to(&request);
+        self.check_level(known).await?;
+        let joined = self
+            .quorum
+            .join(node, addr)
+            .await
+            .map_err(Status::failed_precondition)?;
+        // The level may have risen before the newcomer was seen. It never learns its id then.
+        if let Err(refusal) = self.check_level(known).await {
+            let _or_when_it_asks_again = self.quorum.remove(joined).await;
+            return Err(refusal);
+        }
+        let mut answer = Response::new(api::JoinResponse {
+            raft_id: joined,
+            members: self.quorum.members().iter().map(shown).collect(),
+            removed_members: Vec::new(),
+        });
+        crate::force::hand_on(&self.forks, answer.metadata_mut());
+        crate::services::keys::hand_on(&self.ledger.state(), answer.metadata_mut());
+        Ok(answer)
+    }
+
+    async fn leave(
+        &self,
+        request: Request<api::LeaveRequest>,
+    ) -> Result<Response<api::LeaveResponse>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let asked = request.into_inner().node.unwrap_or_default();
+        let members = self.quorum.members();
+        let own = member_of(&members, node);
+        let Some(member) = own.filter(|m| asked.raft_id == 0 || asked.raft_id == m.raft_id) else {
+            return Err(Status::permission_denied(
+                "a manager can take only itself out",
+            ));
+        };
+        if !survives_without(&members, node) {
+            let text = "the remaining managers would have no quorum; promote another node first";
+            return Err(Status::failed_precondition(text));
+        }
+        if member.leader {
+            let given = self.quorum.transfer(None).await;
+            given.map_err(Status::failed_precondition)?;
+            let text = "this manager led; another one does now and can take it out: ask again";
+            return Err(Status::unavailable(text));
+        }
+        let removed = self.quorum.remove(member.raft_id).await;
+        removed.map_err(Status::failed_precondition)?;
+        Ok(Response::new(api::LeaveResponse {}))
+    }
+}
+
+/// An address whose host is unspecified takes the host that the call came from.
+fn with_host(addr: &str, from: Option<SocketAddr>) -> String {
+    let Ok(parsed) = addr.parse::<SocketAddr>() else {
+        return addr.to_owned();
+    };
+    match from {
+        Some(from) if parsed.ip().is_unspecified() => {
+            SocketAddr::new(from.ip(), parsed.port()).to_string()
+        }
+        _ => addr.to_owned(),
+    }
+}
+
+#[tonic::async_trait]
+impl api::health_server::Health for MembershipApi {
+    async fn check(
+        &self,
+        request: Request<api::HealthCheckRequest>,
+    ) -> Result<Response<api::HealthCheckResponse>, Status> {
+        use api::health_check_response::ServingStatus;
+        let serving = match request.get_ref().service.as_str() {
+            "" | "ControlAPI" => true,
+            "Raft" => !self.quorum.members().is_empty(),
+            other => return Err(Status::not_found(format!("unknown service {other:?}"))),
+        };
+        let status = if serving {
+            ServingStatus::Serving
+        } else {
+            ServingStatus::NotServing
+        };
+        Ok(Response::new(api::HealthCheckResponse {
+            status: status.into(),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unspecified_host_takes_the_one_the_call_came_from() {
+        let from = "10.1.2.3:55".parse().ok();
+        assert_eq!(with_host("0.0.0.0:2377", from), "10.1.2.3:2377");
+        assert_eq!(
+            with_host("[::]:2377", "[fd00::1]:9".parse().ok()),
+            "[fd00::1]:2377"
+        );
+        assert_eq!(with_host("10.0.0.1:2377", from), "10.0.0.1:2377");
+        assert_eq!(with_host("manager:2377", from), "manager:2377");
+        assert_eq!(with_host("0.0.0.0:2377", None), "0.0.0.0:2377");
+    }
+
+    #[test]
+    fn an_address_that_nobody_can_dial_is_refused() {
+        for bad in ["", "manager", ":2377", "10.0.0.1:0", "0.0.0.0:2377", "m:x"] {
+            let refused = reachable_addr(bad, None).unwrap_err();
+            assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{bad:?}");
+        }
+        assert_eq!(reachable_addr("m:1", None).unwrap(), "m:1");
+    }
+}

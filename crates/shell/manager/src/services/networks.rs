@@ -1,0 +1,277 @@
+//! Tells nodes who is on the networks that their tasks are on, and attaches their containers.
+//!
+//! The leader does so: another manager may not know yet what tasks a node has, and a node that is
+//! told that it is on no network takes itself off. What a node cannot take in time is not kept for
+//! it: it is told how things are when it can.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::{ControlError, attachment, data_path};
+use manager_store::entropy::SystemEntropy;
+use manager_store::ledger::{Cursor, FeedItem, Ledger};
+use manager_store::load::aside;
+use overlay::{Registry, Told};
+use store::Change;
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+use transport::Caller;
+use types::{Attachment, TaskId};
+use wire::swarm::v1 as pb;
+
+use crate::services::control_api::ControlApi;
+use crate::services::control_api::status::{OrRefuse, refusal};
+
+/// Messages waiting for a slow node.
+const QUEUE: usize = 4;
+
+/// Changes within this time are told together: kernels take a new rule in milliseconds, but each
+/// node with tasks on the network has to.
+const PACE: Duration = Duration::from_millis(20);
+
+/// How long a call waits for the allocator, which takes milliseconds while there is a leader.
+const ALLOCATION_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Serves `swarm.v1.Networks`.
+#[derive(Clone)]
+pub struct NetworksApi {
+    registry: watch::Receiver<Registry>,
+    ledger: Arc<Ledger>,
+    control: ControlApi,
+}
+
+impl NetworksApi {
+    /// Serves what [`follow`] finds out.
+    pub fn new(
+        registry: watch::Receiver<Registry>,
+        ledger: Arc<Ledger>,
+        control: ControlApi,
+    ) -> Self {
+        Self {
+            registry,
+            ledger,
+            control,
+        }
+    }
+
+    /// Waits until the allocator has settled a record.
+    async fn outcome(&self, task: TaskId) -> Option<Result<String, ControlError>> {
+        let (mut state, mut cursor) = self.ledger.subscribe();
+        let is_its = |change: &Change| matches!(change, Change::Task(d) if d.latest().id == task);
+        loop {
+            if let Some(outcome) = attachment::outcome(&state, task) {
+                return Some(outcome);
+            }
+            state = cursor.next_where(is_its).await?;
+        }
+    }
+}
+
+/// Keeps what is known of the networks up to date with a manager's tables, until told to stop.
+pub async fn follow(ledger: Arc<Ledger>, out: watch::Sender<Registry>, stop: CancellationToken) {
+    let (state, mut cursor) = ledger.subscribe();
+    let mut registry = Registry::new(&state);
+    // Old tables must not be kept alive.
+    drop(state);
+    out.send_replace(registry.clone());
+    loop {
+        let news = tokio::select! {
+            news = cursor.next() => news,
+            () = stop.cancelled() => return,
+        };
+        let Some(news) = news else { return };
+        if catch_up(&mut registry, &mut cursor, news) {
+            out.send_replace(registry.clone());
+            tokio::time::sleep(PACE).await;
+        }
+    }
+}
+
+/// Takes in everything that has happened; returns whether any of it mattered.
+fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> bool {
+    let mut mattered = false;
+    let mut next = Some(news);
+    while let Some(news) = next {
+        match news {
+            FeedItem::Afresh(state) => {
+                *registry = aside(state.tasks().len(), || Registry::new(&state));
+                mattered = true;
+            }
+            FeedItem::Commits(commits, state) => {
+                let changes = commits.iter().flat_map(|commit| &commit.changes);
+                aside(changes.clone().count(), || {
+                    changes.for_each(|change| mattered |= registry.observe(change, &state));
+                });
+            }
+        }
+        next = cursor.try_next();
+    }
+    mattered
+}
+
+async fn tell(
+    mut registry: watch::Receiver<Registry>,
+    mut told: Told,
+    out: mpsc::Sender<Result<pb::NetworkNews, Status>>,
+) {
+    let mut is_first = true;
+    loop {
+        let known = registry.borrow_and_update().clone();
+        let news = told.news(&known);
+        let is_new = is_first || !news.is_empty();
+        let more = |news| pb::NetworkNews {
+            more: true,
+            ..pb::NetworkNews::from(&news)
+        };
+        // The last one says only that nothing more follows.
+        let last = is_new.then(pb::NetworkNews::default);
+        for message in news.into_iter().map(more).chain(last) {
+            if out.send(Ok(message)).await.is_err() {
+                return;
+            }
+        }
+        is_first = false;
+        let goes_on = tokio::select! {
+            changed = registry.changed() => changed.is_ok(),
+            () = out.closed() => false,
+        };
+        if !goes_on {
+            return;
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::networks_server::Networks for NetworksApi {
+    type WatchStream = ReceiverStream<Result<pb::NetworkNews, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<pb::WatchNetworksRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let (out, stream) = mpsc::channel(QUEUE);
+        let told = match request.get_ref().knows_encryption {
+            true => Told::new(node),
+            false => Told::of_older_node(node),
+        };
+        tokio::spawn(tell(self.registry.clone(), told, out));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn find(
+        &self,
+        request: Request<pb::FindNetworkRequest>,
+    ) -> Result<Response<pb::FindNetworkResponse>, Status> {
+        let state = self.control.read().await?;
+        let found = attachment::find(&state, &request.get_ref().name).or_refuse()?;
+        let network = found.map(|network| network.as_ref().into());
+        Ok(Response::new(pb::FindNetworkResponse { network }))
+    }
+
+    async fn attach(
+        &self,
+        request: Request<pb::AttachContainerRequest>,
+    ) -> Result<Response<pb::AttachContainerResponse>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let wanted = Attachment::try_from(request.into_inner()).map_err(|e| refusal(e.into()))?;
+        let attach = |draft: &mut _| attachment::attach(draft, node, &wanted, &mut SystemEntropy);
+        let task = self.control.edit(attach).await?.into_inner();
+        let outcome = tokio::time::timeout(ALLOCATION_TIME_MAX, self.outcome(task)).await;
+        let late = || Status::unavailable("no address was given out in time");
+        let outcome = outcome.ok().flatten().ok_or_else(late)?;
+        if outcome.is_err() {
+            let detach = |draft: &mut _| attachment::detach(draft, node, &wanted.endpoint);
+            let _or_the_reaper = self.control.edit(detach).await;
+        }
+        let (addr, state) = (outcome.or_refuse()?, self.control.read().await?);
+        let dual = state
+            .networks()
+            .get(wanted.network)
+            .and_then(|n| n.dual_stack());
+        let ipv6 = dual.and_then(|dual| dual.cidr_of(types::network::plain_address(&addr)?));
+        Ok(Response::new(pb::AttachContainerResponse {
+            task_id: task.to_string(),
+            ipv6_addr: ipv6.unwrap_or_default(),
+            addr,
+        }))
+    }
+
+    async fn detach(
+        &self,
+        request: Request<pb::DetachContainerRequest>,
+    ) -> Result<Response<pb::DetachContainerResponse>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let endpoint = request.into_inner().endpoint_id;
+        let detach = |draft: &mut _| attachment::detach(draft, node, &endpoint);
+        self.control.edit(detach).await?;
+        Ok(Response::new(pb::DetachContainerResponse {}))
+    }
+
+    async fn report_data_path(
+        &self,
+        request: Request<pb::ReportDataPathRequest>,
+    ) -> Result<Response<pb::ReportDataPathResponse>, Status> {
+        let node = Caller::of(&request)?.node_id()?;
+        let reported = types::data_path::DataPathReport::try_from(request.into_inner());
+        let reported = reported.map_err(|e| refusal(e.into()))?;
+        let report =
+            |draft: &mut _| data_path::report(draft, node, &reported, manager_store::clock::now());
+        self.control.edit(report).await?;
+        Ok(Response::new(pb::ReportDataPathResponse {}))
+    }
+
+    async fn get_encryption(
+        &self,
+        _: Request<pb::GetEncryptionRequest>,
+    ) -> Result<Response<pb::EncryptionStatus>, Status> {
+        let state = self.control.read().await?;
+        Ok(Response::new(data_path::status(&state)))
+    }
+
+    async fn set_encryption(
+        &self,
+        request: Request<pb::SetEncryptionRequest>,
+    ) -> Result<Response<pb::SetEncryptionResponse>, Status> {
+        let set = |draft: &mut _| data_path::set_encryption(draft, request.get_ref());
+        let changed = self.control.edit(set).await?.into_inner();
+        Ok(Response::new(pb::SetEncryptionResponse { changed }))
+    }
+
+    async fn rotate_traffic_keys(
+        &self,
+        _: Request<pb::RotateTrafficKeysRequest>,
+    ) -> Result<Response<pb::RotateTrafficKeysResponse>, Status> {
+        self.control.edit(data_path::rotate_keys).await?;
+        Ok(Response::new(pb::RotateTrafficKeysResponse {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::State;
+
+    use super::*;
+    use manager_store::ledger::{Leadership, Log, Proposal};
+
+    struct Unused;
+
+    impl Log for Unused {
+        fn propose(&self, _: Leadership, _: bytes::Bytes) -> Proposal {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn the_tables_that_a_manager_starts_with_are_not_kept() {
+        let ledger = Ledger::new(State::default(), Box::new(Unused), |_| bytes::Bytes::new());
+        let first = Arc::downgrade(&ledger.state());
+        let (out, mut told) = watch::channel(Registry::new(&State::default()));
+        tokio::spawn(follow(ledger.clone(), out, CancellationToken::new()));
+        told.changed().await.unwrap();
+        ledger.restore(State::default());
+        assert_eq!(first.strong_count(), 0);
+    }
+}

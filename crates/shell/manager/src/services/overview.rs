@@ -1,0 +1,33 @@
+//! Serves `swarm.v1.Overview`. The rules are in `control::overview`.
+
+use std::sync::Arc;
+
+use manager_store::ledger::Ledger;
+use manager_store::load::aside;
+use tonic::{Request, Response, Status};
+use wire::swarm::v1 as pb;
+
+use crate::services::control_api::access::{Masks, principal};
+
+/// Serves `swarm.v1.Overview`.
+pub(crate) struct OverviewApi(Arc<Ledger>, Masks);
+
+impl OverviewApi {
+    pub(crate) fn new(ledger: Arc<Ledger>) -> Self {
+        Self(ledger, Masks::default())
+    }
+}
+
+#[tonic::async_trait]
+impl pb::overview_server::Overview for OverviewApi {
+    async fn get(
+        &self,
+        request: Request<pb::GetOverviewRequest>,
+    ) -> Result<Response<pb::ClusterOverview>, Status> {
+        let state = self.0.state();
+        let state = self.1.visible(state.clone(), principal(&state)?);
+        let rows = state.tasks().len() + state.services().len();
+        let read = || control::overview::get(&state, request.get_ref());
+        Ok(Response::new(aside(rows, read)))
+    }
+}

@@ -1,0 +1,67 @@
+//! Serves `swarm.v1.Usage`. The rules are in `control::usage`.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use control::usage::{Reading, Usage};
+use manager_store::ledger::Ledger;
+use manager_store::load::aside;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+use transport::Caller;
+use types::{NodeId, TaskId};
+use wire::swarm::v1 as pb;
+
+/// What the nodes have reported to this manager while it led. Clones share it.
+#[derive(Clone)]
+pub struct UsageTable {
+    known: Arc<Mutex<Usage>>,
+    start: Instant,
+}
+
+impl Default for UsageTable {
+    fn default() -> Self {
+        Self {
+            known: Arc::default(),
+            start: Instant::now(),
+        }
+    }
+}
+
+impl UsageTable {
+    /// The latest figure of a task; `None` if it is unknown or out of date.
+    pub fn task(&self, node: NodeId, task: TaskId) -> Option<Reading> {
+        self.known().task(self.start.elapsed(), node, task)
+    }
+
+    fn known(&self) -> MutexGuard<'_, Usage> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Serves `swarm.v1.Usage`.
+pub(crate) struct UsageApi(pub(crate) UsageTable, pub(crate) Arc<Ledger>);
+
+#[tonic::async_trait]
+impl pb::usage_server::Usage for UsageApi {
+    async fn report(
+        &self,
+        request: Request<pb::UsageReport>,
+    ) -> Result<Response<pb::ReportUsageResponse>, Status> {
+        let (node, state) = (Caller::of(&request)?.node_id()?, self.1.state());
+        let mut known = self.0.known();
+        let answer = known.report(&state, self.0.start.elapsed(), node, request.get_ref());
+        Ok(Response::new(answer))
+    }
+
+    async fn get(
+        &self,
+        request: Request<pb::GetUsageRequest>,
+    ) -> Result<Response<pb::GetUsageResponse>, Status> {
+        let read = || {
+            self.0
+                .known()
+                .get(self.0.start.elapsed(), request.get_ref())
+        };
+        Ok(Response::new(aside(self.1.state().tasks().len(), read)))
+    }
+}

@@ -1,0 +1,103 @@
+//! The watch API: committed changes as a stream, from now on or from a version.
+//!
+//! The first message is empty and says that the watch stands; then there is one message for
+//! each transaction that has matching changes, or several if one would be too large: the last of
+//! them has the version. A watcher that falls behind is ended with `out of range` and has to list
+//! and watch again.
+
+use std::sync::Arc;
+
+use control::watch::Interest;
+use manager_store::ledger::{Cursor, FeedItem, Ledger};
+use store::{Commit, Resume};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+use wire::api;
+
+use crate::services::control_api::status::OrRefuse;
+
+/// Messages waiting for a watcher before it holds up its own cursor.
+const WATCH_QUEUE: usize = 16;
+
+/// Serves watches.
+#[derive(Clone)]
+pub struct WatchApi {
+    ledger: Arc<Ledger>,
+}
+
+impl WatchApi {
+    /// Serves watches of a manager's tables.
+    pub fn new(ledger: Arc<Ledger>) -> Self {
+        Self { ledger }
+    }
+}
+
+type Sender = mpsc::Sender<Result<api::WatchMessage, Status>>;
+
+/// Sends what comes after version `after`. A watcher may have seen more elsewhere than this manager
+/// has yet.
+async fn relay(
+    interest: Interest,
+    mut cursor: Cursor,
+    (after, start): (u64, Vec<Arc<Commit>>),
+    out: Sender,
+) {
+    if out.send(Ok(api::WatchMessage::default())).await.is_err() {
+        return;
+    }
+    let mut commits = start;
+    loop {
+        let new = commits.iter().filter(|c| c.version > after);
+        for message in new.flat_map(|c| interest.messages(c)) {
+            if out.send(Ok(message)).await.is_err() {
+                return;
+            }
+        }
+        let news = tokio::select! {
+            news = cursor.next() => news,
+            () = out.closed() => return,
+        };
+        commits = match news {
+            Some(FeedItem::Commits(commits, _)) => commits,
+            Some(FeedItem::Afresh(_)) => {
+                let text = "the watcher fell behind; list the objects and watch again";
+                let _gone = out.send(Err(Status::out_of_range(text))).await;
+                return;
+            }
+            None => return,
+        };
+    }
+}
+
+#[tonic::async_trait]
+impl api::watch_server::Watch for WatchApi {
+    type WatchStream = ReceiverStream<Result<api::WatchMessage, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<api::WatchRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let request = request.into_inner();
+        let resume_from = request.resume_from;
+        let interest = Interest::new(request).or_refuse()?;
+        let (_, cursor) = self.ledger.subscribe();
+        let start = match resume_from {
+            None => Vec::new(),
+            Some(version) => match self.ledger.history(version.index, cursor.seen()) {
+                Resume::Commits(commits) => commits,
+                Resume::Compacted => {
+                    let text = format!(
+                        "changes after version {} are no longer kept; list and watch again",
+                        version.index
+                    );
+                    return Err(Status::out_of_range(text));
+                }
+            },
+        };
+        let (out, stream) = mpsc::channel(WATCH_QUEUE);
+        let after = resume_from.map_or(0, |version| version.index);
+        tokio::spawn(relay(interest, cursor, (after, start), out));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}
