@@ -1,6 +1,6 @@
 //! Why a node cannot start or go on. Each text says what was attempted, what is wrong, what to do.
 
-use crate::skew::Skew;
+use crate::identity::skew::Skew;
 use pki::files::CredentialsError;
 use storage::StateDirError;
 use transport::{BindError, DialError, ReplaceError};

@@ -22,8 +22,8 @@ use types::{Network, NodeId};
 use wire::swarm::v1::UserSummary;
 use wire::swarm::v1::images_server::ImagesServer;
 
-use crate::audit::AuditLayer;
 use crate::images::Images;
+use crate::observability::audit::AuditLayer;
 use crate::supervisor::Bearing;
 
 /// What generated clients call a manager over without a socket.

@@ -13,8 +13,10 @@ use types::{NodeId, NodeRole, TaskId};
 
 use crate::config::Memory;
 use crate::error::NodeError;
-use crate::files::{self, ROOT_KEY_FILE, STAGED_CHAIN_FILE};
-use crate::{absence, connect, key_files, repair};
+use crate::identity::files::{self, ROOT_KEY_FILE, STAGED_CHAIN_FILE};
+use crate::identity::key_files;
+use crate::recovery::repair;
+use crate::{absence, connect};
 
 /// What leaving has done.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,12 +27,13 @@ use crate::config::{Memory, NodeConfig, RestoreOptions, Start};
 use crate::connect::{self, MemberConnect};
 use crate::error::NodeError;
 use crate::handle::Handle;
-use crate::restore::{Backup, Restored};
+use crate::identity::{comeback, enroll, files, found, key_files, skew};
+use crate::observability::{metrics, usage};
+use crate::recovery::restore::{Backup, Restored};
+use crate::recovery::{locked, repair};
 use crate::supervisor::{Bearing, Supervisor};
 use crate::waiting::{IF_MOVED, no_leader, no_session};
-use crate::{
-    comeback, data_path, enroll, files, found, ingress, key_files, locked, metrics, repair, skew,
-};
+use crate::{data_path, ingress};
 
 /// How long a new node may take to serve.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -424,7 +425,7 @@ impl Node {
         let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
         let backups = Backups::start(&config, &worker, (&agent, connect), &stop);
         let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
-        let usage = crate::usage::run(config.executor.clone(), processes.clone(), agent.channel());
+        let usage = usage::run(config.executor.clone(), processes.clone(), agent.channel());
         let report = data_path::report(config.plane.clone(), data_path, agent.channel());
         let supervised = Box::pin(beside(supervisor.run(agent, stop.clone()), usage));
         let work = beside(backups.during(supervised), Box::pin(report));

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use transport::Leader;
 use types::level::NEWEST;
 
-use crate::key_files;
+use crate::identity::key_files;
 
 const _: () = assert!(storage::FORMAT_VERSION == NEWEST);
 

@@ -24,16 +24,18 @@ use types::node::{IssuanceState, TlsInfo};
 
 use crate::addresses::Addresses;
 use crate::config::{Memory, NodeConfig};
+use crate::connect;
 use crate::discovery::Discovery;
-use crate::doctor::Doctor;
 use crate::error::NodeError;
 use crate::handle::LocalManager;
+use crate::identity::renewal::Renewal;
+use crate::identity::{enroll, files, found, skew};
 use crate::image_copies::Copier;
 use crate::images::Images;
+use crate::observability::doctor::Doctor;
 use crate::protect::Protector;
-use crate::renewal::Renewal;
+use crate::recovery::repair;
 use crate::serve::{self, Serving};
-use crate::{connect, enroll, files, found, repair, skew};
 
 /// Pause before something that failed is tried again.
 const RETRY: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use pki::files::NodeCredentials;
 
 use super::Supervisor;
 use crate::error::NodeError;
-use crate::{comeback, found, skew};
+use crate::identity::{comeback, found, skew};
 
 impl Supervisor {
     /// Whether nobody would accept the certificate, by this machine's clock. One that is not valid

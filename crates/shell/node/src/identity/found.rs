@@ -14,8 +14,8 @@ use types::{Cluster, ClusterId, NodeId, NodeRole, SecretBytes, defaults};
 
 use crate::config::Memory;
 use crate::error::NodeError;
-use crate::files::{self, ROOT_KEY_FILE};
-use crate::key_files;
+use crate::identity::files::{self, ROOT_KEY_FILE};
+use crate::identity::key_files;
 
 /// A founder's credentials and the seed of its cluster.
 pub struct Founded {

@@ -13,7 +13,7 @@ use storage::StateDir;
 use types::Timestamp;
 
 use crate::error::NodeError;
-use crate::key_files;
+use crate::identity::key_files;
 
 /// Key of the root certificate, kept only until the cluster's tables hold it.
 pub(crate) const ROOT_KEY_FILE: &str = "swarm-root-ca.key";
@@ -245,7 +245,7 @@ impl StoredFiles {
 
 /// A certificate whose time this is not, with both times.
 fn out_of_time(claimed: &Identity, now: Timestamp) -> NodeError {
-    let shown = crate::skew::shown;
+    let shown = crate::identity::skew::shown;
     match now < claimed.not_before {
         true => NodeError::NotYetValid {
             begin: shown(claimed.not_before),
@@ -272,7 +272,7 @@ mod tests {
         let root = RootCa::generate(now, Serial::draw(&mut SystemEntropy)).unwrap();
         let (cluster, node) = (ClusterId::MIN, NodeId::MIN);
         let renewals = std::array::from_fn(|_| {
-            let (chain, key) = crate::found::certificate(&root, cluster, node).unwrap();
+            let (chain, key) = crate::identity::found::certificate(&root, cluster, node).unwrap();
             NodeCredentials::check(root.certificate_pem(), &chain, key, now).unwrap()
         });
         let temporary = tempfile::tempdir().unwrap();

@@ -19,7 +19,7 @@ use wire::api::ca_client::CaClient;
 use wire::api::node_ca_client::NodeCaClient;
 
 use crate::error::NodeError;
-use crate::skew::Clocks;
+use crate::identity::skew::Clocks;
 
 /// One RPC of the enrolment, as in SwarmKit.
 const CALL_MAX: Duration = Duration::from_secs(5);

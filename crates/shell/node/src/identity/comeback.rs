@@ -15,7 +15,7 @@ use wire::swarm::v1::ComeBackRequest;
 use wire::swarm::v1::authority_client::AuthorityClient;
 
 use crate::error::NodeError;
-use crate::{found, skew};
+use crate::identity::{found, skew};
 
 /// How long managers have to answer: one without a leader says so after five seconds.
 const ASK_MAX: Duration = Duration::from_secs(7);

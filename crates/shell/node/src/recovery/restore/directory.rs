@@ -9,7 +9,8 @@ use storage::StateDir;
 use types::{ClusterId, NodeId};
 
 use crate::error::NodeError;
-use crate::{files, repair};
+use crate::identity::files;
+use crate::recovery::repair;
 
 /// Exists from the first change of a restore to its last. It holds the ids of the cluster and of
 /// the node whose identity is kept, since their files are moved away; otherwise it is empty.

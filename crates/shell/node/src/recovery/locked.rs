@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 
 use crate::error::NodeError;
-use crate::repair;
+use crate::recovery::repair;
 use crate::serve::{self, Serving};
 
 /// What a locked manager says to whoever asks it anything.

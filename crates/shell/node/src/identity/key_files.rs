@@ -11,7 +11,7 @@ use seal::{Key, Opener, Sealer};
 use storage::{KEYS_FILE, Vault};
 
 use crate::error::NodeError;
-use crate::files::{self, ROOT_KEY_FILE};
+use crate::identity::files::{self, ROOT_KEY_FILE};
 
 /// What a sealed file begins with; a record follows.
 const MAGIC: &[u8] = b"swarmd sealed key\n";

@@ -17,7 +17,7 @@ use types::NodeId;
 
 use crate::config::{MEMORY_FILE, Memory};
 use crate::error::{LEAVING_DELETES, NodeError, RESTORE};
-use crate::{files, found};
+use crate::identity::{files, found};
 
 fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
     dir.raft_log()
@@ -31,7 +31,7 @@ fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
 /// # Errors
 /// If something of a cluster is there and nothing says of which, or a restore did not finish.
 pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
-    crate::restore::require_finished(dir)?;
+    crate::recovery::restore::require_finished(dir)?;
     let stated = match dir.cluster_id() {
         lost @ (Ok(None) | Err(StateDirError::Damaged { .. })) => lost,
         read => return Ok(read?),

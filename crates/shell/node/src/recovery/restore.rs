@@ -23,7 +23,8 @@ use self::directory::Previous;
 pub(crate) use self::directory::require_finished;
 use crate::config::{Memory, NodeConfig, RestoreOptions};
 use crate::error::NodeError;
-use crate::{files, found, key_files, locked, skew};
+use crate::identity::{files, found, key_files, skew};
+use crate::recovery::locked;
 
 /// What a restore has done, for its operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
