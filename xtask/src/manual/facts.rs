@@ -41,10 +41,10 @@ Affinities of a service | validate/ | AFFINITIES_MAX
 Dependencies of a service | validate/ | DEPENDENCIES_MAX
 Restart attempts, if limited | validate/ | RESTART_ATTEMPTS_MAX
 Runs in the history of a scheduled job | validate/ | SCHEDULE_HISTORY_MAX
-Objects in a stack | control/src/check | CHANGES_MAX
-Total size of a stack | control/src/check | BYTES_MAX
-Standalone containers' network attachments on a node | control/src/attachment | PER_NODE_MAX
-Aliases of such an attachment | control/src/attachment | ALIASES_MAX";
+Objects in a stack | control/src/rules/check | CHANGES_MAX
+Total size of a stack | control/src/rules/check | BYTES_MAX
+Standalone containers' network attachments on a node | control/src/rules/attachment | PER_NODE_MAX
+Aliases of such an attachment | control/src/rules/attachment | ALIASES_MAX";
 
 /// Returns the differences between the reference and the source.
 pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {

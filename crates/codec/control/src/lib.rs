@@ -18,52 +18,27 @@
 //! - [`overview`], [`events`], [`usage`]: what runs, what happened, and what it uses.
 //! - [`member`]: what the group of managers bears; [`recovery`]: what follows when it is lost.
 //!
+//! The folder `rules` decides requests, and `reports` describes the cluster.
+//!
 //! Nothing here reads a clock, draws a random number or waits; who serves the calls does that,
 //! and commits what was drafted.
 
-pub mod access;
-mod advice;
-pub mod attachment;
-pub mod backup;
-pub mod certificate;
-pub mod check;
-mod closed_ports;
-pub mod cluster;
-pub mod counters;
-pub mod crud;
-pub mod data_path;
 pub mod error;
-pub mod events;
-pub mod explain;
-pub mod filter;
-pub mod image;
-pub mod ingress;
-pub mod lock;
-mod network_advice;
-pub mod node;
-pub mod objects;
-pub mod overview;
-pub mod pages;
-pub mod plan;
-pub mod problems;
-pub mod progress;
-pub mod rebalance;
-pub mod recovery;
-pub mod removal;
-pub mod rotation;
-pub mod scaling;
-pub mod service;
-pub mod standalone;
-pub mod task;
+mod reports;
+mod rules;
 #[cfg(test)]
 mod testing;
-pub mod usage;
-pub mod volume;
-pub mod watch;
-pub mod webhook;
 
 pub use error::ControlError;
 pub use leadership::member::{self, Member};
+pub use reports::{
+    counters, events, explain, overview, plan, problems, progress, rebalance, removal, usage,
+};
+pub use rules::{
+    access, attachment, backup, certificate, check, cluster, crud, data_path, filter, image,
+    ingress, lock, node, objects, pages, recovery, rotation, scaling, service, standalone, task,
+    volume, watch, webhook,
+};
 
 /// Largest answer, in bytes. Clients that were written for SwarmKit accept 4 MiB unless they are
 /// told otherwise, ours take this much.

@@ -1,0 +1,349 @@
+//! What can be done about a task that waits or has failed, in sentences with the command to type.
+//! Changes nothing.
+
+use allocator::Missing;
+use run_options::{GPU_KIND, RunOptions};
+use scheduler::Filter;
+use scheduler::explain::{Exhausted, Explanation, Nearest};
+use store::State;
+use types::{Availability, Node, NodeId, NodeState, SlotKey, Task, TaskReason, TaskState};
+
+use crate::reports::explain::amount;
+
+/// How a machine joins.
+const JOIN: &str = "join another machine (`swarmctl join-token worker` shows how)";
+
+/// What can be done about a task, as the scheduler sees it.
+pub(crate) fn on(view: &State, task: &Task, seen: &Explanation) -> Vec<String> {
+    if task.status.state == TaskState::New
+        && let Some(unmet) = allocator::unmet(view, &task.service_spec)
+    {
+        return on_order(task, &unmet).into_iter().collect();
+    }
+    if let Some(hint) = crate::rules::volume::hint(view, task) {
+        return vec![hint];
+    }
+    if seen.suitable > 0 {
+        return Vec::new();
+    }
+    if let Some(away) = on_absence(view, task) {
+        return vec![away];
+    }
+    let short = seen.exhausted.iter().map(shortage);
+    let nearest = seen.nearest.as_ref();
+    // Of the room that is coming a task need not know how to do without.
+    let nearest = nearest.filter(|_| seen.coming.is_empty());
+    let rule = match nearest {
+        Some(nearest) => on_rule(task, seen, nearest),
+        None if seen.evaluated == 0 => Some(format!("the cluster has no nodes: {JOIN}")),
+        None => None,
+    };
+    short
+        .chain(coming(seen))
+        .chain(displacing(view, seen))
+        .chain(rule)
+        .collect()
+}
+
+/// What can be done about the way a task has ended, or the one before it while it does not run.
+pub(crate) fn on_end(view: &State, task: &Task) -> Option<String> {
+    let ended = match task.status.state {
+        TaskState::Running => return None,
+        state if state.is_terminal() => task,
+        _ => {
+            let slot = view.tasks().of_slot(task.service_id?, task.slot);
+            let slot = slot.filter(|t| t.id != task.id && SlotKey::of(t) == SlotKey::of(task));
+            slot.max_by_key(|t| t.meta.created_at)?
+        }
+    };
+    let service = &task.service_annotations().name;
+    Some(match ended.status.reason()? {
+        TaskReason::OutOfMemory => {
+            format!("`swarmctl service update --limit-memory SIZE {service}` allows it more memory")
+        }
+        TaskReason::Unhealthy => format!(
+            "if it is only slow to start, `swarmctl service update --health-start-period DURATION \
+             {service}` gives it time"
+        ),
+        TaskReason::Stopped | TaskReason::Lost => format!(
+            "something on its node ended it, which counts as a failure; \
+             `swarmctl service update --force {service}` replaces tasks in order"
+        ),
+        _ => return None,
+    })
+}
+
+/// Where constraints hold only on nodes that are down or take no tasks, those nodes are the remedy.
+/// People pin a task to where its data is: without the constraint it would start with none.
+fn on_absence(view: &State, task: &Task) -> Option<String> {
+    let constraints = &task.spec().placement.as_ref()?.constraints;
+    let nodes = view.nodes().iter();
+    let meant: Vec<_> = nodes
+        .filter(|node| scheduler::constraint::check_all(constraints, node))
+        .collect();
+    let is_ready = |node: &Node| node.status.state == NodeState::Ready;
+    let takes_tasks =
+        |node: &Node| is_ready(node) && node.spec.availability == Availability::Active;
+    if constraints.is_empty() || meant.iter().any(|node| takes_tasks(node)) {
+        return None;
+    }
+    let node = meant.into_iter().max_by_key(|node| is_ready(node))?;
+    let host = node_word(node.hostname(), node.id);
+    Some(match is_ready(node) {
+        true => activate(&host),
+        false => format!("{host} meets its constraints and is down: start swarmd there"),
+    })
+}
+
+pub(crate) fn activate(host: &str) -> String {
+    format!("`swarmctl node update --availability active {host}` lets {host} take tasks again")
+}
+
+/// A node in a command that people paste. Nodes choose their host names, shell syntax included.
+pub(crate) fn node_word(hostname: &str, id: NodeId) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    match hostname.starts_with(char::is_alphanumeric) && hostname.chars().all(is_plain) {
+        true => hostname.to_owned(),
+        false => id.to_string(),
+    }
+}
+
+fn on_order(task: &Task, unmet: &allocator::Unmet) -> Option<String> {
+    let (own, other) = (&task.service_annotations().name, &unmet.service);
+    let first = match unmet.missing {
+        Missing::Service => format!("create service {other}"),
+        // The reason says what to write instead.
+        Missing::OtherMode => return None,
+        _ => format!("look at what service {other} waits for (`swarmctl service ps {other}`)"),
+    };
+    Some(format!(
+        "{first}, or start without it: `swarmctl service update --depends-on-rm {other} {own}`"
+    ))
+}
+
+fn shortage(short: &Exhausted) -> String {
+    let (wanted, free) = (
+        amount(&short.resource, short.wanted),
+        amount(&short.resource, short.free_max),
+    );
+    let of = if short.resource == "memory" {
+        " of memory"
+    } else {
+        ""
+    };
+    format!("it reserves {wanted}{of}; the most that is free on one node is {free}")
+}
+
+fn coming(seen: &Explanation) -> impl Iterator<Item = String> {
+    seen.coming.iter().map(|room| {
+        let tasks = match room.ending.len() {
+            1 => "a task".to_owned(),
+            n => format!("{n} tasks"),
+        };
+        format!(
+            "{tasks} of lower priority on {} must end first, and then it is placed there",
+            room.hostname
+        )
+    })
+}
+
+fn displacing(view: &State, seen: &Explanation) -> Option<String> {
+    let preempts = |c: &types::Cluster| c.spec.options.preemption;
+    let may_displace = !seen.exhausted.is_empty() && seen.priority > 0;
+    let off = may_displace && !view.cluster().is_some_and(|c| preempts(c));
+    off.then(|| {
+        "`swarmctl cluster update --preemption on` lets it displace tasks of lower priority"
+            .to_owned()
+    })
+}
+
+/// What makes the node that comes closest fit, or the task fit there.
+fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String> {
+    let host = node_word(&nearest.example.hostname, nearest.example.node);
+    let service = task.service_annotations().name.as_str();
+    let update = |flags: &str| format!("`swarmctl service update {flags} {service}`");
+    // A task that was made for its node gains nothing by others.
+    let join = |or: &str| match seen.node {
+        Some(_) => String::new(),
+        None => format!("{JOIN}{or}"),
+    };
+    let expression = || nearest.expression.as_deref().map(quoted);
+    Some(match nearest.filter {
+        Filter::Volumes => "use a mount of type volume or bind instead".to_owned(),
+        // Only a task that has a node, or has ended, gets here.
+        Filter::Pinning => return None,
+        Filter::Ready => format!(
+            "{}see with `swarmctl node ls` which nodes are not ready and start swarmd there",
+            join(", or ")
+        ),
+        Filter::Availability => activate(&host),
+        Filter::Platform => {
+            format!("{}use an image that is built for {host} too", join(", or "))
+        }
+        Filter::Plugins => {
+            format!("install on {host} what it lacks, or take it out of the service")
+        }
+        Filter::RunOptions => format!(
+            "{}set up a node for these options; it needs swarmd 0.3.0 or later and a Docker Engine",
+            join(", or ")
+        ),
+        Filter::Consent => format!(
+            "{host} {}: if you trust the service with that node, add the flag or set \
+             SWARMD_ALLOW there, and restart swarmd",
+            nearest.example.detail
+        ),
+        Filter::Constraints => {
+            let drop = update(&format!("--constraint-rm {}", expression()?));
+            match &nearest.label {
+                Some((name, value)) => {
+                    let label = quoted(&format!("{name}={value}"));
+                    format!(
+                        "`swarmctl node update --label-add {label} {host}` makes it hold for \
+                         {host}; {drop} does without it"
+                    )
+                }
+                None => format!("{drop} does without it"),
+            }
+        }
+        Filter::Affinity => {
+            let drop = update(&format!("--affinity-rm {}", expression()?));
+            format!("{drop} does without it")
+        }
+        Filter::Resources => format!(
+            "{}free room on a node, or let it reserve less ({})",
+            join(", "),
+            update(&reserve_flag(task, seen))
+        ),
+        Filter::HostPorts => format!(
+            "{}each node has a port only once: publish another one, or run fewer replicas",
+            join(", or ")
+        ),
+        Filter::MaxReplicas => format!(
+            "{}{} allows more on each node",
+            join(", or: "),
+            update("--replicas-max-per-node N")
+        ),
+    })
+}
+
+/// The flag that changes what is short.
+fn reserve_flag(task: &Task, seen: &Explanation) -> String {
+    let options = RunOptions::of(task.spec()).ok().flatten();
+    let has_gpus = options.is_some_and(|options| options.gpus.is_some());
+    match seen.exhausted.first().map(|e| (&*e.resource, e.free_max)) {
+        Some(("cpu", _)) => "--reserve-cpu CORES".to_owned(),
+        Some(("memory", _)) | None => "--reserve-memory SIZE".to_owned(),
+        Some((GPU_KIND, _)) if has_gpus => "--gpus COUNT".to_owned(),
+        Some((kind, 0)) => format!("--generic-resource-rm {}", quoted(kind)),
+        Some(_) => "--generic-resource-add KIND=COUNT".to_owned(),
+    }
+}
+
+/// A text as a shell takes it for one word.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::node::NodeDescription;
+    use types::resources::Resources;
+    use types::task::Placement;
+    use types::{NodeSpec, ServiceSpec, Timestamp};
+
+    use super::*;
+    use crate::testing::tables;
+
+    fn advice(nodes: impl Fn(&mut Node), spec: impl Fn(&mut ServiceSpec)) -> Vec<String> {
+        let mut task = executor::testing::task_of("web", spec);
+        task.status.state = TaskState::Pending;
+        task.node_id = None;
+        let mut node = Node::new(NodeId::MAX, NodeSpec::default());
+        node.status.state = NodeState::Ready;
+        node.description = Some(std::sync::Arc::new(NodeDescription {
+            hostname: "rack1".into(),
+            resources: Resources::default(),
+            ..NodeDescription::default()
+        }));
+        nodes(&mut node);
+        let id = task.id;
+        let state = tables(Timestamp::from_secs(1), [node.into(), task.into()]);
+        let task = state.tasks().get(id).unwrap();
+        let seen = scheduler::explain::task(&state, id, Timestamp::from_secs(2)).unwrap();
+        on(&state, task, &seen)
+    }
+
+    fn constrained(expression: &str) -> impl Fn(&mut ServiceSpec) {
+        move |spec| {
+            let placement = spec.task.placement.get_or_insert_with(Placement::default);
+            placement.constraints = vec![expression.to_owned()];
+        }
+    }
+
+    #[test]
+    fn a_label_that_is_missing_can_be_set_or_done_without() {
+        let said = advice(|_| {}, constrained("node.labels.disk == ssd"));
+        let expected = "`swarmctl node update --label-add 'disk=ssd' rack1` makes it hold for \
+                        rack1; `swarmctl service update --constraint-rm \
+                        'node.labels.disk == ssd' web` does without it";
+        assert_eq!(said, [expected]);
+    }
+
+    #[test]
+    fn no_label_is_proposed_where_none_would_help() {
+        for expression in [
+            "node.hostname==rack2",
+            "node.labels.a==x*",
+            "node.labels.a==/x/",
+        ] {
+            let said = advice(|_| {}, constrained(expression));
+            let drop = format!("`swarmctl service update --constraint-rm '{expression}' web`");
+            assert_eq!(said, [format!("{drop} does without it")]);
+        }
+    }
+
+    #[test]
+    fn every_rule_that_refuses_says_what_to_do() {
+        let drained = advice(|n| n.spec.availability = Availability::Drain, |_| {});
+        assert!(drained[0].starts_with("`swarmctl node update --availability active rack1`"));
+        let down = advice(|n| n.status.state = NodeState::Down, |_| {});
+        assert!(down[0].contains("swarmctl join-token worker"), "{down:?}");
+        let full = advice(
+            |_| {},
+            |spec| {
+                spec.task.resources.reservations = Some(Resources {
+                    nano_cpus: 2_000_000_000,
+                    ..Resources::default()
+                });
+            },
+        );
+        assert!(full.iter().any(|s| s.contains("--reserve-cpu")), "{full:?}");
+        let apart = advice(
+            |_| {},
+            |spec| {
+                spec.options.affinities = vec!["service==db".to_owned()];
+            },
+        );
+        assert!(
+            apart[0].contains("--affinity-rm 'service==db'"),
+            "{apart:?}"
+        );
+    }
+
+    #[test]
+    fn a_task_that_is_pinned_to_a_node_that_is_down_keeps_its_constraint() {
+        let down = |node: &mut Node| node.status.state = NodeState::Down;
+        let said = advice(down, constrained("node.hostname==rack1"));
+        assert_eq!(
+            said,
+            ["rack1 meets its constraints and is down: start swarmd there"]
+        );
+    }
+
+    #[test]
+    fn a_host_name_that_a_shell_would_read_is_not_proposed() {
+        for name in ["", "a; b", "$(a)", "--force"] {
+            assert_eq!(node_word(name, NodeId::MAX), NodeId::MAX.to_string());
+        }
+    }
+}

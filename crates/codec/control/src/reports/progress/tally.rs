@@ -1,0 +1,196 @@
+//! What the slots of a service add up to. Each slot counts by itself, so one that has changed is
+//! taken out as it was and put in as it is, and the others are not looked at.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use orchestrator::Judge;
+use store::State;
+use types::task::{DEADLINE_EXCEEDED, RestartCondition};
+use types::{Service, SlotKey, Task, TaskId, TaskState};
+
+/// The tasks of a service, counted.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Tally {
+    /// Tasks that are meant to run and have not ended, as they are shown: those that do not run
+    /// yet come first.
+    pub(super) live: BTreeSet<(bool, u64, TaskId)>,
+    /// Why those that do not run are not further, and of how many that is said.
+    pub(super) reasons: BTreeMap<String, u64>,
+    /// Tasks that are meant to run, but for the completions of a job.
+    pub(super) wanted: u64,
+    pub(super) running: u64,
+    /// Completions of a job.
+    pub(super) completed: u64,
+    pub(super) failed: u64,
+    pub(super) up_to_date: u64,
+    /// Tasks that run and that no update is going to replace.
+    pub(super) settled: u64,
+    /// Tasks that have ended and were not dealt with yet: they may be replaced at once.
+    pub(super) undecided: u64,
+    /// Slots that stay empty because their last task did what it had to. Not those of jobs.
+    pub(super) finished: u64,
+    /// Slots that stay empty for lack of attempts, with their last tasks.
+    pub(super) given_up: BTreeMap<SlotKey, Arc<Task>>,
+    /// Outdated tasks that keep running, with the failed tasks that were to replace them.
+    pub(super) left_behind: BTreeMap<TaskId, Arc<Task>>,
+}
+
+/// Whether tasks are put into a tally or taken out of it.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Sign {
+    Plus,
+    Minus,
+}
+
+/// The records of one slot.
+pub(super) struct Slot<'a> {
+    pub(super) state: &'a State,
+    pub(super) service: &'a Service,
+    pub(super) records: &'a [&'a Arc<Task>],
+}
+
+impl Sign {
+    fn count(self, sum: &mut u64, holds: bool) {
+        *sum = match self {
+            Self::Plus => *sum + u64::from(holds),
+            Self::Minus => sum.saturating_sub(holds.into()),
+        };
+    }
+}
+
+impl Tally {
+    /// Counts the slots that these are all the records of.
+    pub(super) fn count(
+        &mut self,
+        sign: Sign,
+        (state, service): (&State, &Arc<Service>),
+        mut tasks: Vec<&Arc<Task>>,
+    ) {
+        let judge = Judge::new(state, service, &tasks);
+        tasks.sort_by_key(|task| SlotKey::of(task));
+        for records in tasks.chunk_by(|a, b| SlotKey::of(a) == SlotKey::of(b)) {
+            let slot = Slot {
+                state,
+                service,
+                records,
+            };
+            for task in slot.of_this_run() {
+                self.count_task(sign, &judge, &slot, task);
+            }
+            if let Some(last) = slot.ended().and_then(|key| judge.last_of_ended(key)) {
+                self.count_end(sign, last);
+            }
+        }
+    }
+
+    fn count_task(&mut self, sign: Sign, judge: &Judge<'_>, slot: &Slot<'_>, task: &Task) {
+        let is_completion = slot.is_completion(task);
+        let is_meant = task.desired_state < TaskState::Shutdown;
+        sign.count(&mut self.completed, is_completion);
+        sign.count(&mut self.wanted, is_meant && !is_completion);
+        sign.count(&mut self.failed, slot.is_failure(task));
+        if !is_live(task) {
+            let is_undecided = task.desired_state <= TaskState::Complete;
+            return sign.count(&mut self.undecided, is_undecided);
+        }
+        let runs = task.status.state == TaskState::Running && !slot.state.is_stranded(task);
+        match sign {
+            Sign::Plus => self.live.insert((runs, task.slot, task.id)),
+            Sign::Minus => self.live.remove(&(runs, task.slot, task.id)),
+        };
+        if !runs {
+            return self.count_reason(sign, slot.reason(task));
+        }
+        sign.count(&mut self.running, true);
+        sign.count(&mut self.up_to_date, !judge.is_outdated(task));
+        let awaits_update = judge.awaits_update(task);
+        sign.count(&mut self.settled, !awaits_update);
+        let failed = awaits_update.then(|| judge.failed_successor(task));
+        match (sign, failed.flatten()) {
+            (_, None) => {}
+            (Sign::Plus, Some(failed)) => _ = self.left_behind.insert(task.id, failed.clone()),
+            (Sign::Minus, Some(_)) => _ = self.left_behind.remove(&task.id),
+        }
+    }
+
+    fn count_reason(&mut self, sign: Sign, reason: String) {
+        let mut count = self.reasons.remove(&reason).unwrap_or(0);
+        sign.count(&mut count, !reason.is_empty());
+        if count > 0 {
+            self.reasons.insert(reason, count);
+        }
+    }
+
+    fn count_end(&mut self, sign: Sign, last: &Arc<Task>) {
+        match sign {
+            _ if is_finished(last) => sign.count(&mut self.finished, true),
+            Sign::Plus => _ = self.given_up.insert(SlotKey::of(last), last.clone()),
+            Sign::Minus => _ = self.given_up.remove(&SlotKey::of(last)),
+        }
+    }
+}
+
+impl Slot<'_> {
+    fn of_this_run(&self) -> impl Iterator<Item = &Task> {
+        let is_job = self.service.spec.mode.is_job();
+        let run = self.service.job_status.map(|job| job.iteration);
+        let records = self.records.iter().map(|task| &***task);
+        records.filter(move |task| !is_job || task.job_iteration == run)
+    }
+
+    fn is_completion(&self, task: &Task) -> bool {
+        self.service.spec.mode.is_job() && task.status.has_finished()
+    }
+
+    /// Whether a task failed with what the service asks for now. A change of the number of
+    /// replicas makes a new spec version and leaves tasks as they are.
+    fn is_failure(&self, task: &Task) -> bool {
+        (task.status.has_failed() || task.status.err.starts_with(DEADLINE_EXCEEDED))
+            && (task.spec_version == Some(self.service.spec_version)
+                || task.service_spec.task == self.service.spec.task)
+    }
+
+    /// What failed here and is still on record.
+    pub(super) fn failures(&self) -> impl Iterator<Item = &Task> {
+        self.of_this_run().filter(|task| self.is_failure(task))
+    }
+
+    /// Its key, if it may stay empty. Where something lives, or a job has only completions, nothing
+    /// was given up.
+    fn ended(&self) -> Option<SlotKey> {
+        let mut records = self.records.iter();
+        let ended = records.find(|task| !task.is_runnable() && !self.is_completion(task))?;
+        (!self.of_this_run().any(is_live)).then(|| SlotKey::of(ended))
+    }
+
+    /// Why a task is not further. Where the one before it failed, that is what the user has to
+    /// know: the task itself only waits for its turn to fail again.
+    pub(super) fn reason(&self, task: &Task) -> String {
+        if let Some(why) = crate::rules::task::stranded(self.state, task) {
+            return why;
+        }
+        let waits = task.status.err.is_empty() && task.status.state != TaskState::Running;
+        let failed = self.failures().max_by_key(|t| (t.status.timestamp, t.id));
+        let Some(failed) = failed.filter(|_| waits) else {
+            return super::reason(task);
+        };
+        let why = match failed.status.err.as_ref() {
+            "" => failed.status.message.as_ref(),
+            err => err,
+        };
+        format!("trying again after a failure: {why}")
+    }
+}
+
+fn is_live(task: &Task) -> bool {
+    task.desired_state <= TaskState::Complete && !task.status.state.is_terminal()
+}
+
+/// Whether a task that nothing follows did what it had to. One that is to be restarted whatever
+/// happens never has: its attempts are used up.
+fn is_finished(task: &Task) -> bool {
+    let restart = task.spec().restart.as_ref();
+    let may_end = restart.is_some_and(|r| r.condition != RestartCondition::Any);
+    may_end && task.status.has_finished()
+}
