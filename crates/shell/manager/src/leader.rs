@@ -3,18 +3,21 @@
 //! [`LeaderLifecycle`] says when.
 
 mod addresses;
+mod autoscaler;
 mod certificate_life;
+mod controller;
+mod learners;
 mod level;
+mod log_access;
 pub mod pipeline;
-pub mod roles;
+mod roles;
 mod rotation;
 mod route_certificates;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Membership, RaftId, Role};
+use consensus::{Membership, Role};
 use leadership::stages::MakeStages;
 use leadership::{End, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
 use manager_store::ledger::{Ledger, Proposal};
@@ -26,13 +29,18 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 
+use self::addresses::AddressRecorder;
+use self::autoscaler::Autoscaler;
+use self::certificate_life::CertificateLife;
+use self::controller::{Controller, drive};
+use self::learners::LearnerPromotion;
+use self::level::FeatureLevel;
+use self::roles::RoleManager;
+use self::rotation::RootRotation;
+use self::route_certificates::RouteCertificates;
 use crate::seed::{self, Seed};
 use crate::services::dispatch::{DispatchApi, Managers};
 use crate::services::logs::LogBroker;
-
-/// How often learners are tried for votes, while there are any. A new manager is ready only when
-/// it votes, which is to take less than 200 ms in all.
-const LEARNERS_PERIOD: Duration = Duration::from_millis(20);
 
 /// Proposals of the pipeline whose outcome is awaited; the ledger bounds what is in flight.
 const OUTCOMES_QUEUE: usize = 4_096;
@@ -122,8 +130,8 @@ impl Leader {
         }
         let (proposals, outcomes) = mpsc::channel(OUTCOMES_QUEUE);
         let mut parts = JoinSet::new();
-        self.spawn_parts(&mut parts, leadership, proposals);
-        self.spawn_autoscaler(&mut parts, leadership);
+        self.spawn_threads(&mut parts, leadership, proposals);
+        self.spawn_controllers(&mut parts, leadership);
         parts.spawn(async move {
             watch_outcomes(outcomes).await;
             "watch over proposals"
@@ -147,18 +155,37 @@ impl Leader {
         end
     }
 
-    fn spawn_autoscaler(&self, parts: &mut JoinSet<&'static str>, leadership: Leadership) {
-        let (scaling, ledger) = (self.scaling.clone(), self.ledger.clone());
-        scaling.begin(ledger.clock(leadership));
-        let usage = self.usage.clone();
-        let cpu = move |task: &types::Task| Some(usage.task(task.node_id?, task.id)?.nano_cpus);
-        parts.spawn(async move {
-            Box::pin(scaling.run(ledger, cpu)).await;
-            "autoscaler"
-        });
+    fn spawn_controllers(&self, parts: &mut JoinSet<&'static str>, leadership: Leadership) {
+        let roles = RoleManager {
+            quorum: self.quorum.clone(),
+            own: self.own,
+        };
+        self.spawn(parts, roles);
+        let addresses = AddressRecorder {
+            handle: self.handle.clone(),
+            own: self.advertise_addr.clone(),
+            moved: self.moved.clone(),
+        };
+        self.spawn(parts, addresses);
+        self.spawn(parts, FeatureLevel::new(self.quorum.clone()));
+        self.spawn(parts, CertificateLife::default());
+        self.spawn(parts, RootRotation::new());
+        self.spawn(parts, RouteCertificates::default());
+        self.spawn(parts, self.logs.clone());
+        self.spawn(parts, LearnerPromotion::new(self.handle.clone()));
+        self.scaling.begin(self.ledger.clock(leadership));
+        self.spawn(
+            parts,
+            Autoscaler::new(self.scaling.clone(), self.usage.clone()),
+        );
     }
 
-    fn spawn_parts(
+    fn spawn(&self, parts: &mut JoinSet<&'static str>, controller: impl Controller) {
+        parts.spawn(Box::pin(drive(controller, self.ledger.clone())));
+    }
+
+    /// Starts the pipeline and the dispatcher, each on a thread of its own.
+    fn spawn_threads(
         &self,
         parts: &mut JoinSet<&'static str>,
         leadership: Leadership,
@@ -182,47 +209,6 @@ impl Leader {
             let dispatch = DispatchApi::lead(calls, ledger, managers, leadership, own);
             on_a_thread("dispatcher", &*threads, dispatch).await;
             "dispatcher"
-        });
-        let (ledger, quorum) = (self.ledger.clone(), self.quorum.clone());
-        parts.spawn(async move {
-            roles::run(ledger, quorum, own).await;
-            "role manager"
-        });
-        let (handle, own_addr) = (self.handle.clone(), self.advertise_addr.clone());
-        let moved = self.moved.clone();
-        parts.spawn(async move {
-            addresses::run(handle, own_addr, moved).await;
-            "addresses of managers"
-        });
-        let (ledger, quorum) = (self.ledger.clone(), self.quorum.clone());
-        parts.spawn(async move {
-            level::run(ledger, quorum).await;
-            "feature level"
-        });
-        let ledger = self.ledger.clone();
-        parts.spawn(async move {
-            certificate_life::run(ledger).await;
-            "life of certificates"
-        });
-        let ledger = self.ledger.clone();
-        parts.spawn(async move {
-            rotation::run(ledger).await;
-            "rotation of the root"
-        });
-        let ledger = self.ledger.clone();
-        parts.spawn(async move {
-            Box::pin(route_certificates::run(ledger)).await;
-            "certificates of routes"
-        });
-        let logs = self.logs.clone();
-        parts.spawn(async move {
-            logs.watch_removals().await;
-            "log broker"
-        });
-        let handle = self.handle.clone();
-        parts.spawn(async move {
-            promote_learners(handle).await;
-            "promotion of learners"
         });
     }
 }
@@ -304,28 +290,6 @@ async fn watch_outcomes(mut outcomes: mpsc::Receiver<Proposal>) {
     }
     // The pipeline has ended: its own task says so.
     std::future::pending().await
-}
-
-/// Makes voters of learners that have caught up. One that never does keeps none from voting.
-async fn promote_learners(handle: Handle) {
-    let mut status = handle.status();
-    loop {
-        let some = |s: &Arc<Status>| !s.membership.learners.is_empty();
-        let learners = status.wait_for(some).await;
-        let learners = learners.map(|s| s.membership.learners.iter().copied().collect());
-        let Ok(learners): Result<Vec<RaftId>, _> = learners else {
-            // The replica has ended, which ends the leadership.
-            return std::future::pending().await;
-        };
-        for id in learners {
-            // Once: a refusal is answered at once, and the next round asks again.
-            match handle.promote_when_caught_up(id, Duration::ZERO).await {
-                Ok(_) => tracing::info!(member = id.get(), "a new manager votes"),
-                Err(error) => tracing::trace!(%error, "a learner cannot vote yet"),
-            }
-        }
-        tokio::time::sleep(LEARNERS_PERIOD).await;
-    }
 }
 
 #[cfg(test)]

@@ -5,18 +5,21 @@
 //! agents and operators have it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Member, RaftId};
+use manager_store::ledger::Ledger;
 use replica::Handle;
 use replica::net::Addresses;
+use store::State;
 use tokio::sync::watch;
 
+use super::controller::{Controller, Next};
 use crate::services::membership::is_reachable;
 
-/// How often an address that could not be recorded is tried again: another change of the members
-/// may be in flight.
-const RETRY_PERIOD: Duration = Duration::from_secs(1);
+/// How often the members are compared with what they say: they change without a commit.
+const PERIOD: Duration = Duration::from_secs(1);
 
 /// Members whose record differs from what they say, this one among them.
 fn outdated(
@@ -39,21 +42,37 @@ fn outdated(
     members.filter_map(differs).collect()
 }
 
-/// Records addresses as long as this manager leads; runs until it is dropped.
-pub(crate) async fn run(handle: Handle, own: String, mut moved: watch::Receiver<Addresses>) {
-    loop {
-        let said = moved.borrow_and_update().clone();
-        let status = handle.status_now();
-        for member in outdated(&status.membership.members, (status.id, &own), &said) {
+/// Records the addresses of managers.
+pub(super) struct AddressRecorder {
+    pub(super) handle: Handle,
+    pub(super) own: String,
+    pub(super) moved: watch::Receiver<Addresses>,
+}
+
+impl Controller for AddressRecorder {
+    const NAME: &'static str = "addresses of managers";
+
+    async fn reconcile(&mut self, _: &Arc<Ledger>, state: Arc<State>) -> Next {
+        drop(state);
+        let said = self.moved.borrow_and_update().clone();
+        let (status, mut next) = (self.handle.status_now(), Next::after(PERIOD));
+        for member in outdated(&status.membership.members, (status.id, &self.own), &said) {
             let (node, addr) = (member.node_id.clone(), member.addr.clone());
-            match handle.update_addr(member).await {
+            match self.handle.update_addr(member).await {
                 Ok(_) => tracing::info!(node, addr, "a manager has another address"),
-                Err(error) => tracing::debug!(node, addr, %error, "an address is not recorded yet"),
+                // Another change of the members may be in flight.
+                Err(error) => {
+                    tracing::debug!(node, addr, %error, "an address is not recorded yet");
+                    next = Next::RETRY;
+                }
             }
         }
-        tokio::select! {
-            Ok(()) = moved.changed() => {}
-            () = tokio::time::sleep(RETRY_PERIOD) => {}
+        next
+    }
+
+    async fn woken(&mut self) {
+        if self.moved.changed().await.is_err() {
+            std::future::pending().await
         }
     }
 }

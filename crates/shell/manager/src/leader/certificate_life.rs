@@ -1,47 +1,68 @@
 //! Applies a shortened life of certificates to those that are issued already: their nodes are
 //! asked to renew them.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use control::certificate::{self, life, outlives};
 use manager_store::ledger::Ledger;
-use store::{Change, Draft};
-use types::Node;
+use store::{Change, Draft, State};
+use types::NodeId;
+
+use super::controller::{Controller, Next};
 
 /// Pause after each node, so that they do not all ask at once.
 const PACE: Duration = Duration::from_millis(20);
 
-/// Pause after a write that the log did not take.
-const RETRY: Duration = Duration::from_secs(1);
-
-async fn ask_to_renew(ledger: &Arc<Ledger>, node: &Node) {
-    let ask = |draft: &mut Draft| certificate::shorten(draft, node.id);
-    while ledger.write(ask).await.is_err() {
-        tokio::time::sleep(RETRY).await;
-    }
-    tokio::time::sleep(PACE).await;
+/// Follows the setting for the life of certificates.
+#[derive(Default)]
+pub(super) struct CertificateLife {
+    /// The setting when it was last read.
+    known: Option<Duration>,
+    /// The nodes that are still to be looked at since it was shortened.
+    queue: VecDeque<NodeId>,
 }
 
-/// Follows the setting as long as this manager leads; runs until it is dropped.
-pub(crate) async fn run(ledger: Arc<Ledger>) {
-    let (mut state, mut cursor) = ledger.subscribe();
-    let mut before = Duration::MAX;
-    loop {
-        let life = life(&state);
-        if life < std::mem::replace(&mut before, life) {
-            for node in state.nodes().iter() {
-                if outlives(node, life) {
-                    ask_to_renew(&ledger, node).await;
+impl CertificateLife {
+    /// The next node to ask. It stays in the queue until it was asked.
+    async fn next_node(&mut self, state: &State) -> Option<NodeId> {
+        let life = life(state);
+        loop {
+            let Some(&id) = self.queue.front() else {
+                if self.known.replace(life).is_some_and(|known| known <= life) {
+                    return None;
                 }
-                tokio::task::consume_budget().await;
+                self.queue.extend(state.nodes().iter().map(|node| node.id));
+                continue;
+            };
+            // A setting that changes during a round is noted after it, and may start another.
+            let limit = self.known.unwrap_or(life);
+            if state
+                .nodes()
+                .get(id)
+                .is_some_and(|node| outlives(node, limit))
+            {
+                return Some(id);
             }
+            self.queue.pop_front();
+            tokio::task::consume_budget().await;
         }
-        // Old tables must not be kept alive while nothing happens.
-        drop(state);
-        match cursor.next_where(|c| matches!(c, Change::Cluster(_))).await {
-            Some(next) => state = next,
-            None => return,
+    }
+}
+
+impl Controller for CertificateLife {
+    const NAME: &'static str = "life of certificates";
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        let Some(node) = self.next_node(&state).await else {
+            return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
+        };
+        let ask = |draft: &mut Draft| certificate::shorten(draft, node);
+        if ledger.write(ask).await.is_err() {
+            return Next::RETRY;
         }
+        self.queue.pop_front();
+        Next::after(PACE)
     }
 }

@@ -7,26 +7,45 @@ use control::{ControlError, crud};
 use leadership::level::{GRACE, Rise};
 use manager_store::ledger::Ledger;
 use manager_store::quorum::Quorum;
-use store::Draft;
+use store::{Draft, State};
 use types::level::NEWEST;
 
+use super::controller::{Controller, Next};
 use crate::level::support;
 
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// Raises the level when it is due. Runs on the leader until it is dropped.
-pub(crate) async fn run(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) {
-    let mut rise = Rise::new(GRACE);
-    while ledger.state().feature_level() < NEWEST {
-        tokio::time::sleep(LOOK_PERIOD).await;
+/// Raises the feature level when it is due.
+pub(super) struct FeatureLevel {
+    quorum: Arc<dyn Quorum>,
+    rise: Rise,
+}
+
+impl FeatureLevel {
+    pub(super) fn new(quorum: Arc<dyn Quorum>) -> Self {
+        let rise = Rise::new(GRACE);
+        Self { quorum, rise }
+    }
+}
+
+impl Controller for FeatureLevel {
+    const NAME: &'static str = "feature level";
+    const START_DELAY: Duration = LOOK_PERIOD;
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        if state.feature_level() >= NEWEST {
+            return Next::IDLE;
+        }
         let raise = |draft: &mut Draft| -> Result<_, ControlError> {
             // Asked while the head is held: see `leadership::level`.
-            let mut members = support(&*quorum);
+            let mut members = support(&*self.quorum);
             // A report is seconds old, and its member may have been stopped since.
-            for (support, member) in members.iter_mut().zip(quorum.members()) {
+            for (support, member) in members.iter_mut().zip(self.quorum.members()) {
                 support.level_max = support.level_max.filter(|_| member.reachable);
             }
-            let due = rise.look(draft.state(), &members, draft.state().time());
+            let due = self
+                .rise
+                .look(draft.state(), &members, draft.state().time());
             due.map(|raise| crud::run(draft, raise)).transpose()
         };
         // What was not written is due again, here or under the next leader.
@@ -34,6 +53,6 @@ pub(crate) async fn run(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) {
             let level = ledger.state().feature_level();
             tracing::info!(level, "the feature level of the cluster has risen");
         }
+        Next::after(LOOK_PERIOD)
     }
-    std::future::pending().await
 }

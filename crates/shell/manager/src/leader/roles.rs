@@ -5,45 +5,43 @@ use std::time::Duration;
 
 use leadership::member::Member;
 use leadership::roles::{Duty, duties};
-use manager_store::ledger::{Cursor, Ledger};
+use manager_store::ledger::Ledger;
 use manager_store::quorum::Quorum;
 use store::{Draft, State};
 use types::{NodeId, NodeRole};
 
-/// How often roles are looked at although nothing changed: a refused step is tried again.
-const RETRY_PERIOD: Duration = Duration::from_secs(2);
+use super::controller::{Controller, Next};
 
-/// Runs on the leader until it is dropped.
-pub async fn run(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, own: NodeId) {
-    let (mut state, mut cursor) = ledger.subscribe();
-    loop {
-        let members = quorum.members();
-        let mut moved = false;
-        for duty in duties(&state, &members, own) {
-            match fulfil(&ledger, &*quorum, &members, &duty).await {
-                Ok(()) => moved = true,
-                Err(why) => tracing::warn!(?duty, %why, "a role change has to wait"),
-            }
-        }
-        if moved {
-            // What was done may lead to the next step, and leaving the log is no change
-            // of a node.
-            state = ledger.state();
-            continue;
-        }
-        let Some(newest) = next_of_interest(&mut cursor, &ledger).await else {
-            return;
-        };
-        state = newest;
-    }
+/// How often roles are looked at although no node changed: the members change without a commit.
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// Makes the roles of nodes and the members of the log follow the desired roles.
+pub(super) struct RoleManager {
+    pub(super) quorum: Arc<dyn Quorum>,
+    pub(super) own: NodeId,
 }
 
-/// The state after the next change of a node, or after the retry period.
-async fn next_of_interest(cursor: &mut Cursor, ledger: &Ledger) -> Option<Arc<State>> {
-    let wait = cursor.next_where(|c| c.kind() == store::Kind::Node);
-    tokio::time::timeout(RETRY_PERIOD, wait)
-        .await
-        .unwrap_or_else(|_| Some(ledger.state()))
+impl Controller for RoleManager {
+    const NAME: &'static str = "role manager";
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        let members = self.quorum.members();
+        let (mut moved, mut next) = (false, Next::after(PERIOD));
+        for duty in duties(&state, &members, self.own) {
+            match fulfil(ledger, &*self.quorum, &members, &duty).await {
+                Ok(()) => moved = true,
+                Err(why) => {
+                    tracing::warn!(?duty, %why, "a role change has to wait");
+                    next = Next::RETRY;
+                }
+            }
+        }
+        match moved {
+            // What was done may lead to the next step, and leaving the log is no change of a node.
+            true => Next::NOW,
+            false => next.or_change(|change| change.kind() == store::Kind::Node),
+        }
+    }
 }
 
 async fn fulfil(
@@ -73,6 +71,7 @@ mod tests {
     use std::sync::{Mutex, OnceLock, Weak};
 
     use super::*;
+    use crate::leader::controller::drive;
     use bytes::Bytes;
     use control::certificate::new_node;
     use manager_store::ledger::{Leadership, Log, Proposal};
@@ -137,10 +136,10 @@ mod tests {
     }
 
     /// A log that commits whatever is waited for.
-    #[derive(Default)]
-    struct Committing(OnceLock<Weak<Ledger>>);
+    #[derive(Clone, Default)]
+    struct Committing(Arc<OnceLock<Weak<Ledger>>>);
 
-    impl Log for Arc<Committing> {
+    impl Log for Committing {
         fn propose(&self, leadership: Leadership, _: Bytes) -> Proposal {
             let ledger = self.0.get().and_then(Weak::upgrade).expect("a ledger");
             Box::pin(async move {
@@ -186,7 +185,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_leader_that_cannot_be_spared_goes_on_leading() {
-        let log = Arc::new(Committing::default());
+        let log = Committing::default();
         let ledger = Ledger::new(State::default(), Box::new(log), |_| Bytes::new());
         let mut members = vec![member(1), member(2), member(3)];
         members[2].reachable = false;
@@ -208,7 +207,7 @@ mod tests {
             (2, Manager, Worker),
             (3, Manager, Manager),
         ]);
-        let log = Arc::new(Committing::default());
+        let log = Committing::default();
         let ledger = Ledger::new(state, Box::new(log.clone()), |_| Bytes::new());
         assert!(log.0.set(Arc::downgrade(&ledger)).is_ok());
         ledger.lead(Leadership { term: 1, epoch: 1 });
@@ -228,10 +227,11 @@ mod tests {
                 }
             }
         };
-        let running = run(ledger.clone(), Arc::new(members), id(1));
+        let (quorum, own) = (Arc::new(members), id(1));
+        let running = drive(RoleManager { quorum, own }, ledger.clone());
         let state = tokio::select! {
-            () = running => panic!("it runs until it is dropped"),
-            state = tokio::time::timeout(RETRY_PERIOD / 2, demoted) => state,
+            _ = running => panic!("it runs until it is dropped"),
+            state = tokio::time::timeout(PERIOD / 2, demoted) => state,
         };
         assert_eq!(
             state.expect("not with the next retry"),

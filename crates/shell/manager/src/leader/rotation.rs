@@ -8,29 +8,36 @@ use manager_store::entropy::SystemEntropy;
 use manager_store::ledger::Ledger;
 use pki::rotation::{Rotator, Step};
 use store::{Change, Draft, State};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use types::Timestamp;
+
+use super::controller::{Controller, Next};
 
 /// Time between two steps. A step that the log did not take is made again later.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Runs on the leader until it is dropped.
-pub(crate) async fn run(ledger: Arc<Ledger>) {
-    let (mut rotator, start) = (Rotator::default(), Instant::now());
-    loop {
-        let (state, mut cursor) = ledger.subscribe();
-        let step = step(&mut rotator, &state, Timestamp::ZERO.plus(start.elapsed()));
-        // Old tables must not be kept alive while nothing happens.
-        drop(state);
-        match step {
-            None if cursor
-                .next_where(|c| matches!(c, Change::Cluster(_)))
-                .await
-                .is_none() =>
-            {
-                return;
-            }
-            None => continue,
+/// Advances a rotation of the root.
+pub(super) struct RootRotation {
+    rotator: Rotator,
+    start: Instant,
+}
+
+impl RootRotation {
+    pub(super) fn new() -> Self {
+        Self {
+            rotator: Rotator::default(),
+            start: Instant::now(),
+        }
+    }
+}
+
+impl Controller for RootRotation {
+    const NAME: &'static str = "rotation of the root";
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        let now = Timestamp::ZERO.plus(self.start.elapsed());
+        match step(&mut self.rotator, &state, now) {
+            None => return Next::IDLE.or_change(|c| matches!(c, Change::Cluster(_))),
             Some(Step::Wait) => {}
             Some(Step::Ask(nodes)) => drop(ledger.write(|d: &mut Draft| ask(d, &nodes)).await),
             Some(Step::Advance) => {
@@ -40,7 +47,7 @@ pub(crate) async fn run(ledger: Arc<Ledger>) {
                 }
             }
         }
-        sleep(PERIOD).await;
+        Next::after(PERIOD)
     }
 }
 

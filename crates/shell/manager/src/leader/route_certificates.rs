@@ -8,16 +8,19 @@ use acme::local::Root;
 use acme::{Account, Error, Order};
 use control::ingress::certificates::{self as rules, Step};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
 use manager_store::ledger::Ledger;
 use routes::certificate::{PRIVATE_DOMAINS, inspect};
-use store::{Action, Change, Draft};
+use store::{Action, Change, Draft, State};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use types::ingress::{HostCertificate, Ingress, Issued};
 use types::{SecretBytes, Timestamp};
+
+use super::controller::{Controller, Next};
 
 /// Hosts that are worked on at a time.
 const HOSTS_IN_FLIGHT_MAX: usize = 8;
@@ -28,56 +31,78 @@ const RECHECK_PERIOD: Duration = Duration::from_secs(60);
 /// Time for a new route or account to reach all proxies before the CA asks one of them.
 const PROPAGATION_TIME: Duration = Duration::from_secs(3);
 
-/// Pause after a write that the log did not take, and between two looks at the state.
+/// Least pause between two passes that changes cause.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Runs on the leader until it is dropped.
-pub(crate) async fn run(ledger: Arc<Ledger>) {
-    let registration = Mutex::new(());
-    let (mut busy, mut jobs) = (BTreeSet::new(), FuturesUnordered::new());
-    loop {
-        let (state, mut cursor) = ledger.subscribe();
-        let (now, ingress) = (clock::now(), state.ingress().cloned());
-        let found = ingress
-            .as_ref()
-            .map(|_| (rules::schedule(&state), rules::obsolete(&state, now)));
-        let (schedule, obsolete) = found.unwrap_or_default();
-        // Old tables must not be kept alive while nothing happens.
-        drop(state);
-        let mut pause = RECHECK_PERIOD;
-        if let Some(ingress) = &ingress {
-            if !upkeep(&ledger, ingress, obsolete).await {
-                pause = PAUSE;
-            }
-            for (at, host, step) in schedule {
-                if at > now {
-                    pause = pause.min(at.since(now));
-                } else if busy.len() < HOSTS_IN_FLIGHT_MAX && busy.insert(host.clone()) {
-                    let job = Job {
-                        ledger: &ledger,
-                        registration: &registration,
-                        ingress: ingress.clone(),
-                        host,
-                    };
-                    jobs.push(Box::pin(job.run(step)));
-                }
-            }
-        }
-        let matters = |change: &Change| match change {
-            Change::Ingress(_) | Change::Proxy(_) => true,
-            Change::Service(_) | Change::Node(_) => ingress.is_some(),
-            _ => false,
-        };
-        let changed = async {
-            sleep(PAUSE).await;
-            cursor.next_where(matters).await.is_some()
-        };
-        tokio::select! {
-            Some(host) = jobs.next() => drop(busy.take(&host)),
-            is_alive = changed => if !is_alive { return },
-            () = sleep(pause), if ingress.is_some() => {}
+/// Gets and renews the certificates of routes.
+#[derive(Default)]
+pub(super) struct RouteCertificates {
+    registration: Arc<Mutex<()>>,
+    /// The hosts that have a job.
+    busy: BTreeSet<String>,
+    /// Each ends with its host. They run while the controller waits.
+    jobs: FuturesUnordered<BoxFuture<'static, String>>,
+}
+
+impl RouteCertificates {
+    fn start_job(
+        &mut self,
+        ledger: &Arc<Ledger>,
+        ingress: &Arc<Ingress>,
+        host: String,
+        step: Step,
+    ) {
+        if self.busy.len() < HOSTS_IN_FLIGHT_MAX && self.busy.insert(host.clone()) {
+            let job = Job {
+                ledger: ledger.clone(),
+                registration: self.registration.clone(),
+                ingress: ingress.clone(),
+                host,
+            };
+            self.jobs.push(Box::pin(job.run(step)));
         }
     }
+}
+
+impl Controller for RouteCertificates {
+    const NAME: &'static str = "certificates of routes";
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        let Some(ingress) = state.ingress().cloned() else {
+            return Next::IDLE.or_change(is_of_ingress).debounced(PAUSE);
+        };
+        let now = clock::now();
+        let (schedule, obsolete) = (rules::schedule(&state), rules::obsolete(&state, now));
+        let is_done = upkeep(ledger, &ingress, obsolete).await;
+        let mut pause = RECHECK_PERIOD;
+        for (at, host, step) in schedule {
+            match at > now {
+                true => pause = pause.min(at.since(now)),
+                false => self.start_job(ledger, &ingress, host, step),
+            }
+        }
+        let next = if is_done {
+            Next::after(pause)
+        } else {
+            Next::RETRY
+        };
+        next.or_change(affects_routes).debounced(PAUSE)
+    }
+
+    async fn woken(&mut self) {
+        match self.jobs.next().await {
+            Some(host) => drop(self.busy.take(&host)),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+fn is_of_ingress(change: &Change) -> bool {
+    matches!(change, Change::Ingress(_) | Change::Proxy(_))
+}
+
+fn affects_routes(change: &Change) -> bool {
+    is_of_ingress(change) || matches!(change, Change::Service(_) | Change::Node(_))
 }
 
 /// Removes obsolete rows and creates the local CA. Returns whether all of that is done.
@@ -116,16 +141,16 @@ fn unstored<E>(_: E) -> Error {
 }
 
 /// One step toward the certificate of a host.
-struct Job<'a> {
-    ledger: &'a Ledger,
+struct Job {
+    ledger: Arc<Ledger>,
     /// Held while the account is created, so that there is only one.
-    registration: &'a Mutex<()>,
+    registration: Arc<Mutex<()>>,
     /// The ingress when the job began. Nothing is stored if its settings have changed since.
     ingress: Arc<Ingress>,
     host: String,
 }
 
-impl Job<'_> {
+impl Job {
     async fn run(self, step: Step) -> String {
         let done = match step {
             Step::IssueLocally => self.issue_locally().await,

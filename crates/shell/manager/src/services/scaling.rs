@@ -1,14 +1,13 @@
-//! Serves `swarm.v1.Scaling`, and carries out what [`autoscale::Controller`] decides.
+//! Serves `swarm.v1.Scaling`, and holds the load figures that the autoscaler decides from.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use autoscale::{Change, Controller, Order, Outcomes, PERIOD, is_watched};
+use autoscale::{Controller, Order, Outcomes};
 use manager_store::clock::{self, Steady};
 use manager_store::ledger::Ledger;
 use manager_store::load::aside;
-use store::Draft;
+use store::State;
 use tokio::sync::Notify;
-use tokio::time::timeout;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 use transport::Caller;
@@ -59,51 +58,21 @@ impl Scaling {
         known.clock = clock.unwrap_or(known.clock);
     }
 
-    /// Runs on the leader until it is dropped.
-    pub(crate) async fn run(&self, ledger: Arc<Ledger>, cpu: impl Fn(&Task) -> Option<u64>) {
-        loop {
-            let (state, mut cursor) = ledger.subscribe();
-            let (orders, has_work) = aside(state.services().len(), || {
-                let mut known = self.known();
-                let now = known.clock.now();
-                let orders = known.controller.plan(&state, now, &cpu);
-                (orders, state.services().iter().any(|s| is_watched(s)))
-            });
-            // Old tables must not be kept alive while nothing happens.
-            drop(state);
-            let matters = |change: &store::Change| match change {
-                store::Change::Service(diff) => is_watched(diff.latest()),
-                _ => false,
-            };
-            if !has_work && cursor.next_where(matters).await.is_none() {
-                return;
-            }
-            drop(cursor);
-            for order in orders {
-                self.carry_out(&ledger, order).await;
-            }
-            let _either_way = timeout(PERIOD, self.called.notified()).await;
-        }
+    /// What is to be changed now. `cpu` gives the CPU use of a task.
+    pub(crate) fn plan(&self, state: &State, cpu: &dyn Fn(&Task) -> Option<u64>) -> Vec<Order> {
+        let mut known = self.known();
+        let now = known.clock.now();
+        known.controller.plan(state, now, cpu)
     }
 
-    /// An order that the log does not take is decided again.
-    async fn carry_out(&self, ledger: &Ledger, order: Order) {
-        let edit = |draft: &mut Draft| {
-            let step = order.step(draft.state()).ok_or(())?;
-            draft.add(step).map_err(drop)
-        };
-        if ledger.write(edit).await.is_err() {
-            return;
-        }
-        let service = &order.service.spec.annotations.name;
-        match &order.change {
-            Change::Scale(decision) => {
-                let (from, to, reason) = (decision.from, decision.to, &decision.reason);
-                tracing::info!(service, from, to, reason, "scaled a service");
-            }
-            Change::RollBack(reason) => tracing::warn!(service, reason, "stopped an update"),
-        }
+    /// Notes that an order was carried out.
+    pub(crate) fn confirm(&self, order: Order) {
         self.known().controller.confirm(order);
+    }
+
+    /// Completes when a request waits for a service that sleeps.
+    pub(crate) async fn called(&self) {
+        self.called.notified().await;
     }
 }
 

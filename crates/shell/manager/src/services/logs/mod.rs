@@ -13,8 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use leadership::logs::{Selector, Source, StreamEnd};
 use manager_store::entropy::fresh_id;
-use manager_store::ledger::{FeedItem, Ledger};
-use store::{Change, State};
+use manager_store::ledger::Ledger;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -97,28 +96,11 @@ impl LogBroker {
         }
     }
 
-    /// Cuts removed nodes off, as long as this manager leads. Runs until it is dropped.
-    pub async fn watch_removals(self) {
-        let (_, mut cursor) = self.ledger.subscribe();
-        while let Some(news) = cursor.next().await {
-            match news {
-                FeedItem::Commits(commits, _) => {
-                    for change in commits.iter().flat_map(|c| &c.changes) {
-                        match change {
-                            Change::Node(diff) if diff.new.is_none() => {
-                                self.parties().forget(diff.latest().id);
-                            }
-                            _ => {}
-                        }
-                    }
-                }
-                FeedItem::Afresh(state) => self.forget_unknown(&state),
-            }
-        }
-    }
-
-    fn forget_unknown(&self, state: &State) {
+    /// Cuts removed nodes off.
+    pub(crate) fn forget_removed(&self) {
         let mut parties = self.parties();
+        // Read under the lock, so that it has every node that was admitted.
+        let state = self.ledger.state();
         let known = parties.listeners.keys().chain(parties.publishing.keys());
         let gone: Vec<_> = known
             .copied()
@@ -259,7 +241,7 @@ fn selector(named: &pb::LogSelector) -> Selector {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use store::{Action, Transaction};
+    use store::{Action, State, Transaction};
     use types::NodeRole;
     use types::node::{Availability, Certificate};
 

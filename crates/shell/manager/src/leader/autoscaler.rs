@@ -1,0 +1,86 @@
+//! Carries out what [`autoscale::Controller`] decides.
+
+use std::sync::Arc;
+
+use autoscale::{Change, Order, PERIOD, is_watched};
+use manager_store::ledger::Ledger;
+use manager_store::load::aside;
+use store::{Draft, State};
+use types::Task;
+
+use super::controller::{Controller, Next};
+use crate::services::scaling::Scaling;
+use crate::services::usage::UsageTable;
+
+/// Scales services by their load, and rolls back updates that cause errors.
+pub(super) struct Autoscaler {
+    scaling: Arc<Scaling>,
+    usage: UsageTable,
+    /// The last pass found no service to watch.
+    is_idle: bool,
+}
+
+impl Autoscaler {
+    pub(super) fn new(scaling: Arc<Scaling>, usage: UsageTable) -> Self {
+        Self {
+            scaling,
+            usage,
+            is_idle: false,
+        }
+    }
+
+    /// An order that the log does not take is decided again.
+    async fn carry_out(&self, ledger: &Ledger, order: Order) {
+        let edit = |draft: &mut Draft| {
+            let step = order.step(draft.state()).ok_or(())?;
+            draft.add(step).map_err(drop)
+        };
+        if ledger.write(edit).await.is_err() {
+            return;
+        }
+        let service = &order.service.spec.annotations.name;
+        match &order.change {
+            Change::Scale(decision) => {
+                let (from, to, reason) = (decision.from, decision.to, &decision.reason);
+                tracing::info!(service, from, to, reason, "scaled a service");
+            }
+            Change::RollBack(reason) => tracing::warn!(service, reason, "stopped an update"),
+        }
+        self.scaling.confirm(order);
+    }
+}
+
+impl Controller for Autoscaler {
+    const NAME: &'static str = "autoscaler";
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        // The first service to watch gets one period to be measured.
+        if std::mem::take(&mut self.is_idle) {
+            return Next::after(PERIOD);
+        }
+        let cpu = |task: &Task| Some(self.usage.task(task.node_id?, task.id)?.nano_cpus);
+        let (orders, has_work) = aside(state.services().len(), || {
+            let orders = self.scaling.plan(&state, &cpu);
+            (orders, state.services().iter().any(|s| is_watched(s)))
+        });
+        self.is_idle = !has_work;
+        if self.is_idle {
+            return Next::IDLE.or_change(is_of_watched_service);
+        }
+        for order in orders {
+            self.carry_out(ledger, order).await;
+        }
+        Next::after(PERIOD)
+    }
+
+    async fn woken(&mut self) {
+        match self.is_idle {
+            true => std::future::pending().await,
+            false => self.scaling.called().await,
+        }
+    }
+}
+
+fn is_of_watched_service(change: &store::Change) -> bool {
+    matches!(change, store::Change::Service(diff) if is_watched(diff.latest()))
+}

@@ -1,0 +1,63 @@
+//! Makes voters of learners that have caught up. One that never does keeps none from voting.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use manager_store::ledger::Ledger;
+use replica::{Handle, Status};
+use store::State;
+use tokio::sync::watch;
+
+use super::controller::{Controller, Next};
+
+/// How often learners are tried for votes, while there are any. A new manager is ready only when
+/// it votes, which is to take less than 200 ms in all.
+const LEARNERS_PERIOD: Duration = Duration::from_millis(20);
+
+/// Promotes learners.
+pub(super) struct LearnerPromotion {
+    handle: Handle,
+    status: watch::Receiver<Arc<Status>>,
+    /// The last pass found no learner.
+    is_idle: bool,
+}
+
+impl LearnerPromotion {
+    pub(super) fn new(handle: Handle) -> Self {
+        Self {
+            status: handle.status(),
+            handle,
+            is_idle: false,
+        }
+    }
+}
+
+impl Controller for LearnerPromotion {
+    const NAME: &'static str = "promotion of learners";
+
+    async fn reconcile(&mut self, _: &Arc<Ledger>, state: Arc<State>) -> Next {
+        drop(state);
+        let learners = self.status.borrow().membership.learners.clone();
+        self.is_idle = learners.is_empty();
+        if self.is_idle {
+            return Next::IDLE;
+        }
+        for id in learners {
+            // Once: a refusal is answered at once, and the next round asks again.
+            match self.handle.promote_when_caught_up(id, Duration::ZERO).await {
+                Ok(_) => tracing::info!(member = id.get(), "a new manager votes"),
+                Err(error) => tracing::trace!(%error, "a learner cannot vote yet"),
+            }
+        }
+        Next::after(LEARNERS_PERIOD)
+    }
+
+    async fn woken(&mut self) {
+        let has_learners = |s: &Arc<Status>| !s.membership.learners.is_empty();
+        // An error means that the replica has ended, which ends the leadership.
+        if !self.is_idle || self.status.wait_for(has_learners).await.is_err() {
+            pending().await
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Ends the log streams of nodes that were removed.
+
+use std::sync::Arc;
+
+use manager_store::ledger::Ledger;
+use store::{Change, State};
+
+use super::controller::{Controller, Next};
+use crate::services::logs::LogBroker;
+
+impl Controller for LogBroker {
+    const NAME: &'static str = "log broker";
+
+    async fn reconcile(&mut self, _: &Arc<Ledger>, _: Arc<State>) -> Next {
+        self.forget_removed();
+        Next::IDLE.or_change(|change| matches!(change, Change::Node(diff) if diff.new.is_none()))
+    }
+}
