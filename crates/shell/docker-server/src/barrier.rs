@@ -6,11 +6,12 @@ use std::time::Duration;
 use docker_api::objects::View;
 use docker_api::{ApiError, Result};
 use manager::control_api::VERSION_KEY;
-use manager::ledger::Ledger;
+use manager::control_api::access::Masks;
 use node::LocalManager;
 use tokio::sync::{mpsc, oneshot};
-use transport::PeerInfo;
 use wire::api::{self, control_client::ControlClient};
+
+use crate::rights::{DAEMON, unknown};
 
 /// Reads that share one question to the leader, at most.
 const BATCH_MAX: usize = 1_024;
@@ -72,27 +73,21 @@ async fn round(manager: &LocalManager) -> Result<View> {
         roles: vec![api::NodeRole::Manager.into()],
         ..Default::default()
     });
-    let mut control = ControlClient::new(manager.channel(PeerInfo::Local { uid: None }));
+    let mut control = ControlClient::new(manager.channel(DAEMON));
     let answer = control
         .list_nodes(api::ListNodesRequest { filters })
         .await?;
     let version = answer.metadata().get(VERSION_KEY);
     let version = version.and_then(|text| text.to_str().ok()?.parse().ok());
     let old = "the leader runs a version of swarmd without the Engine API; upgrade it";
-    reached(
-        &manager.ledger,
-        version.ok_or_else(|| ApiError::unavailable(old))?,
-    )
-    .await;
+    let version = version.ok_or_else(|| ApiError::unavailable(old))?;
+    manager.reached(version).await;
+    // Each read of the batch masks it for its own peer.
+    let state = manager.reader(&DAEMON, &Masks::default()).state();
     let nodes = answer.into_inner().nodes.into_iter();
     let managers = nodes.filter_map(|node| Some((node.id.parse().ok()?, node.manager_status?)));
     Ok(View {
-        state: manager.ledger.state(),
+        state: state.map_err(|_| unknown())?,
         managers: Arc::new(managers.collect()),
     })
-}
-
-async fn reached(ledger: &Arc<Ledger>, version: u64) {
-    let (_, mut cursor) = ledger.subscribe();
-    while cursor.seen() < version && cursor.next().await.is_some() {}
 }

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use docker_api::events::Selection;
@@ -17,14 +16,15 @@ use futures_util::stream::FuturesUnordered;
 use http::Method;
 use http_body_util::BodyExt;
 use manager::clock;
-use manager::ledger::{Cursor, FeedItem, Ledger};
+use node::{Commits, Feed};
 use serde_json::Value;
-use store::{Change, Commit, Resume};
+use store::Change;
 use types::{NodeId, Timestamp};
 
 use crate::body::{self, Body, JSON, Request, Response, Sink};
 use crate::engines::{self, Engines};
 use crate::handler::Context;
+use crate::rights;
 
 /// Pause before another node is asked again whose events broke off.
 const ASK_AGAIN_PAUSE: Duration = Duration::from_secs(1);
@@ -42,11 +42,8 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
     let Some(manager) = cx.manager().ok().filter(|_| selection.wants_cluster()) else {
         return cx.pass(request).await;
     };
-    let (state, cursor) = manager.ledger.subscribe();
-    let past = selection
-        .wants_past()
-        .then(|| history(&manager.ledger, cursor.seen()));
-    let past = cx.visible_commits(&past.unwrap_or_default(), &state)?;
+    let followed = cx.reader_of(&manager).follow(selection.wants_past());
+    let (past, feed) = followed.map_err(|_| rights::unknown())?;
     let local = match cx.engine().filter(|_| selection.wants_engine()) {
         Some(engine) => Some(
             engine
@@ -59,13 +56,14 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
     let stopped = cx.node()?.manager_stopped();
     let (cx, start) = (cx.clone(), selection.start(asked));
     let events = body::produced(|out| async move {
-        for commit in past {
+        let Commits { commits, state } = past;
+        for commit in commits {
             out.send(selection.lines(&commit, &state)).await;
         }
         drop(state);
         let all = async {
             tokio::try_join!(
-                of_cluster(&cx, cursor, &selection, &out),
+                of_cluster(feed, &selection, &out),
                 of_engine(local, &selection, &out),
                 of_others(&cx, start, &selection, &out)
             )
@@ -80,19 +78,6 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
 
 /// A source ended before `until`.
 struct Broken;
-
-/// All commits up to a version that are still kept; the oldest is found by bisection.
-fn history(ledger: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
-    let (mut low, mut high, mut kept) = (0, upto, Vec::new());
-    while low < high {
-        let middle = low.midpoint(high);
-        match ledger.history(middle, upto) {
-            Resume::Commits(commits) => (high, kept) = (middle, commits),
-            Resume::Compacted => low = middle + 1,
-        }
-    }
-    kept
-}
 
 async fn over(selection: &Selection) {
     match selection.until {
@@ -171,21 +156,17 @@ async fn of_node(
 }
 
 async fn of_cluster(
-    cx: &Context,
-    mut cursor: Cursor,
+    mut feed: Feed,
     selection: &Selection,
     out: &Sink,
 ) -> std::result::Result<(), Broken> {
     loop {
         let news = tokio::select! {
             biased;
-            news = cursor.next() => news,
+            news = feed.next() => news,
             () = over(selection) => return Ok(()),
         };
-        let Some(FeedItem::Commits(commits, state)) = news else {
-            return Err(Broken);
-        };
-        let commits = cx.visible_commits(&commits, &state).map_err(|_| Broken)?;
+        let Commits { commits, state } = news.ok_or(Broken)?;
         out.send(
             commits
                 .iter()

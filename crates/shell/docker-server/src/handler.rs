@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use control::access::{Principal, masked_commit};
 use docker_api::objects::View;
 use docker_api::route::{self, Route, Version, ViewRoute};
 use docker_api::{ApiError, Query, Result};
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use manager::ledger::Ledger;
-use node::{Handle, LocalChannel, LocalManager};
+use node::{Handle, LocalChannel, LocalManager, Reader};
 use policy::Reach;
-use store::{Commit, State};
+use store::State;
 use transport::PeerInfo;
 use types::NodeId;
 use wire::api::control_client::ControlClient;
@@ -172,41 +171,32 @@ impl Context {
 
     /// The cluster as the peer may see it, with every change acknowledged before this call.
     pub(crate) async fn view(&self) -> Result<View> {
-        let view = self.shared.barrier.view(self.manager()?).await?;
-        let state = self.visible(view.state)?;
+        let manager = self.manager()?;
+        let view = self.shared.barrier.view(manager.clone()).await?;
+        let state = self.reader_of(&manager).mask(view.state);
+        let state = state.map_err(|_| rights::unknown())?;
         Ok(View { state, ..view })
     }
 
     /// This manager's state as the peer may see it, however old it is.
     pub(crate) fn local_state(&self) -> Result<Arc<State>> {
-        self.visible(self.manager()?.ledger.state())
+        let state = self.reader_of(&self.manager()?).state();
+        state.map_err(|_| rights::unknown())
     }
 
     /// The state and its changes without a mask, for those who may reach every engine anyway.
     pub(crate) fn ledger(&self) -> Result<Arc<Ledger>> {
-        match self.grant.reach {
-            Reach::Engines => Ok(self.manager()?.ledger),
-            Reach::Cluster => Err(ApiError::new(StatusCode::FORBIDDEN, "this is for admins")),
-        }
-    }
-
-    /// Commits as the peer may see them, if they are still a user in the state after those.
-    pub(crate) fn visible_commits(
-        &self,
-        commits: &[Arc<Commit>],
-        state: &State,
-    ) -> Result<Vec<Arc<Commit>>> {
-        let principal = rights::principal(state, &self.peer)?;
-        let visible = |commit: &Arc<Commit>| match principal {
-            Principal::Unrestricted => commit.clone(),
-            Principal::Confined(_) => Arc::new(masked_commit(commit, state, &principal)),
+        let ledger = match self.grant.reach {
+            Reach::Engines => self.reader_of(&self.manager()?).unrestricted(),
+            Reach::Cluster => None,
         };
-        Ok(commits.iter().map(visible).collect())
+        ledger.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, "this is for admins"))
     }
 
-    fn visible(&self, state: Arc<State>) -> Result<Arc<State>> {
-        let principal = rights::principal(&state, &self.peer)?;
-        Ok(self.shared.masks.visible(state, principal))
+    /// The only way of a request to the cluster state. A context exists only for a request that the
+    /// policy table has admitted.
+    pub(crate) fn reader_of(&self, manager: &LocalManager) -> Reader {
+        manager.reader(&self.peer, &self.shared.masks)
     }
 
     /// The only way to the engine: a read-only socket has none, nor have users below admins.

@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use control::access::Principal;
 use docker_api::route::Route;
 use docker_api::{ApiError, Result};
 use http::{Method, StatusCode};
-use manager::clock;
 use node::{AUDIT_TARGET, LocalManager};
 use policy::{CallerKind, Denied, EngineCaller, Reach, decide_engine};
-use store::State;
 use tonic::{Code, Status};
 use transport::PeerInfo;
 use types::access::{Login, Role};
@@ -24,6 +21,9 @@ const PATH_BYTES_MAX: usize = 256;
 
 /// Longer than the gate waits for a leader.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(7);
+
+/// The peer of what the daemon reads and asks on its own behalf.
+pub(crate) const DAEMON: PeerInfo = PeerInfo::Local { uid: None };
 
 const READ_ONLY: &str =
     "this socket is read-only: it shows nodes, services, tasks and networks, and nothing else";
@@ -52,13 +52,8 @@ fn login_of(peer: &PeerInfo) -> Option<Login> {
     }
 }
 
-fn unknown() -> ApiError {
+pub(crate) fn unknown() -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, Denied::UnknownUser)
-}
-
-/// On whose behalf a state is read.
-pub(crate) fn principal(state: &State, peer: &PeerInfo) -> Result<Principal> {
-    Principal::of(state, login_of(peer), clock::now()).map_err(|_| unknown())
 }
 
 /// Asks the leader whether the peer is still a user. This manager may have missed their removal.
@@ -119,8 +114,7 @@ fn admit_user(
     let PeerInfo::User { login, addr, .. } = peer else {
         return Err(unknown());
     };
-    let state = manager.ledger.state();
-    let user = state.user_of(*login, clock::now()).ok_or_else(unknown)?;
+    let user = manager.authenticate(*login).ok_or_else(unknown)?;
     let (who, from) = (format!("user:{}", user.annotations.name), addr.to_string());
     let (method, path) = (request.method(), request.uri().path());
     let call = format!(

@@ -15,9 +15,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use manager::clock;
 use node::LocalManager;
-use store::Change;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -94,9 +92,13 @@ async fn serve(
         node.manager_stopped(),
         node.manager().ok_or_else(no_manager)?,
     );
-    let config = port
-        .configs
-        .of(&manager.ledger.state(), &node, stream.local_addr()?.ip())?;
+    // The daemon reads its own keys; the peer is not known before the handshake.
+    let state = manager.reader(&rights::DAEMON, &port.shared.masks).state();
+    let config = port.configs.of(
+        &*state.map_err(io::Error::other)?,
+        &node,
+        stream.local_addr()?.ip(),
+    )?;
     stream.set_nodelay(true)?;
     let handshake = Box::pin(TlsAcceptor::from(config).accept(stream));
     let stream = timeout(STRANGER_LIFE, handshake).await??;
@@ -114,9 +116,10 @@ async fn serve(
 
 /// The peer that presents a credential, and whether that is valid.
 fn peer(manager: &LocalManager, login: Login, addr: SocketAddr) -> (PeerInfo, bool) {
-    let state = manager.ledger.state();
-    let user = state.user_of(login, clock::now());
-    let name = user.map(|user| user.annotations.name.as_str().into());
+    let user = manager.authenticate(login);
+    let name = user
+        .as_ref()
+        .map(|user| user.annotations.name.as_str().into());
     (PeerInfo::User { login, name, addr }, user.is_some())
 }
 
@@ -193,7 +196,7 @@ async fn engine_api(
             return sleep(STRANGER_LIFE).await;
         }
         tokio::select! {
-            () = revoked(manager, login) => {}
+            () = manager.revoked(login, EXPIRY_PERIOD) => {}
             () = unconfirmed(manager, &watched), if is_admin => {}
         }
     };
@@ -212,8 +215,7 @@ async fn engine_api(
 }
 
 fn is_admin(manager: &LocalManager, login: Login) -> bool {
-    let state = manager.ledger.state();
-    let user = state.user_of(login, clock::now());
+    let user = manager.authenticate(login);
     user.is_some_and(|user| user.role == Role::Admin)
 }
 
@@ -223,22 +225,6 @@ async fn unconfirmed(manager: &LocalManager, peer: &PeerInfo) {
     loop {
         sleep(EXPIRY_PERIOD).await;
         if rights::confirm(manager, peer).await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Ends when a credential is no longer valid.
-async fn revoked(manager: &LocalManager, login: Login) {
-    let (_, mut cursor) = manager.ledger.subscribe();
-    while manager
-        .ledger
-        .state()
-        .user_of(login, clock::now())
-        .is_some()
-    {
-        let changed = cursor.next_where(|change| matches!(change, Change::User(_)));
-        if let Ok(None) = timeout(EXPIRY_PERIOD, changed).await {
             return;
         }
     }

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use agent::SessionFacts;
 use dataplane::LazyPlane;
@@ -10,13 +11,14 @@ use executor::{EngineProxy, Executor};
 use http::{Request, Response};
 use manager::Manager;
 use manager::alerts::Alerts;
+use manager::control_api::access::Masks;
 use manager::ledger::Ledger;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tower::Layer;
 use tower::util::{BoxCloneSyncService, MapRequest};
 use transport::{Credentials, GateLayer, Leader, PeerInfo};
-use types::access::Login;
+use types::access::{Login, User};
 use types::node::NodeDescription;
 use types::{Network, NodeId};
 use wire::swarm::v1::UserSummary;
@@ -24,6 +26,7 @@ use wire::swarm::v1::images_server::ImagesServer;
 
 use crate::images::Images;
 use crate::observability::audit::AuditLayer;
+use crate::reader::Reader;
 use crate::supervisor::Bearing;
 
 /// What generated clients call a manager over without a socket.
@@ -32,8 +35,8 @@ pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infal
 /// The manager of this node.
 #[derive(Clone)]
 pub struct LocalManager {
-    /// Its tables.
-    pub ledger: Arc<Ledger>,
+    /// Private, so that every read names a peer: see [`Self::reader`].
+    ledger: Arc<Ledger>,
     /// The problems of the cluster.
     pub alerts: Alerts,
     services: LocalChannel,
@@ -65,11 +68,46 @@ impl LocalManager {
         LocalChannel::new(MapRequest::new(self.services.clone(), as_peer))
     }
 
+    /// Its cluster state as `peer` may read it. `masks` caches the masked states.
+    pub fn reader(&self, peer: &PeerInfo, masks: &Masks) -> Reader {
+        let login = match peer {
+            PeerInfo::User { login, .. } => Some(*login),
+            _ => None,
+        };
+        Reader {
+            ledger: self.ledger.clone(),
+            login,
+            masks: masks.clone(),
+        }
+    }
+
+    /// Waits until its cluster state has reached a version.
+    pub async fn reached(&self, version: u64) {
+        let (_, mut cursor) = self.ledger.subscribe();
+        while cursor.seen() < version && cursor.next().await.is_some() {}
+    }
+
     /// The user whose valid credential this is.
-    pub fn user(&self, login: Login) -> Option<UserSummary> {
+    pub fn authenticate(&self, login: Login) -> Option<Arc<User>> {
         let state = self.ledger.state();
-        let user = state.user_of(login, manager::clock::now())?;
-        Some(control::access::users::summary(user))
+        state.user_of(login, manager::clock::now()).cloned()
+    }
+
+    /// As [`Self::authenticate`], as a message.
+    pub fn user(&self, login: Login) -> Option<UserSummary> {
+        let user = self.authenticate(login)?;
+        Some(control::access::users::summary(&user))
+    }
+
+    /// Ends when a credential is no longer valid. Its expiry is checked once in each `period`.
+    pub async fn revoked(&self, login: Login, period: Duration) {
+        let (_, mut cursor) = self.ledger.subscribe();
+        while self.authenticate(login).is_some() {
+            let changed = cursor.next_where(|change| matches!(change, store::Change::User(_)));
+            if let Ok(None) = tokio::time::timeout(period, changed).await {
+                return;
+            }
+        }
     }
 
     /// The host under which the web console is published.

@@ -1,0 +1,120 @@
+//! Reads of a manager's cluster state by other servers of the process, on behalf of a peer.
+//!
+//! The principal is derived from the state at each read, so a user who is removed or loses a role
+//! loses the access at once.
+
+use std::sync::Arc;
+
+use control::ControlError;
+use control::access::{Principal, masked_commit};
+use manager::clock;
+use manager::control_api::access::Masks;
+use manager::ledger::{Cursor, FeedItem, Ledger};
+use store::{Commit, Resume, State};
+use types::access::Login;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// The cluster state as one peer may see it.
+#[derive(Clone)]
+pub struct Reader {
+    pub(crate) ledger: Arc<Ledger>,
+    /// `None` for a peer on a local socket.
+    pub(crate) login: Option<Login>,
+    pub(crate) masks: Masks,
+}
+
+/// Commits as a peer may see them.
+pub struct Commits {
+    /// Oldest first.
+    pub commits: Vec<Arc<Commit>>,
+    /// The state after them, for the names of nodes and the time. It is not masked, since that
+    /// would cost a pass over all tasks for each commit.
+    pub state: Arc<State>,
+}
+
+/// The commits to come, as a peer may see them.
+pub struct Feed {
+    reader: Reader,
+    cursor: Cursor,
+}
+
+impl Reader {
+    fn principal(&self, state: &State) -> Result<Principal> {
+        Principal::of(state, self.login, clock::now())
+    }
+
+    /// This manager's state, however old it is.
+    ///
+    /// # Errors
+    /// If the peer's credential is no longer valid.
+    pub fn state(&self) -> Result<Arc<State>> {
+        self.mask(self.ledger.state())
+    }
+
+    /// A state that was read for several peers, as this one may see it.
+    ///
+    /// # Errors
+    /// As [`Self::state`].
+    pub fn mask(&self, state: Arc<State>) -> Result<Arc<State>> {
+        let principal = self.principal(&state)?;
+        Ok(self.masks.visible(state, principal))
+    }
+
+    /// The ledger itself, if nothing is hidden from the peer.
+    pub fn unrestricted(&self) -> Option<Arc<Ledger>> {
+        let principal = self.principal(&self.ledger.state()).ok()?;
+        (principal == Principal::Unrestricted).then(|| self.ledger.clone())
+    }
+
+    /// The commits that are still kept, if they are wanted, and the feed of those that follow.
+    ///
+    /// # Errors
+    /// As [`Self::state`].
+    pub fn follow(self, wants_past: bool) -> Result<(Commits, Feed)> {
+        let (state, cursor) = self.ledger.subscribe();
+        let past = wants_past.then(|| history(&self.ledger, cursor.seen()));
+        let past = self.visible(past.unwrap_or_default(), state)?;
+        Ok((
+            past,
+            Feed {
+                reader: self,
+                cursor,
+            },
+        ))
+    }
+
+    fn visible(&self, mut commits: Vec<Arc<Commit>>, state: Arc<State>) -> Result<Commits> {
+        let principal = self.principal(&state)?;
+        if principal != Principal::Unrestricted {
+            for commit in &mut commits {
+                *commit = Arc::new(masked_commit(commit, &state, &principal));
+            }
+        }
+        Ok(Commits { commits, state })
+    }
+}
+
+impl Feed {
+    /// Waits for the next commits. `None` if some were missed, the manager is gone, or the peer's
+    /// credential is no longer valid. Cancel-safe.
+    pub async fn next(&mut self) -> Option<Commits> {
+        match self.cursor.next().await? {
+            FeedItem::Commits(commits, state) => self.reader.visible(commits, state).ok(),
+            FeedItem::Afresh(_) => None,
+        }
+    }
+}
+
+/// All commits up to a version that are still kept; the oldest is found by bisection.
+fn history(ledger: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
+    let (mut low, mut high, mut kept) = (0, upto, Vec::new());
+    while low < high {
+        let middle = low.midpoint(high);
+        match ledger.history(middle, upto) {
+            Resume::Commits(commits) => (high, kept) = (middle, commits),
+            Resume::Compacted => low = middle + 1,
+        }
+    }
+    kept
+}
