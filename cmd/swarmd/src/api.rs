@@ -7,22 +7,11 @@ use docker_server::{Phase, Server, Socket};
 use executor_docker::EngineAddress;
 use node::{Node, Runner};
 
-use crate::cli::{CONTROL_SOCKET, ExecutorKind, NodeArgs};
+use crate::cli::{ApiArg, CONTROL_SOCKET, ExecutorKind, NodeArgs};
+use crate::entry::Entry;
 use crate::report::Reporter;
-use crate::run::{self, Entry};
+use crate::run;
 use crate::{executors, unlock};
-
-/// One value of `--api`: a socket, or `none`.
-#[derive(Debug, Clone)]
-pub(crate) struct ApiArg(Option<Socket>);
-
-impl std::str::FromStr for ApiArg {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        (text != "none").then(|| text.parse()).transpose().map(Self)
-    }
-}
 
 /// The socket of a node without `--api`. Beside another control socket than the usual one,
 /// `docker.sock` could be that of a second node, or dockerd's.

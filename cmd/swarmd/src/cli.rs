@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use docker_server::Socket;
 use run_options::Permission;
 use types::Subnet;
 
@@ -78,7 +79,7 @@ pub(crate) enum Command {
     StandIn(StandInArgs),
     /// Resume containers if the daemon dies during a snapshot; started by that daemon
     #[command(hide = true, name = node::GUARD_COMMAND)]
-    PauseGuard(crate::pause_guard::GuardArgs),
+    PauseGuard(GuardArgs),
     /// Serve the routes of the ingress; started by the daemon
     #[command(hide = true)]
     Proxy,
@@ -140,7 +141,7 @@ pub(crate) struct NodeArgs {
     /// the TLS port for users, `tcp://IP:PORT[,cluster][,name=HOST]`; repeatable [default:
     /// /run/swarmd/docker.sock, or NAME.docker.sock next to the control socket NAME.sock]
     #[arg(long, env = "SWARMD_API", value_name = "ADDRESS")]
-    pub api: Vec<crate::api::ApiArg>,
+    pub api: Vec<ApiArg>,
     /// How to run tasks. `auto` chooses when the node creates or joins a cluster, and saves the
     /// choice
     #[arg(long, value_enum, default_value = "auto", env = "SWARMD_EXECUTOR")]
@@ -497,6 +498,30 @@ pub(crate) fn host_port(text: &str) -> Result<String, String> {
             _ => Err(format!("{port:?} is not a port")),
         },
     }
+}
+
+/// One value of `--api`: a socket, or `none`.
+#[derive(Debug, Clone)]
+pub(crate) struct ApiArg(pub Option<Socket>);
+
+impl std::str::FromStr for ApiArg {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        (text != "none").then(|| text.parse()).transpose().map(Self)
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct GuardArgs {
+    /// Longest pause
+    #[arg(long)]
+    pub seconds: u64,
+    /// Address of the Docker Engine
+    #[arg(long)]
+    pub docker_host: Option<String>,
+    /// Containers to resume
+    pub containers: Vec<String>,
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use std::process::{ExitCode, Stdio};
 use anyhow::Context;
 use node::Start;
 
+use crate::entry::Entry;
 use crate::logging::open_log;
-use crate::run::Entry;
 use crate::{exit, token};
 
 /// Tells a child that it has to leave its parent's session.

@@ -7,6 +7,7 @@ mod console;
 mod daemon;
 mod detach;
 mod dev;
+mod entry;
 mod executors;
 mod exit;
 mod journal;
@@ -33,7 +34,8 @@ use anyhow::Context;
 use clap::Parser;
 
 use cli::{Cli, Command, Common, NodeArgs};
-use run::Entry;
+
+use crate::entry::Entry;
 
 /// It gives freed memory back to the kernel; its settings are in `.cargo/config.toml`.
 #[global_allocator]

@@ -5,21 +5,8 @@ use std::process::ExitCode;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use clap::Args;
-
+use crate::cli::GuardArgs;
 use crate::{executors, exit};
-
-#[derive(Args)]
-pub(crate) struct GuardArgs {
-    /// Longest pause
-    #[arg(long)]
-    seconds: u64,
-    /// Address of the Docker Engine
-    #[arg(long)]
-    docker_host: Option<String>,
-    /// Containers to resume
-    containers: Vec<String>,
-}
 
 /// Waits for the end of standard input or of the pause, and resumes the containers. A daemon that
 /// has resumed them itself kills this process first.

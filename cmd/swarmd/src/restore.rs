@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use crate::cli::{RecoverArgs, RestoreArgs};
-use crate::run::Entry;
+use crate::entry::Entry;
 use crate::{exit, run, token, unlock};
 
 const WHAT_NEXT: &str = "\

@@ -6,11 +6,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use node::{AddressPool, Node, NodeConfig, Ready, Start, Status};
+use node::{Node, NodeConfig, Ready, Start, Status};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use types::node::Availability;
 
 use crate::cli::{AvailabilityArg, Common, NodeArgs};
+use crate::entry::Entry;
 use crate::executors::Chosen;
 use crate::report::{self, Reporter};
 use crate::stand_in::Absence;
@@ -21,31 +22,6 @@ const STOP_MAX: Duration = Duration::from_secs(9);
 
 /// How often a node that has started is asked how it is.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
-
-/// What only one of `init`, `join` and `run` is told.
-pub(crate) struct Entry {
-    pub start: Start,
-    pub managers: Vec<String>,
-    pub address_pool: Option<AddressPool>,
-    pub data_path_port: u16,
-    pub encrypt_traffic: bool,
-    pub standby: bool,
-    pub unlock_key: Option<seal::Key>,
-}
-
-impl From<Start> for Entry {
-    fn from(start: Start) -> Self {
-        Self {
-            start,
-            managers: Vec::new(),
-            address_pool: None,
-            data_path_port: 0,
-            encrypt_traffic: false,
-            standby: false,
-            unlock_key: None,
-        }
-    }
-}
 
 /// Runs a node until it is told to stop or cannot go on.
 pub(crate) fn node(common: Common, args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {

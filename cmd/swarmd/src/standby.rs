@@ -14,8 +14,9 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::cli::{self, Cli, NodeArgs};
+use crate::entry::Entry;
 use crate::report::{self, Reporter};
-use crate::run::{self, Entry, Signals};
+use crate::run::{self, Signals};
 use crate::stand_in::Absence;
 use crate::{api, detach, executors, exit, unlock};
 

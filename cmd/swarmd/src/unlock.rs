@@ -8,7 +8,7 @@ use node::{LOCKED, Locked, Start};
 use seal::Key;
 
 use crate::cli::{KeyArgs, NodeArgs};
-use crate::run::Entry;
+use crate::entry::Entry;
 use crate::{detach, report, token};
 
 /// The key in the file that was named, if one was.

@@ -9,22 +9,8 @@ use types::service::{CanaryPhase, UpdateState};
 use crate::needs;
 use crate::service_view::ServiceView;
 use crate::slot_index::SlotIndex;
-use crate::spec_diff::Difference;
-use crate::update::Turn;
-
-/// How many slots may have the present spec; `None` if all may. A return to the tasks of the
-/// previous spec needs no trial.
-pub(crate) fn limit(service: &Service) -> Option<u64> {
-    let (status, previous) = (
-        service.update_status.as_ref()?,
-        service.previous_spec.as_ref()?,
-    );
-    let is_on_trial = service.spec.options.canary > 0
-        && matches!(status.state, UpdateState::Updating | UpdateState::Paused)
-        && status.canary != CanaryPhase::Promoted
-        && Difference::between(previous, &service.spec) == Difference::Hard;
-    is_on_trial.then_some(service.spec.options.canary.into())
-}
+use crate::terms::canary_limit;
+use crate::turn::Turn;
 
 /// Keeps the turn of an update within `limit`, and holds the update when its canaries have proved
 /// themselves. `is_settled` is whether no new task is starting or being monitored.
@@ -56,14 +42,14 @@ pub(crate) fn stable_version(service_view: &ServiceView<'_>) -> Option<u64> {
     let service = service_view.service;
     let is_held = service.update_status.as_ref()?.canary == CanaryPhase::Held;
     let previous = service.previous_spec.as_ref().filter(|_| is_held)?;
-    limit(service)?;
+    canary_limit(service)?;
     let can_start = needs::removed(service_view.view, previous).is_none();
     service.previous_spec_version.filter(|_| can_start)
 }
 
 /// Lets a canary update replace all other tasks. Returns whether the service has one under way.
 pub fn promote(service: &mut Service) -> bool {
-    let is_on_trial = limit(service).is_some();
+    let is_on_trial = canary_limit(service).is_some();
     match &mut service.update_status {
         Some(status) if is_on_trial && status.state == UpdateState::Updating => {
             status.canary = CanaryPhase::Promoted;

@@ -38,6 +38,8 @@ mod slot_step;
 mod spec_change;
 mod spec_diff;
 mod standby;
+mod terms;
+mod turn;
 mod update;
 mod update_number;
 
@@ -56,4 +58,5 @@ pub use restart::delayed_until;
 pub use schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
 pub use slot::records;
 pub use spec_change::{rescale, revise};
-pub use update::{PLACED_DEADLINE, UNPLACED_DEADLINE, abort};
+pub use terms::PLACED_DEADLINE;
+pub use update::{UNPLACED_DEADLINE, abort};

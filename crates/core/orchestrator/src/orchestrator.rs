@@ -15,8 +15,8 @@ use crate::mode::{self, Want};
 use crate::reaper;
 use crate::schedule::{self, RunState};
 use crate::service_view::ServiceView;
-use crate::settle::{self, settle};
-use crate::slot::{Slot, fits_nowhere, records};
+use crate::settle::settle;
+use crate::slot::{Slot, fits_nowhere, records, version_after};
 use crate::slot_index::{SlotIndex, SlotSummary};
 use crate::slot_step::SlotStep;
 use crate::update;
@@ -460,7 +460,7 @@ impl Work<'_> {
             return;
         }
         let displaced = slot.displaced(service_view);
-        let version = displaced.and_then(|t| settle::version_after(service_view, t));
+        let version = displaced.and_then(|t| version_after(service_view, t));
         let version = version.or_else(|| crate::canary::stable_version(service_view));
         let mut step = SlotStep::new(service_view, slot, self.entropy);
         step.create(version.unwrap_or(service_view.service.spec_version));

@@ -14,17 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::{Action, Change, Guard, Key, Plan, State, Step};
-use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
 use types::{
     Cluster, Service, ServiceId, ServiceMode, SlotKey, Task, TaskId, TaskState, Timestamp,
 };
 
 use crate::budget::{Budget, Guarded};
 use crate::deadline::Deadline;
-use crate::schedule::{is_of_open_run, schedule};
+use crate::schedule::is_of_open_run;
 use crate::service_view::ServiceView;
-use crate::slot::{Slot, age, ended_by_itself, iteration, records};
-use crate::slot_index::was_stopped;
+use crate::slot::{Slot, age, ended_by_itself, records};
+use crate::terms::{iteration, retention, schedule, was_stopped};
 
 /// How long a task without a service is kept that failed or has no node. Whoever made it reads the
 /// reason and removes it, unless his manager died.
@@ -241,14 +240,6 @@ fn stray_end(task: &Task) -> Option<Timestamp> {
         _ if state.is_terminal() => Some(task.meta.updated_at.plus(STRAY_KEPT)),
         _ => Some(task.meta.created_at.plus(STRAY_KEPT)),
     }
-}
-
-/// Old tasks kept per slot; `None` keeps all.
-pub(crate) fn retention(view: &State) -> Option<usize> {
-    let limit = view.cluster().map_or(TASK_HISTORY_RETENTION_LIMIT, |c| {
-        c.spec.task_history_retention_limit
-    });
-    usize::try_from(limit).ok()
 }
 
 fn is_scaled_to_zero(service: &Service) -> bool {

@@ -16,11 +16,11 @@ use types::service::JobStatus;
 use types::{Service, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
 
 use crate::deadline::has_expired;
-use crate::reaper::retention;
 use crate::service_view::ServiceView;
-use crate::slot::{Slot, iteration};
+use crate::slot::{Slot, takes_corrections};
 use crate::slot_index::SlotIndex;
-use crate::update::Turn;
+use crate::terms::{iteration, retention, runs_beside_others, runs_overlap, schedule};
+use crate::turn::Turn;
 
 /// A run that begins later than this after it was due was missed. A change of leader takes
 /// seconds, and must not count.
@@ -64,12 +64,6 @@ pub(crate) fn keeps_failing(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> 
     let kept = retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
     let failures = slot.tasks().filter(|t| t.status.has_failed()).count();
     failures >= kept.clamp(1, FAILURES_MIN)
-}
-
-/// Whether further attempts of the run are made from the present spec. An update of a scheduled job
-/// begins no run, so a run that fails would otherwise never see its correction.
-pub(crate) fn takes_corrections(service_view: &ServiceView<'_>) -> bool {
-    service_view.is_present() && schedule(service_view.service).is_some()
 }
 
 /// Whether an outdated task is replaced because it is still held back, or cannot start.
@@ -118,12 +112,6 @@ pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) ->
     })
 }
 
-/// The schedule of a job.
-pub(crate) fn schedule(service: &Service) -> Option<&Schedule> {
-    let schedule = service.spec.options.schedule.as_ref();
-    schedule.filter(|_| service.spec.mode.is_job())
-}
-
 /// Whether a job has a schedule, or had one that was cancelled before it was ever due.
 pub fn runs_only_when_due(service: &Service) -> bool {
     let had_one = service
@@ -148,20 +136,9 @@ fn tasks_of_run<'a>(service_view: &ServiceView<'a>) -> impl Iterator<Item = &'a 
     tasks.filter(move |t| t.job_iteration == run)
 }
 
-/// Whether runs of the service go on beside later ones.
-pub(crate) fn runs_overlap(service: &Service) -> bool {
-    schedule(service).is_some_and(|s| s.concurrency == Concurrency::Allow)
-}
-
 /// Whether a record belongs to a run that goes on beside later ones and is not over.
 pub(crate) fn is_of_open_run(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete && runs_beside_others(task)
-}
-
-/// Whether a task was made when runs went on beside one another.
-pub(crate) fn runs_beside_others(task: &Task) -> bool {
-    let schedule = task.service_spec.options.schedule.as_ref();
-    schedule.is_some_and(|s| s.concurrency == Concurrency::Allow)
 }
 
 /// Runs before the present one that are not over, with the mode that each last had.

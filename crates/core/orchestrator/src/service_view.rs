@@ -10,9 +10,9 @@ use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp};
 
 use crate::fit;
-use crate::slot::iteration;
 use crate::spec_change::is_resumed;
 use crate::spec_diff::Difference;
+use crate::terms::iteration;
 use crate::update_number::UpdateNumber;
 
 /// One service in one view at one moment.

@@ -12,14 +12,13 @@ use types::{Entropy, Task, TaskState, Timestamp};
 
 use crate::deadline::Deadline;
 use crate::mode::Want;
-use crate::needs;
 use crate::restart::{Candidate, delay, is_done, may_restart, start_at};
 use crate::schedule;
 use crate::service_view::{ServiceView, TaskCondition};
-use crate::slot::{Slot, age, ended_by_itself, reached_at};
+use crate::slot::{Slot, age, ended_by_itself, reached_at, version_after};
 use crate::slot_step::SlotStep;
 use crate::standby;
-use crate::update::{PLACED_DEADLINE, monitored};
+use crate::terms::{PLACED_DEADLINE, monitored, schedule};
 
 /// How long a task that was made to move another one may wait for a node: it was made because
 /// one had room.
@@ -104,7 +103,7 @@ struct Settler<'a, 'g> {
 
 impl Settler<'_, '_> {
     fn forget_past_runs(&mut self) {
-        let scheduled = schedule::schedule(self.service_view.service).is_some();
+        let scheduled = schedule(self.service_view.service).is_some();
         for task in self.slot.records.iter().filter(|t| self.slot.is_past(t)) {
             let ended = task.status.state.is_terminal();
             match scheduled {
@@ -382,19 +381,6 @@ impl Settler<'_, '_> {
 
     fn wake(&mut self, at: Timestamp) {
         self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at)));
-    }
-}
-
-/// The version to make a replacement from: the task's own where it is followed by its like, else
-/// the present one. `None` if its like could never start, because what it needs was removed.
-pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Option<u64> {
-    let like = service_view.is_followed_by_its_like(task)
-        && !(task.status.has_failed() && schedule::takes_corrections(service_view));
-    let own = task.spec_version.filter(|_| like);
-    match own {
-        Some(_) if needs::removed(service_view.view, &task.service_spec).is_some() => None,
-        Some(own) => Some(own),
-        None => Some(service_view.service.spec_version),
     }
 }
 

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use store::State;
-use types::{Service, ServiceId, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp};
+use types::{ServiceId, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp};
 
-use crate::schedule::{runs_beside_others, runs_overlap};
+use crate::needs;
 use crate::service_view::ServiceView;
-use crate::settle::version_after;
+use crate::terms::{runs_beside_others, runs_overlap, schedule};
 
 /// All records of one slot.
 #[derive(Debug, Clone)]
@@ -127,12 +127,6 @@ impl<'a> Slot<'a> {
     }
 }
 
-/// The iteration of a job that counts now; `None` for services.
-pub(crate) fn iteration(service: &Service) -> Option<u64> {
-    let run = || service.job_status.map_or(0, |s| s.iteration);
-    service.spec.mode.is_job().then(run)
-}
-
 /// Every record of a slot, in no particular order.
 pub fn records(view: &State, service: ServiceId, key: SlotKey) -> Vec<&Arc<Task>> {
     match key {
@@ -168,4 +162,23 @@ pub(crate) fn fits_nowhere(task: &Task) -> bool {
 pub(crate) fn ended_by_itself(task: &Task) -> bool {
     let reason = task.status.reason();
     reason.is_some_and(|reason| reason == TaskReason::Finished || reason.is_failure())
+}
+
+/// The version to make a replacement from: the task's own where it is followed by its like, else
+/// the present one. `None` if its like could never start, because what it needs was removed.
+pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Option<u64> {
+    let like = service_view.is_followed_by_its_like(task)
+        && !(task.status.has_failed() && takes_corrections(service_view));
+    let own = task.spec_version.filter(|_| like);
+    match own {
+        Some(_) if needs::removed(service_view.view, &task.service_spec).is_some() => None,
+        Some(own) => Some(own),
+        None => Some(service_view.service.spec_version),
+    }
+}
+
+/// Whether further attempts of the run are made from the present spec. An update of a scheduled job
+/// begins no run, so a run that fails would otherwise never see its correction.
+pub(crate) fn takes_corrections(service_view: &ServiceView<'_>) -> bool {
+    service_view.is_present() && schedule(service_view.service).is_some()
 }

@@ -16,6 +16,7 @@ use crate::service_view::{ServiceView, TaskCondition};
 use crate::settle::{is_completed, is_moving};
 use crate::slot::{Slot, ended_by_itself, fits_nowhere, reached_at};
 use crate::spec_change::is_resumed;
+use crate::terms::{monitored, was_stopped};
 use crate::update;
 
 /// How one slot stands.
@@ -211,7 +212,7 @@ impl Touch {
         if let (Progress::Done { at }, true) = (&mut progress, is_done(first)) {
             // There is nothing left to monitor: only the delay separates it from the next slot.
             let config = service_view.update_config();
-            let spared = update::monitored(&config).saturating_sub(config.delay);
+            let spared = monitored(&config).saturating_sub(config.delay);
             *at = reached_at(first).minus(spared).min(*at);
         }
         Some(Self {
@@ -281,13 +282,6 @@ impl Progress {
         let deadline = since.map_or(Timestamp::MAX, |at| at.max(began).plus(patience));
         Self::Waiting { deadline }
     }
-}
-
-/// Whether a task was told to stop (or lost its node) before its record shows that it ran.
-pub(crate) fn was_stopped(task: &Task) -> bool {
-    let state = task.status.state;
-    matches!(state, TaskState::Shutdown | TaskState::Orphaned)
-        || (task.desired_state >= TaskState::Shutdown && state < TaskState::Running)
 }
 
 /// The slots of one service.

@@ -7,6 +7,7 @@ use types::service::{CanaryPhase, UpdateState, UpdateStatus};
 use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
 use crate::spec_diff::Difference;
+use crate::terms::canary_limit;
 
 enum Course {
     /// Another one begins, and this one is what it would go back to.
@@ -55,7 +56,7 @@ impl Course {
             _ => return Self::New,
         };
         if spec.mode.is_job() || Difference::between(old, spec) != Difference::NONE {
-            crate::canary::limit(service).map_or(Self::New, |_| Self::Superseded)
+            canary_limit(service).map_or(Self::New, |_| Self::Superseded)
         } else if is_paused && !(is_scaled() && old.annotations == spec.annotations) {
             Self::Resumed
         } else {

@@ -8,8 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Action, Object, State, Step};
-use types::defaults::UPDATE_MONITOR;
+use store::{State, Step};
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, UpdateStatus};
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 
@@ -22,14 +21,12 @@ use crate::slot::{Slot, fits_nowhere};
 use crate::slot_index::SlotIndex;
 use crate::slot_step::SlotStep;
 use crate::standby;
+use crate::terms::{PLACED_DEADLINE, canary_limit, monitored};
+use crate::turn::Turn;
 
 /// How long a new task of an update may wait for a node. SwarmKit waits for ever; ten minutes
 /// are what Kubernetes gives a rollout.
 pub const UNPLACED_DEADLINE: Duration = Duration::from_secs(600);
-
-/// How long a new task of an update that has a node may take to run: image pulls and health
-/// checks can lawfully be slow.
-pub const PLACED_DEADLINE: Duration = Duration::from_secs(3600);
 
 /// How long a new task of an update may take to run, depending on whether it has a node; as long
 /// as the service says, if it does. `old` are the tasks before it, oldest first: it may need what
@@ -53,45 +50,6 @@ pub(crate) fn patience(
     match service_view.service.spec.options.progress_deadline {
         Some(Duration::ZERO) => Duration::MAX,
         asked => asked.unwrap_or(default.max(after_stop)),
-    }
-}
-
-/// How long a new task is watched once it runs: not at all where its failure would change nothing.
-pub(crate) fn monitored(config: &UpdateConfig) -> Duration {
-    match config.failure_action {
-        FailureAction::Continue => Duration::ZERO,
-        _ => config.monitor.unwrap_or(UPDATE_MONITOR),
-    }
-}
-
-/// What an update needs now.
-#[derive(Debug, Default)]
-pub(crate) struct Turn {
-    /// The service with its new update status (and, for a rollback, its previous spec).
-    pub(crate) status: Option<Step>,
-    /// Slots to be emptied: their tasks fit nowhere.
-    pub(crate) unplaced: Vec<SlotKey>,
-    /// Slots whose turn it is.
-    pub(crate) slots: Vec<SlotKey>,
-    /// When to look again although nothing changed.
-    pub(crate) wake_at: Option<Timestamp>,
-}
-
-impl Turn {
-    /// Writes the service.
-    pub(crate) fn status(service: Service) -> Self {
-        Self {
-            status: Some(Step::unguarded(Action::Update(Object::from(service)))),
-            ..Self::default()
-        }
-    }
-
-    /// Looks again at this moment.
-    pub(crate) fn wait(until: Option<Timestamp>) -> Self {
-        Self {
-            wake_at: until,
-            ..Self::default()
-        }
     }
 }
 
@@ -141,7 +99,7 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     if let Some(reason) = failure(service_view, slot_index, &config) {
         return fail(service_view, config.failure_action, &reason);
     }
-    let limit = canary::limit(service_view.service);
+    let limit = canary_limit(service_view.service);
     if limit.is_none() && !slot_index.is_outdated() && !slot_index.owes() {
         return finish(service_view, slot_index, &config);
     }

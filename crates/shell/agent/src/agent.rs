@@ -16,6 +16,7 @@ use worker::Worker;
 
 use crate::clock::Clock;
 use crate::commands::CommandRunner;
+use crate::connect::{Connect, SessionFacts};
 use crate::database::{Database, DatabaseError, Writer};
 use crate::departure::Departure;
 use crate::exec::Examiner;
@@ -23,7 +24,7 @@ use crate::limits::{OWNER_QUEUE_MAX, TAKE_DOWN_TIMEOUT};
 use crate::networks::NetworkSink;
 use crate::owner::{Message, Owner};
 use crate::peers::{Peer, Peers};
-use crate::sessions::{AgentState, Connect, SessionFacts, Sessions};
+use crate::sessions::{AgentState, Sessions};
 use crate::traffic::Traffic;
 
 /// What an agent is made from.

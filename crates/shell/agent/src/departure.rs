@@ -10,9 +10,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use types::node::NodeDescription;
 
+use crate::connect::{Connect, SessionFacts, reach};
 use crate::peers::Peer;
 use crate::session::{SessionError, amended, knock};
-use crate::sessions::{Connect, SessionFacts, reach};
 
 /// Pause before a manager is asked again: it may know a leader by then.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

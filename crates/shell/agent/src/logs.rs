@@ -18,12 +18,12 @@ use types::{NodeId, Task, TaskId, TaskState, Timestamp};
 use wire::api::{self, log_broker_client::LogBrokerClient};
 use wire::convert::timestamp;
 
+use crate::connect::{Connect, ConnectError, reach};
 use crate::limits::{
     LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_PAUSE, STREAM_RETRY_PAUSE, SUBSCRIPTIONS_MAX,
 };
 use crate::owner::Message;
 use crate::peers::Peer;
-use crate::sessions::{Connect, ConnectError, reach};
 
 /// Serves the log subscriptions of one session.
 #[derive(Clone)]

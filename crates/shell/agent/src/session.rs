@@ -13,6 +13,7 @@ use types::NodeId;
 use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription, OWN_AGENT_LABEL};
 use wire::api::{self, dispatcher_client::DispatcherClient};
 
+use crate::connect::{ConnectError, SessionFacts};
 use crate::convert::{MessageError, SpecCache, unreadable, updates};
 use crate::known::Known;
 use crate::limits::{
@@ -21,7 +22,6 @@ use crate::limits::{
 };
 use crate::owner::{Message, Outgoing};
 use crate::peers::Peer;
-use crate::sessions::{ConnectError, SessionFacts};
 
 /// Why there is no session (any more).
 #[derive(Debug, thiserror::Error)]

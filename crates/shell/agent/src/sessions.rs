@@ -4,56 +4,23 @@ mod dial;
 
 use std::sync::Arc;
 
-use executor::{BoxFuture, Executor, NodeFacts};
+use executor::{Executor, NodeFacts};
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use types::cluster::EncryptionKey;
+use types::NodeId;
 use types::entropy::SeededEntropy;
 use types::node::NodeDescription;
-use types::{Node, NodeId};
 
 use crate::backoff::Backoff;
+use crate::connect::{Connect, SessionFacts};
 use crate::known::Known;
-use crate::limits::{DIAL_TIMEOUT, EXECUTOR_RETRY_PAUSE, KNOCK_PERIOD, SESSION_QUEUE_MAX};
+use crate::limits::{EXECUTOR_RETRY_PAUSE, KNOCK_PERIOD, SESSION_QUEUE_MAX};
 use crate::owner::Message;
 use crate::peers::{OBSERVATION, Peer, Peers};
 use crate::session::{Opened, Session, SessionError, amended, described, knock, remains};
 use crate::{exec, logs, networks};
-
-/// Why a connection could not be opened.
-pub type ConnectError = Box<dyn std::error::Error + Send + Sync>;
-
-/// How an agent reaches managers: the node has the certificates and knows its own manager.
-pub trait Connect: Send + Sync + 'static {
-    /// A channel to a manager, connected.
-    ///
-    /// # Errors
-    /// Why not, in one sentence.
-    fn connect<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>>;
-
-    /// A channel to this node's own manager, while it has one: the shortest way, and one that
-    /// works before the manager is known elsewhere. Each has a connection of its own.
-    fn local(&self) -> Option<Channel>;
-
-    /// What tells this machine from one that runs on a copy of its identity.
-    fn machine(&self) -> Option<u64>;
-}
-
-/// What a manager says of this node and the cluster. Always complete; the latest replaces all
-/// earlier ones.
-#[derive(Debug, Clone, PartialEq)]
-pub struct SessionFacts {
-    /// The node's record: role, certificate, availability.
-    pub node: Node,
-    /// All managers, with their weights.
-    pub managers: Vec<(Peer, i64)>,
-    /// Keys of the data plane.
-    pub keys: Vec<EncryptionKey>,
-    /// Root to trust, PEM.
-    pub root_ca: Vec<u8>,
-}
 
 /// What the agent is at.
 #[derive(Debug, Clone)]
@@ -107,13 +74,6 @@ struct Dialled {
     channel: Channel,
     /// `None` for this node's own manager.
     peer: Option<Peer>,
-}
-
-/// A channel to a manager, or why there is none after [`DIAL_TIMEOUT`].
-pub(crate) async fn reach(connect: &dyn Connect, peer: &Peer) -> Result<Channel, ConnectError> {
-    timeout(DIAL_TIMEOUT, connect.connect(peer))
-        .await
-        .unwrap_or_else(|_| Err("no connection within 5 s".into()))
 }
 
 impl Sessions {

@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
-use super::{Connect, reach};
+use crate::connect::{Connect, reach};
 use crate::peers::Peer;
 use crate::session::SessionError;
 
@@ -54,7 +54,7 @@ mod tests {
     use transport::DialError;
 
     use super::*;
-    use crate::sessions::ConnectError;
+    use crate::connect::ConnectError;
 
     /// Managers that behave as their addresses say.
     struct Named;

@@ -1,0 +1,28 @@
+//! How a node enters its cluster, as its command says.
+
+use node::{AddressPool, Start};
+
+/// What only one of `init`, `join` and `run` is told.
+pub(crate) struct Entry {
+    pub start: Start,
+    pub managers: Vec<String>,
+    pub address_pool: Option<AddressPool>,
+    pub data_path_port: u16,
+    pub encrypt_traffic: bool,
+    pub standby: bool,
+    pub unlock_key: Option<seal::Key>,
+}
+
+impl From<Start> for Entry {
+    fn from(start: Start) -> Self {
+        Self {
+            start,
+            managers: Vec::new(),
+            address_pool: None,
+            data_path_port: 0,
+            encrypt_traffic: false,
+            standby: false,
+            unlock_key: None,
+        }
+    }
+}
