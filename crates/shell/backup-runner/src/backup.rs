@@ -128,15 +128,18 @@ async fn snapshot(
         .await?;
     let guard = Guard::start(job.node.docker_host.as_deref(), &writers, limit)?;
     let began = Instant::now();
-    let copier = Copier {
+    let hurried = Copier {
         deadline: (!writers.is_empty()).then(|| began + limit),
-        ..copier
+        ..copier.clone()
     };
-    let copied = copy_paused(job, &writers, copier, copy, limit).await;
+    let copied = copy_paused(job, &writers, hurried, limit).await;
     let paused = began.elapsed();
     journal.resume(&job.node.engine).await?;
     drop(guard);
     copied?;
+    let copy = copy.to_owned();
+    let assembled = blocking(move || copier.assemble(&copy)).await;
+    assembled.cannot("copy the volume")?;
     // Otherwise every file would count as a hard link.
     disk::remove(&pool).await?;
     Ok(if writers.is_empty() {
@@ -156,15 +159,13 @@ async fn copy_paused(
     job: &Job,
     containers: &[String],
     copier: Copier,
-    copy: &Path,
     limit: Duration,
 ) -> Result<()> {
     for container in containers {
         let paused = job.node.engine.pause(container).await;
         paused.cannot("pause a container")?;
     }
-    let copy = copy.to_owned();
-    match blocking(move || copier.finish(&copy)).await {
+    match blocking(move || copier.capture()).await {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => {
             return Err(format!(
                 "the snapshot needs a pause of more than {}s\nhint: raise max-pause, use a dump \

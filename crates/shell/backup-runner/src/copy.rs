@@ -1,10 +1,15 @@
 //! Copies a directory as it is at one moment, with a pause that covers only what changed lately.
 //!
-//! [`Copier::prefetch`] runs while tasks write. It copies files into a pool, named by their inode
-//! and change time. [`Copier::finish`] runs during the pause. It builds the tree from links into
-//! the pool, and copies the files for which the pool has no current version. No list of files is
-//! kept in memory, and a file is never judged by its path or its modification time, which tasks
-//! control.
+//! 1. [`Copier::prefetch`] runs while tasks write. It copies entries into a pool, named by their
+//!    inode and change time. The pool's copy of a directory is empty.
+//! 2. [`Copier::capture`] runs during the pause. It writes a manifest of the tree, and copies the
+//!    entries for which the pool has no current version.
+//! 3. [`Copier::assemble`] runs after the pause. It builds the tree from links into the pool.
+//!
+//! No list of files is kept in memory, and a file is never judged by its path or its modification
+//! time, which tasks control.
+
+mod manifest;
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
@@ -19,6 +24,7 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, SeekFrom, Timespec, Xattr
 use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 
+use self::manifest::Record;
 use crate::disk::ensure_room;
 use crate::error::CANCELED;
 
@@ -33,6 +39,9 @@ const DEPTH_MAX: usize = 256;
 
 /// The kernel's limit for the names of a file's attributes, and for each value.
 const XATTR_BYTES_MAX: usize = 64 << 10;
+
+/// The name of the manifest in the pool.
+const MANIFEST: &str = "manifest";
 
 /// Copies one directory.
 #[derive(Debug, Clone)]
@@ -63,15 +72,34 @@ impl Handle {
     fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
     }
+}
 
-    fn changed_at(&self) -> SystemTime {
-        let secs = u64::try_from(self.meta.ctime()).unwrap_or(0);
-        UNIX_EPOCH + Duration::new(secs, u32::try_from(self.meta.ctime_nsec()).unwrap_or(0))
-    }
+fn changed_at(meta: &Metadata) -> SystemTime {
+    let secs = u64::try_from(meta.ctime()).unwrap_or(0);
+    UNIX_EPOCH + Duration::new(secs, u32::try_from(meta.ctime_nsec()).unwrap_or(0))
+}
+
+/// The name of this version of an entry in the pool.
+fn version(meta: &Metadata) -> String {
+    let (secs, nanos) = (meta.ctime(), meta.ctime_nsec());
+    let (device, inode) = (meta.dev(), meta.ino());
+    format!("{device}-{inode}-{secs}-{nanos}-{}", meta.len())
+}
+
+/// Whether an entry has changed since `at`. A time in the future is from before the clock was set
+/// back.
+fn is_newer(meta: &Metadata, at: SystemTime) -> bool {
+    at < changed_at(meta) && changed_at(meta) <= SystemTime::now()
+}
+
+/// The state of [`Copier::capture`].
+struct Capture {
+    paused_at: SystemTime,
+    manifest: manifest::Writer,
 }
 
 impl Copier {
-    /// Copies the files that are at rest into the pool.
+    /// Copies the entries that are at rest into the pool.
     pub(crate) fn prefetch(&self) -> io::Result<()> {
         let settled = SystemTime::now() - SETTLE_TIME;
         // A write through a memory mapping sets the change time only if its page was clean.
@@ -82,8 +110,8 @@ impl Copier {
     fn prefetch_entry(&self, path: &Path, settled: SystemTime, depth: usize) -> io::Result<()> {
         self.check(depth)?;
         let entry = Handle::open(path)?;
-        if entry.meta.is_file() && entry.changed_at() < settled {
-            self.pooled(path, &entry)?;
+        if changed_at(&entry.meta) < settled {
+            self.add_to_pool(path, &entry)?;
         }
         if !entry.meta.is_dir() {
             return Ok(());
@@ -97,49 +125,93 @@ impl Copier {
         Ok(())
     }
 
-    /// Creates the copy. Nothing may write to the source from the call on.
-    pub(crate) fn finish(&self, copy: &Path) -> io::Result<()> {
-        self.finish_entry(&self.source, copy, SystemTime::now(), 0)
+    /// Puts all that the copy needs into the pool. Nothing may write to the source meanwhile.
+    pub(crate) fn capture(&self) -> io::Result<()> {
+        self.capture_at(SystemTime::now())
     }
 
-    fn finish_entry(
-        &self,
-        path: &Path,
-        copy: &Path,
-        at: SystemTime,
-        depth: usize,
-    ) -> io::Result<()> {
+    fn capture_at(&self, paused_at: SystemTime) -> io::Result<()> {
+        let mut capture = Capture {
+            paused_at,
+            manifest: manifest::Writer::create(&self.pool.join(MANIFEST))?,
+        };
+        self.capture_entry(&self.source, &mut capture, 0)?;
+        capture.manifest.finish()
+    }
+
+    fn capture_entry(&self, path: &Path, capture: &mut Capture, depth: usize) -> io::Result<()> {
         self.check(depth)?;
         let entry = Handle::open(path)?;
-        let (meta, kind) = (&entry.meta, entry.meta.file_type());
-        if kind.is_file() {
-            fs::hard_link(self.pooled(path, &entry)?, copy)?;
-        } else if kind.is_dir() {
-            fs::create_dir(copy)?;
-            for child in fs::read_dir(entry.path())? {
-                let child = child?;
-                self.finish_entry(&child.path(), &copy.join(child.file_name()), at, depth + 1)?;
-            }
-        } else if kind.is_symlink() {
-            unix::symlink(fs::read_link(path)?, copy)?;
-        } else if kind.is_socket() {
+        let (meta, name) = (&entry.meta, path.file_name().unwrap_or_default());
+        if meta.file_type().is_socket() {
             return Ok(());
+        }
+        self.add_to_pool(path, &entry)?;
+        if meta.is_dir() {
+            capture.manifest.enter(&version(meta), name)?;
+            self.capture_children(&entry, capture, depth + 1)?;
+            capture.manifest.leave()?;
         } else {
-            let kind = FileType::from_raw_mode(meta.mode());
-            rustix::fs::mknodat(CWD, copy, kind, Mode::empty(), meta.rdev())?;
+            capture.manifest.link(&version(meta), name)?;
         }
-        if !kind.is_file() {
-            copy_metadata(path, meta, copy)?;
-        }
-        let now = entry.file.metadata()?;
-        let is_same = (now.ctime(), now.ctime_nsec()) == (meta.ctime(), meta.ctime_nsec());
-        // A time in the future is from before the clock was set back.
-        if !is_same || (at < entry.changed_at() && entry.changed_at() <= SystemTime::now()) {
-            let name = path.file_name().unwrap_or_default();
+        if version(&entry.file.metadata()?) != version(meta) || is_newer(meta, capture.paused_at) {
             let text = format!("{name:?} changed while the volume's containers were paused");
             return Err(io::Error::other(text));
         }
         Ok(())
+    }
+
+    fn capture_children(
+        &self,
+        dir: &Handle,
+        capture: &mut Capture,
+        depth: usize,
+    ) -> io::Result<()> {
+        for child in fs::read_dir(dir.path())? {
+            self.check(depth)?;
+            let child = child?;
+            let meta = child.metadata()?;
+            let version = version(&meta);
+            // Most files end here, without being opened.
+            if !meta.is_dir() && !is_newer(&meta, capture.paused_at) && self.has(&version) {
+                capture.manifest.link(&version, &child.file_name())?;
+            } else {
+                self.capture_entry(&child.path(), capture, depth)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the copy from the pool alone.
+    pub(crate) fn assemble(&self, copy: &Path) -> io::Result<()> {
+        let mut manifest = manifest::Reader::open(&self.pool.join(MANIFEST))?;
+        match manifest.read()? {
+            Record::Enter { version, .. } => self.assemble_dir(&mut manifest, &version, copy),
+            _ => Err(ErrorKind::NotADirectory.into()),
+        }
+    }
+
+    fn assemble_dir(
+        &self,
+        manifest: &mut manifest::Reader,
+        version: &OsStr,
+        copy: &Path,
+    ) -> io::Result<()> {
+        fs::create_dir(copy)?;
+        loop {
+            self.check(0)?;
+            match manifest.read()? {
+                Record::Link { version, name } => {
+                    fs::hard_link(self.pool.join(version), copy.join(name))?;
+                }
+                Record::Enter { version, name } => {
+                    self.assemble_dir(manifest, &version, &copy.join(name))?;
+                }
+                Record::Leave => break,
+            }
+        }
+        let pooled = self.pool.join(version);
+        copy_metadata(&pooled, &pooled.symlink_metadata()?, copy)
     }
 
     fn check(&self, depth: usize) -> io::Result<()> {
@@ -156,28 +228,48 @@ impl Copier {
         }
     }
 
-    /// The pool's copy of this version of a file, which is made if there is none.
-    fn pooled(&self, path: &Path, entry: &Handle) -> io::Result<PathBuf> {
-        let meta = &entry.meta;
-        let (secs, nanos) = (meta.ctime(), meta.ctime_nsec());
-        let name = format!(
-            "{}-{}-{secs}-{nanos}-{}",
-            meta.dev(),
-            meta.ino(),
-            meta.len()
-        );
-        let copy = self.pool.join(name);
-        let to = match File::create_new(&copy) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(copy),
-            created => created?,
-        };
-        let copied = File::open(entry.path()).and_then(|from| self.copy_data(&from, meta, &to));
-        match copied.and_then(|()| copy_metadata(path, meta, &copy)) {
-            Ok(()) => Ok(copy),
-            Err(error) => {
-                fs::remove_file(&copy)?;
-                Err(error)
+    fn has(&self, version: &str) -> bool {
+        self.pool.join(version).symlink_metadata().is_ok()
+    }
+
+    /// Copies this version of an entry into the pool, unless it is there. Sockets are not copied.
+    fn add_to_pool(&self, path: &Path, entry: &Handle) -> io::Result<()> {
+        let (meta, version) = (&entry.meta, version(&entry.meta));
+        if meta.file_type().is_socket() || self.has(&version) {
+            return Ok(());
+        }
+        let copy = self.pool.join(version);
+        let created = self.create(entry, &copy);
+        let copied = created.and_then(|()| copy_metadata(path, meta, &copy));
+        if copied.is_err() {
+            // An incomplete copy must not pass for this version later.
+            match copy.symlink_metadata() {
+                Ok(left) if left.is_dir() => fs::remove_dir(&copy)?,
+                Ok(_) => fs::remove_file(&copy)?,
+                Err(_) => {}
             }
+        }
+        copied
+    }
+
+    fn create(&self, entry: &Handle, copy: &Path) -> io::Result<()> {
+        let meta = &entry.meta;
+        match FileType::from_raw_mode(meta.mode()) {
+            FileType::RegularFile => {
+                self.copy_data(&File::open(entry.path())?, meta, &File::create_new(copy)?)
+            }
+            FileType::Directory => fs::create_dir(copy),
+            FileType::Symlink => {
+                let target = rustix::fs::readlinkat(&entry.file, "", Vec::new())?;
+                unix::symlink(OsStr::from_bytes(target.as_bytes()), copy)
+            }
+            kind => Ok(rustix::fs::mknodat(
+                CWD,
+                copy,
+                kind,
+                Mode::empty(),
+                meta.rdev(),
+            )?),
         }
     }
 
@@ -277,7 +369,7 @@ mod tests {
         let (now, clock) = (SystemTime::now(), dir.join("clock"));
         loop {
             fs::write(&clock, "tick").unwrap();
-            if Handle::open(&clock).unwrap().changed_at() > now {
+            if changed_at(&clock.metadata().unwrap()) > now {
                 return now;
             }
         }
@@ -310,7 +402,8 @@ mod tests {
         );
         let (none, copy) = (copier.source.join("none"), dir.path().join("copy"));
         let labelled = rustix::fs::setxattr(&none, "user.a", b"b", XattrFlags::empty());
-        copier.finish(&copy).unwrap();
+        copier.capture().unwrap();
+        copier.assemble(&copy).unwrap();
         assert_eq!(listing(&copy), listing(&copier.source));
         let meta = |name: &str| copy.join(name).metadata().unwrap();
         assert_eq!(meta("hard").ino(), meta("a b/\"c\"/-rf").ino());
@@ -328,9 +421,28 @@ mod tests {
         let changes = "mv a t; mv b a; mv t b; echo 9 > c; touch -d 2020-01-01 c; rm gone";
         sh(&copier.source, changes);
         let copy = dir.path().join("copy");
-        copier.finish(&copy).unwrap();
+        copier.capture().unwrap();
+        copier.assemble(&copy).unwrap();
         assert_eq!(listing(&copy), listing(&copier.source));
-        assert_eq!(fs::read_dir(&copier.pool).unwrap().count(), 5);
+        let pooled = sh(
+            &copier.pool,
+            "cat $(find . -type f ! -name manifest) | sort",
+        );
+        assert_eq!(pooled, "1\n2\n9\na\nb\n");
+    }
+
+    #[test]
+    fn the_copy_is_of_the_pause_whatever_tasks_do_afterwards() {
+        let (dir, copier) = prefetched("mkdir -p a/b; echo 1 > a/b/f; ln -s f a/b/l; chmod 700 a");
+        let before = "echo 2 > a/new; ln -sf new a/b/l; chmod 555 a; mkdir c; mkfifo c/p";
+        sh(&copier.source, before);
+        let expected = listing(&copier.source);
+        copier.capture().unwrap();
+        let after = "chmod 700 a; echo 3 >> a/b/f; rm -r a/new c; ln -sf x a/b/l; touch . a/b";
+        sh(&copier.source, after);
+        let copy = dir.path().join("copy");
+        copier.assemble(&copy).unwrap();
+        assert_eq!(listing(&copy), expected);
     }
 
     #[test]
@@ -338,10 +450,10 @@ mod tests {
         let (dir, mut copier) = prefetched("echo 1 > f");
         let paused_at = tick(dir.path());
         sh(&copier.source, "echo 2 > f");
-        let written = copier.finish_entry(&copier.source, &dir.path().join("a"), paused_at, 0);
+        let written = copier.capture_at(paused_at);
         assert!(written.unwrap_err().to_string().contains("changed while"));
         copier.deadline = Some(Instant::now());
-        let late = copier.finish(&dir.path().join("b"));
+        let late = copier.capture();
         assert_eq!(late.unwrap_err().kind(), ErrorKind::TimedOut);
     }
 }
