@@ -284,3 +284,26 @@ fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -
     assert_eq!(cluster.list_tasks(0, "db")?.len(), 1);
     Ok(())
 }
+
+#[test]
+fn a_manager_of_0_2_0_is_sent_nothing_that_it_would_ignore() -> anyhow::Result<()> {
+    let (Some(old), new) = (Release::V0_2_0.programs()?, Binaries::built()?) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.install(&old);
+    cluster.form(1, 0)?;
+    cluster.install(&new);
+    let create = "service create -d --no-resolve-image --name web";
+    for line in [
+        format!("{create} --route a.internal:80 busybox"),
+        format!("{create} --privileged busybox"),
+        "route ls".to_owned(),
+        "cluster update --encrypt-traffic".to_owned(),
+    ] {
+        let words: Vec<_> = line.split(' ').collect();
+        has(cluster.ctl(0, &words)?.refused(1)?, "upgrade all managers");
+    }
+    ensure!(cluster.ctl_ok(0, &["service", "ls", "-q"])?.is_empty());
+    Ok(())
+}

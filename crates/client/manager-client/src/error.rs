@@ -138,6 +138,9 @@ impl CliError {
     }
 }
 
+/// How every release ends its answer to an RPC that it does not have.
+const UNKNOWN_METHOD: &str = "is not offered by this manager";
+
 /// One clause for a refusal: what the cluster said, and what to look at where that helps.
 fn reason(status: &Status) -> String {
     let said = match status.message() {
@@ -153,7 +156,9 @@ fn reason(status: &Status) -> String {
              for good, stop a survivor and start it with `swarmd run --force-new-cluster`)"
         ),
         Code::Unavailable => format!("{said} (`swarmctl cluster status` shows the managers)"),
-        Code::Unimplemented => said.to_owned(),
+        Code::Unimplemented if said.ends_with(UNKNOWN_METHOD) => format!(
+            "{said}\nhint: this command needs a newer version of swarmd; upgrade all managers"
+        ),
         Code::Internal => format!("unexpected answer: {said}"),
         _ => said.to_owned(),
     }

@@ -1,8 +1,8 @@
 //! Keeps from older managers what they would take for something else.
 
-use types::level::{LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, PORT_SCOPES, RUN_OPTIONS};
-use types::port_scope;
+use types::level::{INGRESS, LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, PORT_SCOPES, RUN_OPTIONS};
 use types::service::LOCALHOST_PORT;
+use types::{port_scope, route};
 use wire::api;
 use wire::swarm::v1::StatusRequest;
 
@@ -10,7 +10,7 @@ use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 
 /// Refuses a spec that needs a higher feature level than the cluster has. A leader of 0.1.0 would
-/// open a port of localhost to everybody, and one of 0.2.0 would ignore run options.
+/// open a port of localhost to everybody, and one of 0.2.0 would ignore run options and routes.
 pub(crate) async fn check(
     client: &Client,
     attempt: &str,
@@ -34,6 +34,10 @@ fn needed(spec: &api::ServiceSpec) -> Option<(u32, &'static str)> {
     {
         return Some((RUN_OPTIONS, RUN_OPTIONS_REFUSAL));
     }
+    let mut labels = spec.annotations.iter().flat_map(|a| a.labels.keys());
+    if labels.any(|key| key.starts_with(route::LABEL_PREFIX)) {
+        return Some((INGRESS, ROUTES_REFUSAL));
+    }
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     if ports
         .clone()
@@ -50,3 +54,6 @@ const RUN_OPTIONS_REFUSAL: &str = "a service with run options needs feature leve
 
 const PORT_SCOPES_REFUSAL: &str = "a port with an address, interface or constraint needs feature \
     level 3; upgrade all managers";
+
+const ROUTES_REFUSAL: &str = "a route needs feature level 3; upgrade all managers, and see \
+    `swarmctl cluster status` for what the level waits for";

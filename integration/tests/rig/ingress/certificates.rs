@@ -124,3 +124,66 @@ fn missing_certificates_are_explained(cluster: &Cluster) -> Result<()> {
     }
     Ok(())
 }
+
+/// Logs in with a link through a host, trusting only `ca`, and returns the overview.
+fn overview(cluster: &Cluster, name: &str, host: usize, ca: &str) -> Result<String> {
+    let link = cluster.ctl_ok(0, &["user", "link", "eye"])?;
+    let form = link.trim().split_once('?').map_or("", |(_, form)| form);
+    let (rig, jar) = (cluster.rig()?, cluster.dir().join(name));
+    let curl = format!(
+        "curl -fsSL -m20 --noproxy '*' --cacert {ca} --resolve {name}:443:{} -c {} \
+         -H 'Origin: https://{name}' -d '{form}' https://{name}/login",
+        rig.address(host),
+        jar.display()
+    );
+    rig.client(&["sh", "-ec", &curl])
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn the_published_console_has_a_certificate_from_acme_or_from_a_secret() -> Result<()> {
+    let (Some(_), Some(cluster)) = (program_or_skip("pebble")?, cluster(1, 1)?) else {
+        return Ok(());
+    };
+    let (api, root) = pebble(&cluster)?;
+    let (own, dir) = (cluster.rig()?.address(1), cluster.dir().display());
+    let create = format!(
+        "cd {dir}; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
+           -subj /CN=own -addext subjectAltName=DNS:own.example.com \
+           -addext basicConstraints=CA:FALSE -keyout own.key -out own.crt
+         cat own.crt own.key >own.pem"
+    );
+    cluster.rig()?.client(&["sh", "-ec", &create])?;
+    let enable = format!(
+        "ingress enable --acme-email=ops@example.com --acme-ca={api} \
+         --acme-directory=https://{own}:14000/dir"
+    );
+    ctl(&cluster, 0, &enable)?;
+    ctl(&cluster, 0, &format!("secret create own {dir}/own.pem"))?;
+    ctl(&cluster, 0, "user add eye --role viewer")?;
+    for (name, flags, listed, ca) in [
+        ("console.example.com", "", "ACME, until", root),
+        (
+            "own.example.com",
+            "--cert own",
+            "secret own",
+            format!("{dir}/own.crt"),
+        ),
+    ] {
+        ctl(&cluster, 0, &format!("console publish {name} {flags}"))?;
+        wait_listed(&cluster, 0, listed)?;
+        for host in [1, 2] {
+            // Each try makes a link, of which a user may have only a few.
+            let url = format!("https://{name}/");
+            let resolve = format!("{name}:443:{}", cluster.rig()?.address(host));
+            let curl = ["curl", "-sm20", "--noproxy", "*", "--cacert", &ca];
+            cluster.wait("the console", SLOW, |cluster| {
+                let line = [&curl[..], &["--resolve", &resolve, &url]].concat();
+                let page = cluster.rig()?.client(&line)?;
+                Ok(page.contains("not logged in").then_some(()))
+            })?;
+            assert!(overview(&cluster, name, host, &ca)?.contains("Cluster map"));
+        }
+    }
+    Ok(())
+}
