@@ -357,7 +357,12 @@ fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() 
         return Ok(());
     };
     let (old, new) = (released.dir().display(), Binaries::built()?);
-    lab.ok(&format!("{INIT} --from {old}"))?;
+    let init = format!("{INIT} --from {old}");
+    lab.refused(
+        &init,
+        "hint: install 0.3.0 or later, or add --encrypt-traffic=false",
+    )?;
+    lab.ok(&format!("{init} --encrypt-traffic=false"))?;
     let (programs, out) = (new.dir().display().to_string(), lab.path("packages"));
     let built = lab.rig.client(&[PACKAGER, &programs, &out])?;
     lab.sh(1, &format!("cd {out} && sha256sum --check SHA256SUMS"))?;

@@ -253,6 +253,10 @@ step_enter() {
     lock
     [ ! -e $state/cluster ] || return 0
     [ -z "$advertise" ] || flags+=("--advertise-addr=$advertise")
+    if [ "$encrypt" = yes ] && [[ $(/usr/bin/swarmd init --help) != *--encrypt-traffic* ]]; then
+        die "this version of swarmd cannot encrypt traffic" \
+            "hint: install 0.3.0 or later, or add --encrypt-traffic=false"
+    fi
     ! has_systemd || quietly systemctl enable swarmd
     # The daemon must not choose host processes because the engine is not ready.
     export SWARMD_EXECUTOR=docker
