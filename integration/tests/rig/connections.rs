@@ -1,5 +1,7 @@
 //! What names mean on every host, and that no client notices when a task goes.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use integration::Cluster;
 
@@ -169,11 +171,54 @@ fn a_task_that_stops_leaves_no_ended_connections() -> anyhow::Result<()> {
     with_services(a_task_leaves_no_ended_connections_to_its_engine)
 }
 
-/// Nothing else changes meanwhile: a node that needs more than a second to follow loses requests.
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn clients_lose_no_request_when_tasks_are_replaced() -> anyhow::Result<()> {
     with_services(no_request_fails)
+}
+
+/// The worker's kernel forwards connections while its daemon hears nothing.
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    cluster.ctl_ok(0, &["network", "create", "front"])?;
+    let web = [
+        "--replicas=3",
+        "--publish=8080:80",
+        "--constraint=node.hostname==n1",
+    ];
+    start(&cluster, "web", &[web, CHECKED].concat(), SLOW)?;
+    start(&cluster, "client", &["--mode=global"], IDLE)?;
+    meaning(&cluster, "tasks.web", 3)?;
+    let (rig, worker) = (cluster.rig()?, &cluster.node(1).address);
+    let burst = |to: &str| {
+        format!("for i in $(seq 30); do busybox timeout 5 busybox wget -qO- {to} || exit 1; done")
+    };
+    let outside = burst(&format!("http://{worker}:8080/"));
+    let both = || {
+        rig.client(&["sh", "-c", &outside])?;
+        within(&cluster, 1, "client", &burst("http://web/"))
+    };
+    cluster.wait("the mesh", SOON, |_| both().map(Some))?;
+    for left in [2, 1] {
+        cluster.freeze(1, true)?;
+        cluster.ctl_ok(0, &["service", "scale", "--detach", &format!("web={left}")])?;
+        // Twice the time for requests in flight, and less than a node may be silent.
+        std::thread::sleep(Duration::from_secs(4));
+        let served = both();
+        cluster.freeze(1, false)?;
+        served?;
+        cluster.wait("the task to stop", SOON, |_| {
+            both()?;
+            Ok((rig.containers(1, "web")?.len() == left).then_some(()))
+        })?;
+    }
+    let log = std::fs::read_to_string(&cluster.node(0).log)?;
+    ensure!(!log.contains("may still send connections"), "{log}");
+    Ok(())
 }
 
 /// Runs a scenario on two hosts once all tasks of four services are known on both.

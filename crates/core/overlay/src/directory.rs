@@ -64,6 +64,8 @@ pub struct Directory {
 pub struct Attached {
     /// The node.
     pub node: NodeId,
+    /// The [version](crate::Registry::version) that this was told from; 0 if that is unknown.
+    pub version: u64,
     /// By id.
     pub networks: BTreeMap<NetworkId, Arc<Directory>>,
     /// The ports that every node opens, if this one takes part.
@@ -79,6 +81,7 @@ impl Attached {
     pub fn new(node: NodeId) -> Self {
         Self {
             node,
+            version: 0,
             networks: BTreeMap::new(),
             mesh: None,
             encryption: None,

@@ -6,6 +6,7 @@
 //! chooses an address (the allocator does), sends a message or touches a kernel.
 
 mod directory;
+mod drain;
 mod encryption;
 mod mesh;
 mod names;
@@ -17,6 +18,7 @@ mod reserved;
 mod tests;
 
 pub use directory::{Attached, Directory, Entry};
+pub use drain::{Receipts, is_draining};
 pub use encryption::{Encryption, EncryptionNews, EncryptionSettings, KeyStep, Peer, Underlay};
 pub use mesh::{Backend, Gate, Mesh, MeshNews};
 pub use names::{

@@ -32,6 +32,7 @@ pub fn data_path_port(view: &State) -> u16 {
 /// Who is on each network. Cloning costs nothing, and a clone never changes.
 #[derive(Debug, Clone)]
 pub struct Registry {
+    version: u64,
     pub(crate) rosters: OrdMap<NetworkId, Arc<Roster>>,
     /// The networks that a node has tasks on.
     pub(crate) networks_of: OrdMap<NodeId, OrdSet<NetworkId>>,
@@ -77,6 +78,7 @@ impl Registry {
     /// Reads the tables.
     pub fn new(view: &State) -> Self {
         let mut registry = Self {
+            version: view.version(),
             rosters: OrdMap::new(),
             networks_of: OrdMap::new(),
             vxlan_port: data_path_port(view),
@@ -124,7 +126,16 @@ impl Registry {
         let of_encryption = self.observe_encryption(change, view);
         let of_mesh = self.observe_mesh(change, view);
         let of_networks = self.observe_networks(change, view);
-        of_encryption || of_mesh || of_networks
+        let mattered = of_encryption || of_mesh || of_networks;
+        if mattered {
+            self.version = view.version();
+        }
+        mattered
+    }
+
+    /// The version of the cluster state at the last change that mattered.
+    pub fn version(&self) -> u64 {
+        self.version
     }
 
     fn observe_encryption(&mut self, change: &Change, view: &State) -> bool {
@@ -278,6 +289,13 @@ impl Registry {
 }
 
 impl Roster {
+    /// Whether a task has an address here, and gets new connections at it.
+    pub(crate) fn leads_to(&self, task: &Task) -> bool {
+        let addresses = task.networks.iter().flat_map(|one| &one.addresses);
+        let mut places = addresses.filter_map(|one| self.places.get(&plain_address(one)?));
+        places.any(|place| place.task.id == task.id && place.serves())
+    }
+
     fn new(network: Arc<Network>) -> Self {
         Self {
             network,

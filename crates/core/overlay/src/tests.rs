@@ -452,3 +452,32 @@ fn the_name_of_a_waiting_service_never_means_another_stacks_service() {
     bench.apply(Action::Remove(store::Key::Service(ServiceId::MAX)));
     assert_eq!(resolve(&bench, "10.0.0.10", "db"), foreign);
 }
+
+#[test]
+fn a_draining_task_waits_for_the_nodes_of_its_networks_that_are_not_down() {
+    let mut bench = Bench::new();
+    bench.run(1, "web", HERE, &[0], None);
+    bench.run(2, "web", HERE, &[0], None);
+    bench.run(3, "client", THERE, &[0], None);
+    let stop = |bench: &mut Bench, n| {
+        let tasks = bench.state.tasks();
+        let mut task = Task::clone(tasks.get(TaskId::from_u128(n).unwrap()).unwrap());
+        task.desired_state = TaskState::Shutdown;
+        bench.apply(Action::Update(Object::from(task.clone())));
+        task
+    };
+    let before = bench.registry.clone();
+    let task = stop(&mut bench, 1);
+    assert!(crate::is_draining(&bench.state, &task));
+    assert_eq!(before.senders(&bench.state, &task), None);
+    assert!(bench.registry.version() > before.version());
+    let senders = |bench: &Bench| bench.registry.senders(&bench.state, &task).unwrap();
+    assert_eq!(senders(&bench), [node(HERE), node(THERE)].into());
+
+    let mut there = Node::clone(bench.state.nodes().get(node(THERE)).unwrap());
+    there.status.state = NodeState::Down;
+    bench.apply(Action::Update(Object::from(there)));
+    assert_eq!(senders(&bench), [node(HERE)].into());
+    let last = stop(&mut bench, 2);
+    assert!(!crate::is_draining(&bench.state, &last));
+}

@@ -188,6 +188,8 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.Networks" {
         MEMBERS Leader: Watch;
+        // A node confirms only for itself, and the answer to the other says nothing of the task.
+        MEMBERS Leader: Confirm AwaitDrain;
         // The service itself keeps a node to attachable networks and its own containers.
         MEMBERS Leader: Find Attach Detach;
         // A node reports only its own key: the service takes the node from the certificate.

@@ -128,6 +128,8 @@ impl Agent {
                 facts: known_facts,
                 keeps_data: true,
                 traffic,
+                networks: config.networks.clone(),
+                session: channel.clone(),
             },
             writer,
             inbox,

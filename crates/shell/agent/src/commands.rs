@@ -7,10 +7,13 @@ use std::time::Duration;
 use executor::{ExecError, Executor, Exit, ExitCause, NodeFacts, TaskObjects, TaskRun};
 use futures_util::FutureExt;
 use tokio::sync::watch;
+use tonic::transport::Channel;
 use types::task::RestartCondition;
 use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 use worker::{Command, CommandOutcome, Ended, Failure, Run, Started};
 
+use crate::drain;
+use crate::networks::NetworkSink;
 use crate::traffic::{self, Traffic};
 
 /// How long a task may finish its requests if it got its routes after it had started. The worker
@@ -24,6 +27,8 @@ pub(crate) struct Terms {
     grace: Option<Duration>,
     /// How long it may finish its requests before that.
     drain: Option<Duration>,
+    /// Whether other nodes may send it connections.
+    is_balanced: bool,
     /// Whether to report its end without waiting for an absent engine to tell the exit code.
     ends_early: bool,
 }
@@ -39,6 +44,7 @@ impl Terms {
         Self {
             grace: Some(task.spec().stop_grace_period()),
             drain,
+            is_balanced: has_ports || !task.networks.is_empty(),
             ends_early: gets_requests && !runs_once && !task.is_unmanaged(),
         }
     }
@@ -54,6 +60,10 @@ pub(crate) struct CommandRunner {
     pub(crate) keeps_data: bool,
     /// `None` on a node whose tasks have no routes.
     pub(crate) traffic: Option<Arc<dyn Traffic>>,
+    /// The data plane; `None` for simulated nodes.
+    pub(crate) networks: Option<Arc<dyn NetworkSink>>,
+    /// The connection of the session, while there is one.
+    pub(crate) session: watch::Receiver<Option<Channel>>,
 }
 
 impl CommandRunner {
@@ -123,6 +133,22 @@ impl CommandRunner {
     }
 
     async fn stop(&self, task: TaskId, terms: Terms) -> Result<CommandOutcome, ExecError> {
+        tokio::join!(
+            self.drain_routes(task, terms),
+            self.drain_networks(task, terms)
+        );
+        self.executor.stop_within(task, terms.grace).await?;
+        Ok(CommandOutcome::Stopped)
+    }
+
+    async fn drain_networks(&self, task: TaskId, terms: Terms) {
+        let has_plane = self.networks.as_ref().is_some_and(|n| n.told().is_some());
+        if has_plane && terms.is_balanced {
+            drain::wait(&self.session, task).await;
+        }
+    }
+
+    async fn drain_routes(&self, task: TaskId, terms: Terms) {
         if let Some(traffic) = &self.traffic {
             let limit = terms.drain.unwrap_or(LATE_ROUTE_DRAIN);
             if tokio::time::timeout(limit, traffic.drain(task))
@@ -132,8 +158,6 @@ impl CommandRunner {
                 tracing::warn!(%task, "stopping a task that still has open requests");
             }
         }
-        self.executor.stop_within(task, terms.grace).await?;
-        Ok(CommandOutcome::Stopped)
     }
 
     /// Templates name facts of the node, so it must have been described.

@@ -18,6 +18,7 @@ mod connect;
 mod convert;
 mod database;
 mod departure;
+mod drain;
 mod exec;
 mod fleet;
 mod inventory;

@@ -10,12 +10,15 @@ use executor::{Attacher, BoxFuture, ExecError, Executor};
 use overlay::Attached;
 use tokio::sync::watch;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 use types::{Attachment, Network, NodeId, TaskId};
 use wire::convert::network_news;
 use wire::swarm::v1::networks_client::NetworksClient;
-use wire::swarm::v1::{DetachContainerRequest, FindNetworkRequest, WatchNetworksRequest};
+use wire::swarm::v1::{
+    DetachContainerRequest, FindNetworkRequest, NetworkNews, WatchNetworksRequest,
+};
 
+use crate::drain;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::logs::anew;
 
@@ -23,6 +26,9 @@ use crate::logs::anew;
 pub trait NetworkSink: Send + Sync {
     /// Where to put it, each time all of it. `None` while tasks cannot be on networks.
     fn told(&self) -> Option<&watch::Sender<Option<Attached>>>;
+
+    /// The [`Attached::version`] that the kernel holds. `None` while tasks cannot be on networks.
+    fn applied(&self) -> Option<watch::Receiver<u64>>;
 }
 
 /// Follows the networks over the connection of a session. Never ends: they must not cost a session.
@@ -35,10 +41,10 @@ pub(crate) async fn follow(
     if let Some(engine) = executor.engine() {
         engine.attach_through(Arc::new(Managers(NetworksClient::new(session.clone()))));
     }
-    let Some(known) = sink.and_then(NetworkSink::told) else {
+    let Some((known, applied)) = sink.and_then(|sink| sink.told().zip(sink.applied())) else {
         return std::future::pending().await;
     };
-    let listen = || listen(session.clone(), node, known);
+    let listen = || listen(session.clone(), node, known, applied.clone());
     anew("news of networks", listen).await;
 }
 
@@ -46,21 +52,42 @@ async fn listen(
     session: Channel,
     node: NodeId,
     known: &watch::Sender<Option<Attached>>,
+    applied: watch::Receiver<u64>,
 ) -> Result<(), Status> {
-    let mut client = NetworksClient::new(session).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let confirms = drain::can_confirm(session.clone()).await?;
     let request = WatchNetworksRequest {
         knows_encryption: true,
+        confirms,
     };
-    let stream = client.watch(request).await?;
-    let mut stream = stream.into_inner();
-    let mut attached = Attached::new(node);
-    while let Some(message) = stream.message().await? {
-        let follows_more = message.more;
+    let client = NetworksClient::new(session.clone());
+    let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let mut stream = client.watch(request).await?.into_inner();
+    let Some(first) = stream.message().await? else {
+        return Ok(());
+    };
+    tokio::select! {
+        ended = learn(first, stream, node, known) => ended,
+        // Only now, because the leader ignores a version that it has not sent.
+        never = drain::confirm(session, applied), if confirms => match never {},
+    }
+}
+
+async fn learn(
+    first: NetworkNews,
+    mut stream: Streaming<NetworkNews>,
+    node: NodeId,
+    known: &watch::Sender<Option<Attached>>,
+) -> Result<(), Status> {
+    let (mut attached, mut next) = (Attached::new(node), Some(first));
+    while let Some(message) = next {
+        let (follows_more, version) = (message.more, message.version);
         let news = network_news(message).map_err(|e| Status::internal(e.to_string()))?;
         news.into_iter().for_each(|news| attached.learn(news));
         if !follows_more {
+            attached.version = version;
             known.send_replace(Some(attached.clone()));
         }
+        next = stream.message().await?;
     }
     Ok(())
 }

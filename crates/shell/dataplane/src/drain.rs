@@ -14,7 +14,8 @@ use crate::mesh;
 /// How long the news that a task does not serve may come after the order to stop it.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// A second for the other nodes, which are told together with this one, and one for requests.
+/// Time for requests in flight. Nodes of earlier releases, which confirm nothing, use the first
+/// second to take the task out.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// How a task stands on one network, or in the mesh.

@@ -77,6 +77,7 @@ impl LazyPlane {
 #[derive(Debug)]
 pub struct Plane {
     told: watch::Sender<Option<Attached>>,
+    applied: watch::Receiver<u64>,
     ports: Ports,
     running: watch::Sender<Running>,
     troubles: Troubles,
@@ -98,6 +99,7 @@ impl Plane {
         try_machine().await?;
         let (told, to_follow) = watch::channel(None);
         let (knows, known) = watch::channel(AppliedNetworks::new());
+        let (applies, applied) = watch::channel(0);
         let (running, runs) = watch::channel(Running::new());
         let (troubles, stop) = (Troubles::default(), CancellationToken::new());
         let blocked = on_own_thread(|| Ok(firewall::blocked_mesh())).await;
@@ -114,10 +116,17 @@ impl Plane {
             troubles.clone(),
             stop.clone(),
         ));
-        let keeper = changers.spawn(keep(to_follow, runs, knows, troubles.clone(), stop.clone()));
+        let keeper = changers.spawn(keep(
+            to_follow,
+            runs,
+            (knows, applies),
+            troubles.clone(),
+            stop.clone(),
+        ));
         changers.close();
         Ok(Self {
             told,
+            applied,
             ports: Ports::new(known),
             running,
             troubles,
@@ -172,6 +181,11 @@ impl Plane {
     /// Where to put what managers say.
     pub fn told(&self) -> &watch::Sender<Option<Attached>> {
         &self.told
+    }
+
+    /// The latest [`Attached::version`] that was given to the kernel.
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.applied.clone()
     }
 
     /// Notes that a task runs as this process, or none.
@@ -296,7 +310,7 @@ fn example() -> Attached {
 async fn keep(
     mut told: watch::Receiver<Option<Attached>>,
     mut runs: watch::Receiver<Running>,
-    knows: watch::Sender<AppliedNetworks>,
+    (knows, applies): (watch::Sender<AppliedNetworks>, watch::Sender<u64>),
     troubles: Troubles,
     stop: CancellationToken,
 ) {
@@ -328,6 +342,9 @@ async fn keep(
             }
             let text = error.map(|error| format!("published ports are not up to date: {error}"));
             troubles.set(Topic::Mesh, text);
+            // Also after a refusal, which is reported: waiting for this node would not help.
+            let version = attached.version;
+            applies.send_if_modified(|last| std::mem::replace(last, version) != version);
         }
         has_looked = false;
         let changed = tokio::select! {

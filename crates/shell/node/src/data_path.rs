@@ -144,6 +144,10 @@ impl agent::NetworkSink for PlaneSink {
     fn told(&self) -> Option<&watch::Sender<Option<Attached>>> {
         self.0.get().map(Plane::told)
     }
+
+    fn applied(&self) -> Option<watch::Receiver<u64>> {
+        self.0.get().map(Plane::applied)
+    }
 }
 
 /// Keeps the managers informed until it is dropped.

@@ -10691,13 +10691,34 @@ pub struct WatchNetworksRequest {
     /// Other nodes hear of no encrypted network, because they would send its traffic in cleartext.
     #[prost(bool, tag = "110")]
     pub knows_encryption: bool,
+    /// Whether the node calls Confirm. Nobody waits for other nodes.
+    #[prost(bool, tag = "111")]
+    pub confirms: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmNetworksRequest {
+    /// From NetworkNews.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmNetworksResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitDrainRequest {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitDrainResponse {}
 /// Something new. Without any of its parts it says only that nothing more follows for now.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkNews {
     /// More of the same moment follows. What was told is of use only when nothing more does.
     #[prost(bool, tag = "4")]
     pub more: bool,
+    /// When nothing more follows: the version of the cluster state that the news are from.
+    #[prost(uint64, tag = "111")]
+    pub version: u64,
     #[prost(oneof = "network_news::News", tags = "1, 2, 3, 5, 6, 110")]
     pub news: ::core::option::Option<network_news::News>,
 }
@@ -10993,6 +11014,55 @@ pub mod networks_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Networks", "Watch"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// The calling node says which version of the news its kernel holds.
+        pub async fn confirm(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmNetworksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmNetworksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Networks/Confirm",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("swarm.v1.Networks", "Confirm"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Answers once no node sends new connections to a task that is to stop. The caller limits the time.
+        pub async fn await_drain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AwaitDrainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitDrainResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Networks/AwaitDrain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Networks", "AwaitDrain"));
+            self.inner.unary(req, path, codec).await
+        }
         /// An attachable network, by name, id or the beginning of an id.
         pub async fn find(
             &mut self,
@@ -11187,6 +11257,22 @@ pub mod networks_server {
             &self,
             request: tonic::Request<super::WatchNetworksRequest>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        /// The calling node says which version of the news its kernel holds.
+        async fn confirm(
+            &self,
+            request: tonic::Request<super::ConfirmNetworksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmNetworksResponse>,
+            tonic::Status,
+        >;
+        /// Answers once no node sends new connections to a task that is to stop. The caller limits the time.
+        async fn await_drain(
+            &self,
+            request: tonic::Request<super::AwaitDrainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitDrainResponse>,
+            tonic::Status,
+        >;
         /// An attachable network, by name, id or the beginning of an id.
         async fn find(
             &self,
@@ -11363,6 +11449,96 @@ pub mod networks_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/Confirm" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::ConfirmNetworksRequest>
+                    for ConfirmSvc<T> {
+                        type Response = super::ConfirmNetworksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmNetworksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::confirm(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Networks/AwaitDrain" => {
+                    #[allow(non_camel_case_types)]
+                    struct AwaitDrainSvc<T: Networks>(pub Arc<T>);
+                    impl<
+                        T: Networks,
+                    > tonic::server::UnaryService<super::AwaitDrainRequest>
+                    for AwaitDrainSvc<T> {
+                        type Response = super::AwaitDrainResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AwaitDrainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Networks>::await_drain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AwaitDrainSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -4,6 +4,8 @@
 //! told that it is on no network takes itself off. What a node cannot take in time is not kept for
 //! it: it is told how things are when it can.
 
+mod drain;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +13,14 @@ use control::{ControlError, attachment, data_path};
 use manager_store::entropy::SystemEntropy;
 use manager_store::ledger::{Cursor, FeedItem, Ledger};
 use manager_store::load::aside;
-use overlay::{Registry, Told};
+use overlay::{Receipts, Registry, Told};
 use store::Change;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use transport::Caller;
-use types::{Attachment, TaskId};
+use types::{Attachment, NodeId, TaskId};
 use wire::swarm::v1 as pb;
 
 use crate::services::control_api::ControlApi;
@@ -34,10 +36,15 @@ const PACE: Duration = Duration::from_millis(20);
 /// How long a call waits for the allocator, which takes milliseconds while there is a leader.
 const ALLOCATION_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// How long one call waits for a drain. The next call reads a newer state, in which a silent node
+/// may be down.
+const DRAIN_CALL_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Serves `swarm.v1.Networks`.
 #[derive(Clone)]
 pub struct NetworksApi {
     registry: watch::Receiver<Registry>,
+    receipts: watch::Sender<Receipts>,
     ledger: Arc<Ledger>,
     control: ControlApi,
 }
@@ -51,6 +58,7 @@ impl NetworksApi {
     ) -> Self {
         Self {
             registry,
+            receipts: watch::Sender::default(),
             ledger,
             control,
         }
@@ -111,9 +119,28 @@ fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> boo
     mattered
 }
 
+/// Records what one node has been told.
+struct Listener {
+    node: NodeId,
+    confirms: bool,
+    receipts: watch::Sender<Receipts>,
+}
+
+impl Listener {
+    fn told(&self, version: u64, had_news: bool) {
+        self.receipts.send_modify(|receipts| {
+            receipts.told(self.node, version, had_news);
+            if !self.confirms {
+                receipts.confirm(self.node, version);
+            }
+        });
+    }
+}
+
 async fn tell(
     mut registry: watch::Receiver<Registry>,
     mut told: Told,
+    listener: Listener,
     out: mpsc::Sender<Result<pb::NetworkNews, Status>>,
 ) {
     let mut is_first = true;
@@ -126,7 +153,11 @@ async fn tell(
             ..pb::NetworkNews::from(&news)
         };
         // The last one says only that nothing more follows.
-        let last = is_new.then(pb::NetworkNews::default);
+        let last = is_new.then(|| pb::NetworkNews {
+            version: known.version(),
+            ..<_>::default()
+        });
+        listener.told(known.version(), is_new);
         for message in news.into_iter().map(more).chain(last) {
             if out.send(Ok(message)).await.is_err() {
                 return;
@@ -157,8 +188,38 @@ impl pb::networks_server::Networks for NetworksApi {
             true => Told::new(node),
             false => Told::of_older_node(node),
         };
-        tokio::spawn(tell(self.registry.clone(), told, out));
+        let state = self.ledger.state();
+        self.receipts.send_modify(|receipts| receipts.prune(&state));
+        let listener = Listener {
+            node,
+            confirms: request.get_ref().confirms,
+            receipts: self.receipts.clone(),
+        };
+        tokio::spawn(tell(self.registry.clone(), told, listener, out));
         Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn confirm(
+        &self,
+        request: Request<pb::ConfirmNetworksRequest>,
+    ) -> Result<Response<pb::ConfirmNetworksResponse>, Status> {
+        let (node, version) = (Caller::of(&request)?.node_id()?, request.get_ref().version);
+        self.receipts.send_modify(|all| all.confirm(node, version));
+        Ok(Response::new(pb::ConfirmNetworksResponse {}))
+    }
+
+    async fn await_drain(
+        &self,
+        request: Request<pb::AwaitDrainRequest>,
+    ) -> Result<Response<pb::AwaitDrainResponse>, Status> {
+        let task = request.get_ref().task_id.parse();
+        let task = task.map_err(|_| Status::invalid_argument("invalid task ID"))?;
+        let (state, receipts) = (self.ledger.state(), self.receipts.subscribe());
+        let drained = drain::drained(&state, task, self.registry.clone(), receipts);
+        let drained = tokio::time::timeout(DRAIN_CALL_TIME_MAX, drained).await;
+        let late = || Status::unavailable("a node has not confirmed the change yet");
+        drained.ok().flatten().ok_or_else(late)?;
+        Ok(Response::new(pb::AwaitDrainResponse {}))
     }
 
     async fn find(

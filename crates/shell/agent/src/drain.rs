@@ -1,0 +1,65 @@
+//! Holds the stop of a task back until the other nodes have taken it out of load balancing, and
+//! confirms the same for their tasks. See decision 0188.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use types::TaskId;
+use wire::swarm::v1::networks_client::NetworksClient;
+use wire::swarm::v1::{AwaitDrainRequest, ConfirmNetworksRequest};
+
+/// How long a task waits for a node that does not confirm. With all other waits before the stop
+/// signal, it must be less than `STOP_SLACK`.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Pause between two confirmations, and before a failed call is repeated.
+const PACE: Duration = Duration::from_millis(100);
+
+/// Waits until no node sends new connections to a task, for [`DRAIN_TIME_MAX`] at most.
+pub(crate) async fn wait(session: &watch::Receiver<Option<Channel>>, task: TaskId) {
+    let drained = async {
+        while !ask(session, task).await {
+            sleep(PACE).await;
+        }
+    };
+    if timeout(DRAIN_TIME_MAX, drained).await.is_err() {
+        tracing::warn!(%task, "stopping a task that a node may still send connections to");
+    }
+}
+
+/// Whether the wait is over. A leader of an earlier release does not track the nodes.
+async fn ask(session: &watch::Receiver<Option<Channel>>, task: TaskId) -> bool {
+    let Some(channel) = session.borrow().clone() else {
+        return false;
+    };
+    let task_id = task.to_string();
+    let mut client = NetworksClient::new(channel);
+    let answer = client.await_drain(AwaitDrainRequest { task_id }).await;
+    answer.map_or_else(|status| status.code() == Code::Unimplemented, |_| true)
+}
+
+/// Whether the leader and the manager that forwards to it both know confirmations.
+pub(crate) async fn can_confirm(session: Channel) -> Result<bool, Status> {
+    let nothing = ConfirmNetworksRequest { version: 0 };
+    match NetworksClient::new(session).confirm(nothing).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(false),
+        answer => answer.map(|_| true),
+    }
+}
+
+/// Tells the leader each version that the kernel holds.
+pub(crate) async fn confirm(session: Channel, mut applied: watch::Receiver<u64>) -> Infallible {
+    let mut client = NetworksClient::new(session);
+    loop {
+        let version = *applied.borrow_and_update();
+        let answer = client.confirm(ConfirmNetworksRequest { version }).await;
+        sleep(PACE).await;
+        if answer.is_ok() && applied.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
+}
