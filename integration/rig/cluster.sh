@@ -1,10 +1,11 @@
 #!/bin/bash
 # Takes two emulated machines of machines.sh from bare Debian to a cluster under load, through a
-# package upgrade and a reboot. The machine that reboots returns without WireGuard in its kernel.
+# package upgrade and a reboot. The machine that reboots returns without WireGuard in its kernel. Then a
+# volume is backed up and moved, and ufw and firewalld are turned on.
 #
 #   cluster.sh PROGRAMS [STAGE]...    default: all stages, in order, and then `machines.sh down`
 #
-# PROGRAMS must be optimised. It needs a static busybox. Each stage continues where the previous one
+# PROGRAMS must be optimised. It needs a static busybox, and restic. Each stage continues where the previous one
 # ended.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
@@ -80,12 +81,17 @@ stage_provision() {
     ctl machine add --from "$dir"/first/swarmd_*.deb "root@$m2"
 }
 
-stage_deploy() {
-    ctl service create -q --name web --replicas 10 --publish 8080:80 --hostname '{{.Node.Hostname}}' \
+# Creates a service with $1 replicas, and waits until both machines lead to all of them.
+serve() {
+    ctl service create -q --name web --replicas "$1" --publish 8080:80 --hostname '{{.Node.Hostname}}' \
         --no-resolve-image --stop-signal KILL busybox:latest /busybox httpd -f -h /
-    eventually encrypts_with kernel
     eventually reaches_both "$m1"
     eventually reaches_both "$m2"
+}
+
+stage_deploy() {
+    serve 10
+    eventually encrypts_with kernel
 }
 
 stage_upgrade() {
@@ -119,12 +125,42 @@ stage_mixed() {
     eventually reaches_both "$m2"
     ctl cluster rotate-traffic-keys
     eventually reaches_both "$m1"
-    ctl doctor || true
+    eventually ctl doctor
+}
+
+# Moves, snapshots and the proxy use namespaces, files and users that the unit could deny them.
+stage_data() {
+    local i restic site=(curl -fsS --noproxy '*' -m 20 -k --resolve "notes.internal:443:$m1" https://notes.internal/data/born)
+    restic=$(readlink -f "$(command -v restic)")
+    for i in 1 2; do
+        on "$i" 'mkdir -p /srv/backups; cat >/usr/local/bin/restic; chmod +x /usr/local/bin/restic' <"$restic"
+    done
+    ctl service rm web
+    ctl ingress enable
+    ctl service create -q --name notes --mount source=data,target=/data --route notes.internal:80 \
+        --no-resolve-image --stop-signal KILL busybox:latest /busybox sh -c \
+        '[ -e /data/born ] || /busybox hostname >/data/born; exec /busybox httpd -f -h /'
+    eventually outside "${site[@]}" -o "$dir/born"
+    ctl backup target add disk /srv/backups >/dev/null
+    ctl volume backup data
+    local to=m2
+    [[ $(ctl volume ls) != *m2* ]] || to=m1
+    ctl volume move data "$to"
+    eventually outside "${site[@]}" -o "$dir/moved"
+    cmp "$dir/born" "$dir/moved"
+}
+
+stage_firewall() {
+    on 1 "ufw allow 22/tcp && ufw allow from $m2 to any app swarmd && ufw --force enable"
+    on 2 "systemctl start firewalld && firewall-cmd --permanent --add-rich-rule='rule family=ipv4 \
+        source address=$m1 service name=swarmd accept' && firewall-cmd --reload"
+    serve 4
+    eventually ctl doctor
 }
 
 if [[ $# == 0 ]]; then
     trap '"$here/machines.sh" down' EXIT
-    set -- boot build provision deploy upgrade reboot mixed
+    set -- boot build provision deploy upgrade reboot mixed data firewall
 fi
 for stage; do
     "stage_$stage"

@@ -1,7 +1,7 @@
 //! `docker run` and compose on a follower's cluster socket: the scheduler places their containers.
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Docker, Role};
+use integration::{Cluster, Docker, Engine, Role, rig_with_or_skip};
 
 use crate::support::prepared;
 
@@ -38,7 +38,9 @@ fn containers_follow_their_volumes() -> Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_compose_project_spans_the_nodes() -> Result<()> {
-    on_three_hosts(|cluster, view| compose(cluster, view))
+    // Version 1 of Compose reads a field of images that Docker 28 no longer has.
+    let hosts = rig_with_or_skip(&[Engine::System; 3])?.map(Cluster::on_rig);
+    on_hosts(hosts.transpose()?, |cluster, view| compose(cluster, view))
 }
 
 #[test]
@@ -49,7 +51,14 @@ fn a_placed_container_stays_while_its_node_is_down() -> Result<()> {
 
 /// Runs a scenario on the cluster socket of the follower n2. The worker n3 has the label `size`.
 fn on_three_hosts(scenario: impl FnOnce(&mut Cluster, &Docker) -> Result<()>) -> Result<()> {
-    let Some(mut cluster) = prepared(3)? else {
+    on_hosts(prepared(3)?, scenario)
+}
+
+fn on_hosts(
+    hosts: Option<Cluster>,
+    scenario: impl FnOnce(&mut Cluster, &Docker) -> Result<()>,
+) -> Result<()> {
+    let Some(mut cluster) = hosts else {
         return Ok(());
     };
     let view = Docker(cluster.dir().join("view"));

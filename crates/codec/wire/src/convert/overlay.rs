@@ -299,6 +299,7 @@ impl From<&News> for v1::NetworkNews {
         Self {
             news: Some(news),
             more: false,
+            version: 0,
         }
     }
 }

@@ -145,6 +145,8 @@ fn create(port: u16) -> Result<(), CommandError> {
     let in_kernel = Tool::Ip.run(&["link", "add", NAME, "type", "wireguard"]);
     if in_kernel.is_err() {
         start_userspace()?;
+        // It answers once it has read its interface. It would exit if that moved before.
+        Tool::Wg.run(&["show", NAME, "listen-port"])?;
     }
     Tool::Ip.script(&format!("link set {NAME} netns {NAME}\n"))
 }
