@@ -85,3 +85,45 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     })?;
     wait_true(&cluster, "web", &tasks)
 }
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines, and waits for a minute"]
+fn only_a_down_worker_without_volumes_is_removed_automatically() -> anyhow::Result<()> {
+    let Some(mut cluster) = cluster(1, 2)? else {
+        return Ok(());
+    };
+    let set = |cluster: &Cluster, limit| {
+        cluster.ctl(
+            0,
+            &["cluster", "update", "--remove-down-nodes-after", limit],
+        )
+    };
+    assert!(set(&cluster, "500ms")?.refused(1)?.contains("at least 1m"));
+    set(&cluster, "1m")?.ok()?;
+    cluster
+        .rig()?
+        .docker(3, &["volume", "create", "notes"])?
+        .ok()?;
+    cluster.wait("the volume to be reported", 2 * SOON, |cluster| {
+        let listed = cluster.ctl_ok(0, &["volume", "ls"])?;
+        Ok(listed.contains("notes").then_some(()))
+    })?;
+    cluster.kill(2)?;
+    cluster.kill(1)?;
+    // The setting outlasts its leader.
+    cluster.stop(0)?;
+    cluster.resume(0)?;
+    let left = cluster.wait("a node to be removed", 5 * SOON, |cluster| {
+        let nodes = cluster.ctl_ok(0, &["node", "ls", "--format={{.Hostname}}"])?;
+        Ok(Some(nodes).filter(|nodes| !nodes.contains("n2")))
+    })?;
+    assert!(left.contains("n3"), "{left}");
+    set(&cluster, "0")?.ok()?;
+    let status = [
+        "cluster",
+        "status",
+        "--format={{.RemoveDownNodesAfterSeconds}}",
+    ];
+    assert_eq!(cluster.ctl_ok(0, &status)?.trim(), "0");
+    Ok(())
+}

@@ -293,6 +293,7 @@ fn value(s: &StatusResponse) -> Value {
         "FeatureLevel": s.feature_level,
         "FeatureLevelWaitsFor": s.feature_level_waits_for,
         "VolumePolicy": if pins_volumes(s) { "pin" } else { "warn" },
+        "RemoveDownNodesAfterSeconds": s.remove_down_nodes_after_secs,
         "TablesDifferSince": Some(s.tables_differ_since).filter(|version| *version > 0),
         "Version": s.version,
         "Disk": disk,

@@ -7,7 +7,9 @@ use manager_client::root;
 use types::level::{POLICY_LABEL, Policy};
 use types::options::ClusterOptions;
 use wire::api::{self, ClusterSpec};
-use wire::swarm::v1::{SetImagePolicyRequest, SetVolumePolicyRequest, VolumePolicy};
+use wire::swarm::v1::{
+    SetImagePolicyRequest, SetNodeRemovalRequest, SetVolumePolicyRequest, VolumePolicy,
+};
 
 use super::key_change::{KeyChange, Wanted};
 use super::{lock, the_cluster};
@@ -68,6 +70,9 @@ pub(crate) struct UpdateArgs {
     /// Keep a copy of each service's registry image on the managers, for registry outages
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     keep_images: Option<bool>,
+    /// Remove workers that have been down for this long and hold no volumes; 0 keeps all nodes
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    remove_down_nodes_after: Option<Duration>,
     /// Encrypt all overlay networks and the routing mesh with WireGuard, as soon as all nodes reach
     /// each other through it; "force" does not wait for that
     #[arg(long, value_name = "SWITCH", num_args = 0..=1, default_missing_value = "true")]
@@ -92,6 +97,7 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     }
     let has_new_policy = set_volume_policy(client, args).await?;
     let mut has_new_policy = set_image_policy(client, args).await? || has_new_policy;
+    has_new_policy |= set_node_removal(client, args).await?;
     if let Some(value) = &args.encrypt_traffic {
         has_new_policy |= Box::pin(super::encryption::set(client, value)).await?;
     }
@@ -135,6 +141,20 @@ async fn set_image_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
     Ok(call("set --keep-images", store.set_policy(request))
         .await?
         .changed)
+}
+
+/// Sets when nodes that are down are removed if the flags say so. Returns whether it changed.
+async fn set_node_removal(client: &Client, args: &UpdateArgs) -> Result<bool> {
+    let Some(limit) = args.remove_down_nodes_after else {
+        return Ok(false);
+    };
+    // Rounded up, so that a fraction of a second does not mean never.
+    let after_secs = limit
+        .as_secs()
+        .saturating_add(u64::from(limit.subsec_nanos() > 0));
+    let mut cluster = client.cluster();
+    let set = cluster.set_node_removal(SetNodeRemovalRequest { after_secs });
+    Ok(call("set --remove-down-nodes-after", set).await?.changed)
 }
 
 /// Refuses a level that the cluster cannot come to with the programs that it has.

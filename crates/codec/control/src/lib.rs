@@ -35,9 +35,9 @@ pub use reports::{
     counters, events, explain, overview, plan, problems, progress, rebalance, removal, usage,
 };
 pub use rules::{
-    access, attachment, backup, certificate, check, cluster, crud, data_path, filter, image,
-    ingress, lock, node, objects, pages, recovery, rotation, scaling, service, standalone, task,
-    volume, watch, webhook,
+    access, attachment, backup, certificate, check, cluster, crud, data_path, down_nodes, filter,
+    image, ingress, lock, node, objects, pages, recovery, rotation, scaling, service, standalone,
+    task, volume, watch, webhook,
 };
 
 /// Largest answer, in bytes. Clients that were written for SwarmKit accept 4 MiB unless they are

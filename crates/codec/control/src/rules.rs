@@ -9,6 +9,7 @@ pub(crate) mod closed_ports;
 pub mod cluster;
 pub mod crud;
 pub mod data_path;
+pub mod down_nodes;
 pub mod filter;
 pub mod image;
 pub mod ingress;

@@ -238,6 +238,7 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
         feature_level: cluster.feature_level,
         volume_policy: v1::VolumePolicy::from(cluster.volume_policy).into(),
         keep_images: cluster.keep_images,
+        remove_down_nodes_after_secs: cluster.remove_down_nodes_after.map_or(0, |d| d.as_secs()),
         traffic_encryption: v1::TrafficEncryption::from(cluster.traffic_encryption).into(),
         traffic_key_generation: cluster.traffic_key_generation,
     }
@@ -255,6 +256,9 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
         feature_level: record.feature_level,
         volume_policy: policy.into(),
         keep_images: record.keep_images,
+        remove_down_nodes_after: Some(record.remove_down_nodes_after_secs)
+            .filter(|secs| *secs > 0)
+            .map(std::time::Duration::from_secs),
         ..Cluster::try_from(cluster)?
     })
 }

@@ -157,7 +157,7 @@ pub const TABLE: &[Row] = rows! {
         VIEWERS Local: Status;
         // It holds the root's key and all secrets, as the disk of every manager does.
         OPERATORS Read: Backup;
-        OPERATORS Leader: TransferLeadership RotateCertificate Rebalance;
+        OPERATORS Leader: TransferLeadership RotateCertificate Rebalance SetNodeRemoval;
         OPERATORS Leader: PlaceContainer RenameContainer;
         // Changes nothing, but a stream of requests cannot be repeated to the next leader.
         DEPLOYERS Leader: CheckChanges;

@@ -100,6 +100,9 @@ impl State {
             Action::Create(Object::Webhook(_)) => types::level::WEBHOOKS..=NEWEST,
             Action::Create(Object::StoredImage(_)) => STORED_IMAGES..=NEWEST,
             Action::Update(Object::Cluster(new)) if new.keep_images => STORED_IMAGES..=NEWEST,
+            Action::Update(Object::Cluster(new)) if new.remove_down_nodes_after.is_some() => {
+                types::level::DOWN_NODE_REMOVAL..=NEWEST
+            }
             // No wildcard: a new action does not compile before it has a level.
             Action::Create(_)
             | Action::Update(_)

@@ -114,6 +114,8 @@ pub struct Cluster {
     pub volume_policy: VolumePolicy,
     /// Whether managers keep a copy of the registry images of services.
     pub keep_images: bool,
+    /// After how long a worker that is down and holds no data is removed; `None` for never.
+    pub remove_down_nodes_after: Option<Duration>,
 }
 
 impl Cluster {
@@ -137,6 +139,7 @@ impl Cluster {
             feature_level: 0,
             volume_policy: VolumePolicy::default(),
             keep_images: false,
+            remove_down_nodes_after: None,
         }
     }
 }

@@ -77,6 +77,9 @@ pub const DUAL_STACK: u32 = 3;
 /// A port may be published on one address or interface, or on some nodes.
 pub const PORT_SCOPES: u32 = 3;
 
+/// The cluster may remove workers that have been down for long.
+pub const DOWN_NODE_REMOVAL: u32 = 3;
+
 /// The managers store images.
 pub const STORED_IMAGES: u32 = 3;
 

@@ -256,6 +256,7 @@ impl TryFrom<api::Cluster> for Cluster {
             feature_level: 0,
             volume_policy: types::claim::VolumePolicy::default(),
             keep_images: false,
+            remove_down_nodes_after: None,
         })
     }
 }

@@ -1329,6 +1329,9 @@ pub struct ClusterRecord {
     /// Whether managers keep a copy of the registry images of services.
     #[prost(bool, tag = "45")]
     pub keep_images: bool,
+    /// After how long a worker that is down and holds no data is removed; 0 for never.
+    #[prost(uint64, tag = "46")]
+    pub remove_down_nodes_after_secs: u64,
     #[prost(enumeration = "TrafficEncryption", tag = "110")]
     pub traffic_encryption: i32,
     /// Raising it has every node rotate its WireGuard key.
@@ -3663,6 +3666,20 @@ pub struct StatusResponse {
     /// Names of the nodes that are not down and whose engine's disk is almost full.
     #[prost(string, repeated, tag = "50")]
     pub nodes_with_full_disk: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// See SetNodeRemoval.
+    #[prost(uint64, tag = "51")]
+    pub remove_down_nodes_after_secs: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetNodeRemovalRequest {
+    /// 0 for never.
+    #[prost(uint64, tag = "1")]
+    pub after_secs: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetNodeRemovalResponse {
+    #[prost(bool, tag = "1")]
+    pub changed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Member {
@@ -4710,6 +4727,31 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("swarm.v1.Cluster", "RotateCertificate"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sets after how long workers that are down and hold no data are removed.
+        pub async fn set_node_removal(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetNodeRemovalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetNodeRemovalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.v1.Cluster/SetNodeRemoval",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.v1.Cluster", "SetNodeRemoval"));
+            self.inner.unary(req, path, codec).await
+        }
         /// All tasks that match, from one snapshot of the store, in pages.
         pub async fn stream_tasks(
             &mut self,
@@ -5055,6 +5097,14 @@ pub mod cluster_server {
             tonic::Response<super::RotateCertificateResponse>,
             tonic::Status,
         >;
+        /// Sets after how long workers that are down and hold no data are removed.
+        async fn set_node_removal(
+            &self,
+            request: tonic::Request<super::SetNodeRemovalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetNodeRemovalResponse>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the StreamTasks method.
         type StreamTasksStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::StreamTasksResponse, tonic::Status>,
@@ -5389,6 +5439,51 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RotateCertificateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.v1.Cluster/SetNodeRemoval" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetNodeRemovalSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::SetNodeRemovalRequest>
+                    for SetNodeRemovalSvc<T> {
+                        type Response = super::SetNodeRemovalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetNodeRemovalRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::set_node_removal(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetNodeRemovalSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

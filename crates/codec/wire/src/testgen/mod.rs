@@ -201,6 +201,7 @@ impl Gen {
             feature_level: self.pick(&[types::level::OLDEST, types::level::NEWEST]),
             volume_policy: types::claim::VolumePolicy::Warn,
             keep_images: false,
+            remove_down_nodes_after: None,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
             traffic_key_generation: 0,
         }

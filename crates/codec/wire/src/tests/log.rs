@@ -24,6 +24,8 @@ fn object(g: &mut Gen) -> Object {
             let mut cluster = g.cluster();
             cluster.volume_policy = g.pick(&[VolumePolicy::Warn, VolumePolicy::Pin]);
             cluster.keep_images = g.pick(&[false, true]);
+            let week = std::time::Duration::from_secs(604_800);
+            cluster.remove_down_nodes_after = g.pick(&[None, Some(week)]);
             cluster.traffic_encryption = g.pick(&[Off, Preparing, On]);
             cluster.traffic_key_generation = g.number();
             cluster.into()

@@ -208,6 +208,8 @@ impl pb::cluster_server::Cluster for ClusterApi {
             applied_index: standing.applied,
             feature_level: state.cluster().map_or(0, |c| c.feature_level),
             feature_level_waits_for: level::waits_for(&state, &*self.quorum),
+            remove_down_nodes_after_secs: control::down_nodes::limit(&state)
+                .map_or(0, |d| d.as_secs()),
             volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
             nodes_with_full_disk: control::volume::nodes_with_full_disk(&state),
             members: members.iter().map(shown).collect(),
@@ -273,6 +275,16 @@ impl pb::cluster_server::Cluster for ClusterApi {
         Ok(Response::new(pb::RotateCertificateResponse {
             node: Some(node),
         }))
+    }
+
+    async fn set_node_removal(
+        &self,
+        request: Request<pb::SetNodeRemovalRequest>,
+    ) -> Result<Response<pb::SetNodeRemovalResponse>, Status> {
+        let limit = Duration::from_secs(request.get_ref().after_secs);
+        let edit = |draft: &mut store::Draft| control::down_nodes::set_limit(draft, limit);
+        let changed = self.ledger.write(edit).await.map_err(write_status)?;
+        Ok(Response::new(pb::SetNodeRemovalResponse { changed }))
     }
 
     type StreamTasksStream = BoxStream<pb::StreamTasksResponse>;

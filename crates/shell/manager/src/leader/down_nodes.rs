@@ -1,0 +1,62 @@
+//! Carries out what [`control::down_nodes`] decides.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::ControlError;
+use control::down_nodes::{self, DownNodes};
+use manager_store::ledger::Ledger;
+use manager_store::quorum::Quorum;
+use store::{Change, Draft, State};
+use tokio::time::Instant;
+use types::NodeId;
+
+use super::controller::{Controller, Next};
+
+const CHECK_PERIOD: Duration = Duration::from_secs(5);
+
+/// Removes workers that have been down for longer than the cluster's setting.
+pub(super) struct DownNodeRemoval {
+    quorum: Arc<dyn Quorum>,
+    nodes: DownNodes,
+    began: Instant,
+}
+
+impl DownNodeRemoval {
+    pub(super) fn new(quorum: Arc<dyn Quorum>) -> Self {
+        Self {
+            quorum,
+            nodes: DownNodes::default(),
+            began: Instant::now(),
+        }
+    }
+
+    /// Decides again on the newest state. A node with very many tasks takes several passes.
+    fn remove(&self, draft: &mut Draft, id: NodeId) -> Result<bool, ControlError> {
+        let (state, now) = (draft.state(), draft.state().time());
+        let node = state.nodes().get(id);
+        if !node.is_some_and(|node| down_nodes::is_expired(state, node, now)) {
+            return Ok(false);
+        }
+        control::node::remove(draft, &id.to_string(), false, &self.quorum.members(), now)
+    }
+}
+
+impl Controller for DownNodeRemoval {
+    const NAME: &'static str = "removal of down nodes";
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        if down_nodes::limit(&state).is_none() {
+            return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
+        }
+        let now = manager_store::clock::now();
+        for id in self.nodes.due(&state, now, self.began.elapsed()) {
+            // What was not written is due again.
+            if let Ok(true) = ledger.write(|draft| self.remove(draft, id)).await {
+                let name = state.node_name(id);
+                tracing::info!(node = %id, name, "removed a node that was down");
+            }
+        }
+        Next::after(CHECK_PERIOD)
+    }
+}
