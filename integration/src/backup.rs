@@ -80,7 +80,9 @@ impl S3Server {
             ]);
             put.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "test:s3cret"]);
             let done = put.arg(&bucket).output()?;
-            ensure!(done.status.success(), "{done:?}");
+            // An earlier request may have created it after its timeout.
+            let exists = String::from_utf8_lossy(&done.stderr).contains("error: 409");
+            ensure!(done.status.success() || exists, "{done:?}");
             Ok(Some(()))
         })?;
         Ok(server)
