@@ -339,6 +339,13 @@ fn note(memory: &mut Memory, config: &NodeConfig, addresses: &Addresses) {
     addresses.remember(memory);
 }
 
+/// The join token is a secret, and a node that has its certificate does not need it.
+fn forget_token(start: &mut Start) {
+    if let Start::Join { token, .. } = start {
+        *token = String::new();
+    }
+}
+
 /// Adds what the executor cannot know to the node's description.
 fn amend(
     config: &Arc<NodeConfig>,
@@ -390,9 +397,7 @@ impl Node {
         let beginning = Box::pin(begin(&dir, &config, &addresses, &mut memory)).await?;
         let credentials = Credentials::new(beginning.credentials)?;
         memory.node_id = credentials.identity().node_id.to_string();
-        if let Start::Join { token, .. } = &mut config.start {
-            *token = String::new();
-        }
+        forget_token(&mut config.start);
         let config = Arc::new(config);
         let machine = connect::machine(dir.root());
         let connect = MemberConnect::new(credentials.clone(), addresses.listen, machine);
