@@ -296,7 +296,7 @@ impl Quorum for Trusting {
         self.0.transfer(to)
     }
 
-    fn reports(&self) -> manager::survey::Reports {
+    fn reports(&self) -> manager::report::Reports {
         self.0.reports()
     }
 }

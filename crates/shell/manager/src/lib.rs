@@ -24,7 +24,9 @@ pub use config::{Environment, ManagerConfig, Origin, StartError};
 pub use leader::pipeline;
 pub use manager::{Ended, Manager};
 pub use manager_store::load::blocking;
-pub use manager_store::{clock, entropy, former, health, ledger, machine, quorum, raft, survey};
+pub use manager_store::{
+    clock, entropy, former, health, ledger, machine, quorum, raft, report, survey,
+};
 pub use replica::{Failure, Handle as Replica, ThreadWork, Threads};
 pub use services::{
     alerts, ca, cluster_api, control_api, dispatch, exec, images, logs, membership, networks,
