@@ -1,5 +1,9 @@
 //! Requests that dockerd accepts, in forms that the docker command does not send.
 
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+
 use anyhow::Result;
 use integration::{Cluster, Docker, wait_for};
 use serde_json::{Value, json};
@@ -90,4 +94,94 @@ fn a_spec_that_is_sent_again_keeps_the_order_of_its_routes_and_its_autoscaled_re
     spec["UpdateConfig"] = json!({"Order": "stop-first"});
     assert_eq!(update(&api, &spec)?["UpdateConfig"]["Order"], "stop-first");
     Ok(())
+}
+
+/// Sends bytes, closes the writing side, and returns all that comes back.
+fn exchange(api: &Docker, requests: &str) -> Result<String> {
+    let mut stream = UnixStream::connect(&api.0)?;
+    stream.set_read_timeout(Some(SOON))?;
+    stream.write_all(requests.as_bytes())?;
+    stream.shutdown(Shutdown::Write)?;
+    let mut answers = String::new();
+    stream.read_to_string(&mut answers)?;
+    Ok(answers)
+}
+
+#[test]
+fn every_request_of_a_connection_may_have_a_raw_or_long_url() -> Result<()> {
+    let (_cluster, api) = formed()?;
+    let config = r#"{"Name":"wanted","Labels":{"a":"<b>"},"Data":"YQ=="}"#;
+    post(
+        &api,
+        "/configs/create",
+        &json!({"Name": "other", "Data": "YQ=="}),
+    )?;
+    let filter = r#"filters={"label":["a=<b>"]}"#;
+    let requests = [
+        "POST /configs/create?a=\" HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned(),
+        format!("{:x}\r\n{config}\r\n0\r\n\r\n", config.len()),
+        format!("GET /configs?{filter} HTTP/1.1\r\n\r\n"),
+        format!(
+            "GET /configs?a={}&{filter} HTTP/1.1\r\n\r\n",
+            "x".repeat(1_000_000)
+        ),
+        format!("GET /configs?{filter} HTTP/1.0\r\n\r\n"),
+    ];
+    let answers = exchange(&api, &requests.concat())?;
+    assert!(answers.starts_with("HTTP/1.1 201"), "{answers}");
+    assert_eq!(answers.matches("\"wanted\"").count(), 3, "{answers}");
+    assert!(!answers.contains("\"other\""), "{answers}");
+    Ok(())
+}
+
+#[test]
+fn a_url_above_the_limit_and_a_refused_upgrade_end_their_connection() -> Result<()> {
+    let (_cluster, api) = formed()?;
+    let mut stream = UnixStream::connect(&api.0)?;
+    stream.set_read_timeout(Some(SOON))?;
+    let request = format!("GET /configs?a={} HTTP/1.1\r\n\r\n", "x".repeat(1 << 20));
+    // The server may close the connection before it has read the end.
+    let _closed = stream.write_all(request.as_bytes());
+    let mut status = [0; 12];
+    stream.read_exact(&mut status)?;
+    assert_eq!(&status, b"HTTP/1.1 431");
+    let answer = exchange(&api, "GET /configs HTTP/1.1\r\nUpgrade: h2c\r\n\r\n")?;
+    assert!(answer.contains("Connection: close\r\n"), "{answer}");
+    Ok(())
+}
+
+#[test]
+fn a_stream_outlasts_the_input_of_its_client_and_ends_with_the_client() -> Result<()> {
+    let (cluster, api) = formed()?;
+    let descriptors = format!("/proc/{}/fd", cluster.pid(0)?);
+    let open = || std::fs::read_dir(&descriptors).map(Iterator::count);
+    let before = open()?;
+    let mut streams = Vec::new();
+    for _ in 0..40 {
+        let mut stream = UnixStream::connect(&api.0)?;
+        stream.set_read_timeout(Some(SOON))?;
+        stream.write_all(b"GET /events HTTP/1.0\r\n\r\n")?;
+        stream.shutdown(Shutdown::Write)?;
+        let mut lines = BufReader::new(stream).lines();
+        assert_eq!(
+            lines.next().transpose()?.as_deref(),
+            Some("HTTP/1.0 200 OK")
+        );
+        streams.push(lines);
+    }
+    post(
+        &api,
+        "/configs/create",
+        &json!({"Name": "late", "Data": "YQ=="}),
+    )?;
+    for lines in streams {
+        assert!(
+            lines
+                .map_while(Result::ok)
+                .any(|line| line.contains("late"))
+        );
+    }
+    wait_for("the connections to be closed", SOON, || {
+        Ok((open()? < before + 10).then_some(()))
+    })
 }

@@ -44,6 +44,7 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
     )?;
     reader.refuses("docker network inspect bridge", "not found")?;
     the_engine_is_reached(&ours)?;
+    raw_and_long_urls_reach_the_engine(&ours)?;
     clients_leave_nothing_behind(&cluster, &ours)?;
 
     cluster.rig()?.kill_engine(1)?;
@@ -107,6 +108,22 @@ fn without_ids(text: &str) -> impl Iterator<Item = &str> {
             word
         }
     })
+}
+
+fn raw_and_long_urls_reach_the_engine(docker: &Docker) -> Result<()> {
+    for padding in [String::new(), "x".repeat(500_000)] {
+        for (filter, expected) in [
+            (r#"{"name":["db"]}"#, 1),
+            (r#"{"name":["<none>"]}"#, 0),
+            (r#"{"network":["back"]}"#, 1),
+        ] {
+            let request = format!("GET /containers/json?a={padding}&filters={filter}");
+            let (status, found) = docker.http(&request, "")?;
+            let count = found.as_array().map(Vec::len);
+            ensure!(count == Some(expected), "{filter}: {status} {found}");
+        }
+    }
+    Ok(())
 }
 
 fn the_engine_is_reached(docker: &Docker) -> Result<()> {

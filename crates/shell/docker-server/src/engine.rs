@@ -14,11 +14,12 @@ use http_body_util::BodyExt;
 use hyper::upgrade::{self, OnUpgrade};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::body::{self, Body, Request, Response};
+use crate::connection::copy_output;
 use crate::server::Phase;
 
 /// Marks what was passed on, so that a daemon that is its own engine does not ask itself for ever.
@@ -30,11 +31,6 @@ const PING_MAX: Duration = Duration::from_secs(1);
 
 /// How long an answer that is put together here waits for the engine's part.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-
-/// How often a silent upgraded connection is tested for whether its client is still there.
-const PROBE_PERIOD: Duration = Duration::from_secs(1);
-
-const COPY_BYTES: usize = 32 << 10;
 
 pub(crate) struct Engine {
     address: EngineAddress,
@@ -162,33 +158,19 @@ pub(crate) async fn relay(
     client: impl AsyncRead + AsyncWrite,
     engine: impl AsyncRead + AsyncWrite,
 ) -> io::Result<()> {
-    let (mut from_client, mut to_client) = tokio::io::split(client);
-    let (mut from_engine, mut to_engine) = tokio::io::split(engine);
+    let (mut from_client, to_client) = tokio::io::split(client);
+    let (from_engine, mut to_engine) = tokio::io::split(engine);
     let input = async {
         let _refused = tokio::io::copy(&mut from_client, &mut to_engine).await;
         let _closed = to_engine.shutdown().await;
         Ok(())
     };
-    let output = async {
-        let mut buffer = vec![0; COPY_BYTES];
-        loop {
-            let Ok(read) = timeout(PROBE_PERIOD, from_engine.read(&mut buffer)).await else {
-                // A client that is gone reads like one whose input has ended. Only a write tells
-                // them apart, and on a Unix socket an empty one does.
-                let _nothing = to_client.write(&[]).await?;
-                continue;
-            };
-            match read? {
-                0 => return to_client.shutdown().await,
-                count => to_client.write_all(&buffer[..count]).await?,
-            }
-        }
-    };
-    tokio::try_join!(input, output).map(drop)
+    tokio::try_join!(input, copy_output(from_engine, to_client)).map(drop)
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
     use tokio::net::UnixStream;
 
     use super::*;

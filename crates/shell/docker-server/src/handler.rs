@@ -6,6 +6,7 @@ use control::access::{Principal, masked_commit};
 use docker_api::objects::View;
 use docker_api::route::{self, Route, Version, ViewRoute};
 use docker_api::{ApiError, Query, Result};
+use executor_docker::query_of;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use manager::ledger::Ledger;
@@ -54,7 +55,7 @@ pub(crate) async fn answer(
     let answered = async move {
         engine::refuse_loop(&request)?;
         let (route, version) = Route::parse(request.method(), request.uri().path())?;
-        let query = Query::parse(request.uri().query().unwrap_or_default());
+        let query = Query::parse(query_of(&request));
         let phase = shared.phase.borrow().clone();
         let grant = rights::admit(&phase, (&peer, access), &route, &mut request).await?;
         let (given, _) = route::split(request.uri().path());
@@ -119,7 +120,7 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
 }
 
 async fn dispatch_to_all(cx: &Context, route: ViewRoute, request: Request) -> Result<Response> {
-    let query = request.uri().query().unwrap_or_default().to_owned();
+    let query = query_of(&request).to_owned();
     let engines = || Engines::of(cx);
     match route {
         ViewRoute::CreateContainer => standalone::create(cx, request).await,

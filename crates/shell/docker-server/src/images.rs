@@ -84,10 +84,7 @@ fn failure(engines: &Engines, answers: &Answers) -> Option<ApiError> {
 
 /// Pulls on all nodes that are up, and fails if one of them does.
 pub(crate) fn pull(engines: Engines, request: &Request) -> Response {
-    let path = format!(
-        "/images/create?{}",
-        request.uri().query().unwrap_or_default()
-    );
+    let path = format!("/images/create?{}", executor_docker::query_of(request));
     let login = request.headers().get(REGISTRY_AUTH).cloned();
     let lines = body::produced(|out| async move {
         let pull = |node| pull_on(&engines, node, &path, login.as_ref(), &out);

@@ -9,6 +9,7 @@
 mod barrier;
 mod body;
 mod changes;
+mod connection;
 mod containers;
 mod engine;
 mod engines;
@@ -22,6 +23,7 @@ mod membership;
 mod networks;
 mod objects;
 mod remote;
+mod rewrite;
 mod rights;
 mod server;
 mod socket;

@@ -50,7 +50,7 @@ pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
         .filter(|_| !networks::is_cluster_only(&cx.query))
     {
         // Without the client's version, which the engine may not have.
-        let query = request.uri().query().unwrap_or_default();
+        let query = executor_docker::query_of(&request);
         match engine.get_json(uri(format!("/networks?{query}"))?).await {
             Ok(local) => {
                 let local = local.as_array().into_iter().flatten();

@@ -119,7 +119,7 @@ fn head(cx: &Context, operation: &str, request: &Request) -> pb::EngineRequest {
     pb::EngineRequest {
         method: request.method().to_string(),
         operation: operation.to_owned(),
-        query: request.uri().query().unwrap_or_default().to_owned(),
+        query: executor_docker::query_of(request).to_owned(),
         headers: headers(request),
         api_minor: cx.version.1,
         ..Default::default()

@@ -43,6 +43,10 @@ impl EngineAddress {
             Self::Unix(path) => Either::Left(UnixStream::connect(path).await?),
             Self::Tcp(addr) => Either::Right(TcpStream::connect(addr).await?),
         };
+        let stream = match request.extensions_mut().remove() {
+            Some(query) => Either::Left(crate::long_query::with_query(stream, query)),
+            None => Either::Right(stream),
+        };
         let opened = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = opened.map_err(io::Error::other)?;
         tokio::spawn(connection.with_upgrades());

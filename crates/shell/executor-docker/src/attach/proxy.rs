@@ -367,11 +367,17 @@ impl Proxy {
     }
 
     async fn show(&self, mut request: Request) -> Result<Response, Failure> {
-        let uri = request.uri().clone();
         let by_network = |query: &&str| rewrite::filter(query, &TaskNetworks::default()).is_some();
-        if let Some(query) = uri.query().filter(by_network) {
+        let given = crate::query_of(&request).to_owned();
+        if let Some(query) = Some(given.as_str()).filter(by_network) {
             let query = rewrite::filter(query, &self.task_networks().await?).unwrap_or_default();
-            *request.uri_mut() = format!("{}?{query}", uri.path()).parse().map_err(invalid)?;
+            match request.extensions_mut().get_mut() {
+                Some(crate::LongQuery(long)) => *long = query.into(),
+                None => {
+                    let uri = format!("{}?{query}", request.uri().path());
+                    *request.uri_mut() = uri.parse().map_err(invalid)?;
+                }
+            }
         }
         let (mut head, body) = self.unchanged(request).await?.into_parts();
         let mut bytes = body.collect().await?.to_bytes();
