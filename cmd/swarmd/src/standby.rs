@@ -1,6 +1,7 @@
 //! `run --standby`: a daemon that outlives its membership, as dockerd does. It runs one node at a
 //! time, and `docker swarm init`, `join` and `leave` begin and end them.
 
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use clap::{Parser, ValueEnum};
 use docker_api::ApiError;
 use docker_api::membership::{Command, NodeOptions};
 use docker_server::{Phase, Server};
-use node::{AddressPool, Locked, Node, Start};
+use node::{AddressPool, Addresses, Locked, Node, Start};
 use storage::{StateDir, Vault};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -224,7 +225,7 @@ impl Daemon {
 
     async fn enter(&mut self, options: &NodeOptions, entry: Entry) -> anyhow::Result<()> {
         let mut args = self.args.clone();
-        args.listen_addr = options.listen_addr.or(args.listen_addr);
+        args.listen_addr = listen_addr(options)?.or(args.listen_addr);
         args.advertise_addr = options.advertise_addr.clone().or(args.advertise_addr);
         args.data_path_addr = options.data_path_addr.clone().or(args.data_path_addr);
         let asked = options
@@ -279,6 +280,15 @@ impl Daemon {
         let _ended = stop.send(absence);
         task.await?
     }
+}
+
+fn listen_addr(options: &NodeOptions) -> Result<Option<SocketAddr>, ApiError> {
+    let Some(named) = &options.listen_interface else {
+        return Ok(options.listen_addr);
+    };
+    let why = format!("ListenAddr: {named:?} names no network interface that has an address");
+    let addr = Addresses::of_interface(named).ok_or_else(|| ApiError::invalid(why))?;
+    Ok(Some(addr))
 }
 
 fn run_entry(force_new_cluster: bool) -> Entry {

@@ -178,7 +178,7 @@ fn a_socket_rules_the_cluster_only_while_its_node_is_a_manager() -> Result<()> {
     has_no_rights()
 }
 
-fn standby(cluster: &mut Cluster) -> Result<Docker> {
+pub(crate) fn standby(cluster: &mut Cluster) -> Result<Docker> {
     let node = cluster.add(&[]);
     let metrics = format!("--metrics-addr={}:9323", cluster.node(node).address);
     cluster.start(node, &["run", "--standby", &metrics])?;
@@ -262,6 +262,37 @@ fn a_daemon_on_standby_founds_and_leaves_ten_times_and_not_with_bad_flags() -> R
     );
     ensure!(cluster.stop(0)?.success());
     Ok(())
+}
+
+#[test]
+fn a_daemon_on_standby_listens_on_an_interface() -> Result<()> {
+    let Some(mut cluster) = cluster("sim", 0, 0)? else {
+        return Ok(());
+    };
+    let (docker, reserved) = (standby(&mut cluster)?, crate::support::reserve_port()?);
+    let port = reserved.local_addr()?.port();
+    let init = format!("docker swarm init --advertise-addr 127.0.0.1:{port} --listen-addr");
+    docker.refuses(&format!("{init} absent0"), "names no network interface")?;
+    docker.ok(&format!("{init} lo:{port}"))?;
+    std::net::TcpStream::connect(("127.0.0.1", port))?;
+    Ok(())
+}
+
+#[test]
+fn a_join_waits_for_a_manager_that_restarts() -> Result<()> {
+    let Some(mut cluster) = cluster("sim", 1, 0)? else {
+        return Ok(());
+    };
+    let (manager, docker) = (cluster.docker(0), standby(&mut cluster)?);
+    let join = manager.ok("docker swarm join-token worker | grep SWMTKN")?;
+    cluster.stop(0)?;
+    let joining = docker.spawn(&join)?;
+    cluster.wait("the first attempt to fail", SOON, |cluster| {
+        let log = cluster.node(1).log_tail(20);
+        Ok(log.contains("trying again").then_some(()))
+    })?;
+    cluster.resume(0)?;
+    joining.wait_for("This node joined a swarm").map(drop)
 }
 
 #[test]

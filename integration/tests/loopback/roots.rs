@@ -1,11 +1,13 @@
 //! A new root for a running cluster: its own, one that is given, one of an external authority.
 
 use std::fs;
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
 use integration::{Binaries, Cluster, Docker, Release, Role};
 
+use crate::engine_api::standby;
 use crate::managers::{raise_level, write};
 use crate::support::{SOON, processes, reserve_port, sleepers};
 
@@ -132,6 +134,15 @@ echo '{"signing": {
 
 /// A cluster beside those files; `None` without the tools, which CI must have.
 fn with_roots() -> Result<Option<Cluster>> {
+    let Some(mut cluster) = beside_roots()? else {
+        return Ok(None);
+    };
+    cluster.form(1, 1)?;
+    Ok(Some(cluster))
+}
+
+/// The same without nodes.
+fn beside_roots() -> Result<Option<Cluster>> {
     let is_there = |tool: &str| Command::new(tool).arg("version").output().is_ok();
     if !is_there("cfssl") || !is_there("openssl") {
         let lacking = "needs the Debian packages golang-cfssl and openssl";
@@ -139,7 +150,7 @@ fn with_roots() -> Result<Option<Cluster>> {
         eprintln!("skipped: {lacking}");
         return Ok(None);
     }
-    let mut cluster = Cluster::loopback("sim")?;
+    let cluster = Cluster::loopback("sim")?;
     let made = Command::new("sh")
         .args(["-ec", MAKE_ROOTS])
         .current_dir(cluster.dir())
@@ -149,7 +160,6 @@ fn with_roots() -> Result<Option<Cluster>> {
         "{}",
         String::from_utf8_lossy(&made.stderr)
     );
-    cluster.form(1, 1)?;
     Ok(Some(cluster))
 }
 
@@ -212,6 +222,20 @@ fn a_root_that_is_given_is_checked_before_anything_changes() -> Result<()> {
 
 struct Cfssl(Child);
 
+impl Cfssl {
+    fn serve(cluster: &Cluster, port: u16) -> Result<Self> {
+        let serve = format!(
+            "serve -address 127.0.0.1 -port {port} -ca outer.pem -ca-key outer-key.pem \
+             -config config.json -tls-cert server.pem -tls-key server-key.pem"
+        );
+        let mut command = Command::new("cfssl");
+        command
+            .args(serve.split_whitespace())
+            .current_dir(cluster.dir());
+        Ok(Self(command.stderr(Stdio::null()).spawn()?))
+    }
+}
+
 impl Drop for Cfssl {
     fn drop(&mut self) {
         drop((self.0.kill(), self.0.wait()));
@@ -231,15 +255,7 @@ fn cfssl_signs_for_the_cluster_and_hands_the_root_back() -> Result<()> {
     ensure!(said.contains(&format!("{url} did not sign")), "{said}");
     wait_told(&cluster, 0, &[])?;
 
-    let serve = format!(
-        "serve -address 127.0.0.1 -port {port} -ca outer.pem -ca-key outer-key.pem \
-         -config config.json -tls-cert server.pem -tls-key server-key.pem"
-    );
-    let mut command = Command::new("cfssl");
-    command
-        .args(serve.split_whitespace())
-        .current_dir(cluster.dir());
-    let _serving = Cfssl(command.stderr(Stdio::null()).spawn()?);
+    let _serving = Cfssl::serve(&cluster, port)?;
     let outer = cluster.wait("CFSSL to sign", SOON, |c| rotate(c, &flags)?.ok().map(Some))?;
     cluster.join(0, Role::Worker, &[])?;
     all_trust(&cluster, outer.trim())?;
@@ -256,4 +272,36 @@ fn cfssl_signs_for_the_cluster_and_hands_the_root_back() -> Result<()> {
     let own = rotate(&cluster, "")?.ok()?;
     ensure!(own != outer && !cluster.ctl_ok(0, &["cluster", "inspect"])?.contains(&url));
     all_trust(&cluster, own.trim())
+}
+
+#[test]
+fn docker_swarm_init_and_update_take_an_external_ca() -> Result<()> {
+    let (Some(mut cluster), true) = (beside_roots()?, Docker::is_installed()?) else {
+        return Ok(());
+    };
+    let docker = standby(&mut cluster)?;
+    let (reserved, outer) = (reserve_port()?, cluster.dir().join("outer.pem"));
+    let port = reserved.local_addr()?.port();
+    let url = format!("https://127.0.0.1:{port}/api/v1/cfssl/sign");
+    let flag = format!("--external-ca protocol=cfssl,url={url}");
+    docker.refuses(&format!("docker swarm init {flag}"), "cacert=FILE")?;
+    let init = format!("docker swarm init {flag},cacert={}", outer.display());
+    docker.refuses(&init, &format!("{url} did not sign"))?;
+    docker.prints("docker info -f '{{.Swarm.LocalNodeState}}'", "inactive")?;
+
+    let _serving = Cfssl::serve(&cluster, port)?;
+    cluster.wait("CFSSL to listen", SOON, |_| {
+        Ok(TcpStream::connect(("127.0.0.1", port)).ok())
+    })?;
+    let said = docker.ok(&init)?;
+    ensure!(said.contains(&cluster.token(0, Role::Worker)?), "{said}");
+    cluster.join(0, Role::Worker, &[])?;
+    all_trust(&cluster, fs::read_to_string(outer)?.trim())?;
+
+    let urls = "docker info -f '{{range .Swarm.Cluster.Spec.CAConfig.ExternalCAs}}{{.URL}}{{end}}'";
+    docker.eventually("docker swarm update --task-history-limit 3 >&2", "")?;
+    docker.eventually(urls, &url)?;
+    docker.ok(&format!("docker swarm update {flag}?moved"))?;
+    docker.eventually(urls, &format!("{url}?moved"))?;
+    cluster.join(0, Role::Worker, &[]).map(drop)
 }

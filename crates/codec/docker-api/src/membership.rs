@@ -30,6 +30,8 @@ pub enum Command {
         data_path_port: u16,
         /// Whether managers are locked.
         autolock: bool,
+        /// Whether its [`settings`] replace the root CA that it is created with.
+        sets_root: bool,
     },
     /// Join one.
     Join {
@@ -52,6 +54,8 @@ pub enum Command {
 pub struct NodeOptions {
     /// Where its manager listens.
     pub listen_addr: Option<SocketAddr>,
+    /// The same as `INTERFACE:PORT`.
+    pub listen_interface: Option<String>,
     /// Where others reach it.
     pub advertise_addr: Option<String>,
     /// Where the traffic of its tasks is sent.
@@ -73,8 +77,8 @@ pub fn init(body: &Value) -> Result<Command> {
             "DataPathPort: {port} is not between 1024 and 49151"
         ))
     })?;
-    rehearse_settings(body)?;
     Ok(Command::Init {
+        sets_root: rehearse_settings(body)?,
         node: node_options(&json)?,
         force_new_cluster: json.get("ForceNewCluster")?,
         address_pool: json.get("DefaultAddrPool")?,
@@ -110,6 +114,12 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
         .is_some_and(|e| e.auto_lock_managers);
     let usual = present.task_defaults.clone();
     let mut spec = read::cluster_spec(&json.field("Spec")?, present)?;
+    if let Some(ca) = &mut spec.ca_config
+        && let Some(root) = external_root(&json, &cluster.root_ca.unwrap_or_default().ca_cert)?
+        && ca.signing_ca_cert.is_empty()
+    {
+        ca.signing_ca_cert = root;
+    }
     // Likewise they send empty `TaskDefaults`, which must not turn off the rotation of logs.
     let given = spec.task_defaults.take();
     spec.task_defaults = given.filter(|given| given.log_driver.is_some()).or(usual);
@@ -123,8 +133,20 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
     })
 }
 
+/// The root that the external CAs of an `init` sign for, unless one signs for the present root.
+fn external_root(init: &Json<'_>, present: &[u8]) -> Result<Option<Vec<u8>>> {
+    let config = init.field("Spec")?.field("CAConfig")?;
+    let given: Vec<api::ExternalCa> = config.get("ExternalCAs")?;
+    let mut roots: Vec<_> = given.into_iter().map(|ca| ca.ca_cert).collect();
+    roots.retain(|root| !root.is_empty());
+    let is_present = |root: &Vec<u8>| root.trim_ascii() == present.trim_ascii();
+    let is_new = !roots.iter().any(is_present);
+    Ok(roots.into_iter().next().filter(|_| is_new))
+}
+
 /// Makes that call on a draft, so that no cluster is founded whose settings are then refused.
-fn rehearse_settings(init: &Value) -> Result<()> {
+/// Returns whether they concern the root, which only a running cluster can check.
+fn rehearse_settings(init: &Value) -> Result<bool> {
     let refused = |error| match error {
         ControlError::Unsupported(why) => ApiError::unsupported(why),
         other => ApiError::invalid(other),
@@ -145,10 +167,11 @@ fn rehearse_settings(init: &Value) -> Result<()> {
     );
     let version = made.map_err(refused)?.meta.version;
     let spec: ClusterSpec = crud::spec(settings(draft.state(), init)?.spec).map_err(refused)?;
-    if control::rotation::is_concerned(&Default::default(), &spec.ca) {
+    let sets_root = control::rotation::is_concerned(&Default::default(), &spec.ca);
+    if !spec.ca.external_cas.is_empty() && spec.ca.signing_ca_cert.is_empty() {
         return Err(ApiError::unsupported(
-            "Spec.CAConfig: a new cluster makes its own root and has no external authorities; \
-             change that afterwards with `docker swarm ca --rotate`",
+            "Spec.CAConfig.ExternalCAs: an external CA cannot sign for a root that the cluster \
+             generates; add `cacert=FILE` with its root certificate to --external-ca",
         ));
     }
     let (rotation, entropy) = (api::KeyRotation::default(), &mut SeededEntropy::new(0));
@@ -160,7 +183,7 @@ fn rehearse_settings(init: &Value) -> Result<()> {
         rotation,
         entropy,
     )
-    .map(drop)
+    .map(|_| sets_root)
     .map_err(refused)
 }
 
@@ -170,12 +193,28 @@ fn node_options(json: &Json<'_>) -> Result<NodeOptions> {
     // The advertised address is the default, and need not be one of the machine's.
     let host = advertised.rsplit_once(':').map_or("", |(host, _)| host);
     let is_same = ["", host, &advertised].contains(&data_path.as_str());
+    let listen: String = json.get("ListenAddr")?;
+    let listen_interface = interface(&listen);
     Ok(NodeOptions {
         data_path_addr: (!is_same).then_some(data_path),
-        listen_addr: listen_addr(&json.get::<String>("ListenAddr")?)?,
+        listen_addr: match listen_interface {
+            Some(_) => None,
+            None => listen_addr(&listen)?,
+        },
+        listen_interface,
         advertise_addr: Some(advertised).filter(|addr| !addr.is_empty()),
         availability: availability(&json.get::<String>("Availability")?)?,
     })
+}
+
+/// `NAME:PORT`, if an address begins with a name and not with an IP address.
+fn interface(given: &str) -> Option<String> {
+    let (name, port) = match given.split_once(':') {
+        Some((name, port)) => (name, port.parse().ok()?),
+        None => (given, LISTEN_PORT),
+    };
+    let is_name = name.starts_with(|first: char| first.is_ascii_alphabetic());
+    is_name.then(|| format!("{name}:{port}"))
 }
 
 fn listen_addr(given: &str) -> Result<Option<SocketAddr>> {
@@ -185,7 +224,8 @@ fn listen_addr(given: &str) -> Result<Option<SocketAddr>> {
     }
     let without_port = |_| given.parse::<IpAddr>().map(|ip| (ip, LISTEN_PORT).into());
     let addr = given.parse().or_else(without_port).map(Some);
-    addr.map_err(|_| ApiError::invalid(format!("ListenAddr: expected IP[:PORT], not {given:?}")))
+    let why = format!("ListenAddr: expected IP[:PORT] or INTERFACE[:PORT], not {given:?}");
+    addr.map_err(|_| ApiError::invalid(why))
 }
 
 fn availability(given: &str) -> Result<Option<Availability>> {
@@ -200,6 +240,15 @@ fn availability(given: &str) -> Result<Option<Availability>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_listen_address_is_an_interface_only_if_it_is_no_ip_address() {
+        assert_eq!(interface("eth0").unwrap(), "eth0:2377");
+        assert_eq!(interface("eth0.5:99").unwrap(), "eth0.5:99");
+        for given in ["", "10.0.0.1:99", "fd00::1", "[fd00::1]:99", "eth0:x"] {
+            assert_eq!(interface(given), None, "{given}");
+        }
+    }
 
     #[test]
     fn init_keeps_the_rotation_of_logs_unless_it_names_a_driver() {

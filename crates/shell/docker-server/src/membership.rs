@@ -1,26 +1,63 @@
 //! `docker swarm init`, `join` and `leave`: commands for whoever owns the daemon's node.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use docker_api::membership::{self, Command};
 use docker_api::{ApiError, Result};
 use http::StatusCode;
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+use types::Cluster;
 
 use crate::body::{self, Request, Response};
 use crate::handler::Context;
 use crate::server::Phase;
+
+/// How long `init` waits for the rotation to a root that it was given, and how often it looks.
+const ROTATION_MAX: Duration = Duration::from_secs(45);
+const ROTATION_POLL: Duration = Duration::from_millis(100);
 
 /// A command, and where its outcome goes.
 pub type Order = (Command, oneshot::Sender<Result<()>>);
 
 pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Response> {
     let body = body::read_json(&mut request).await?;
-    order(cx, membership::init(&body)?).await?;
+    let command = membership::init(&body)?;
+    let sets_root = matches!(command, Command::Init { sets_root, .. } if sets_root);
+    let is_new = matches!(cx.phase, Phase::Inactive);
+    order(cx, command).await?;
     cx.phase = cx.shared.phase.borrow().clone();
     // A new leader may write the cluster object in the same moment.
-    if configure(cx, &body).await.is_err() {
-        configure(cx, &body).await?;
+    if configure(cx, &body).await.is_err()
+        && let Err(refusal) = configure(cx, &body).await
+    {
+        // No cluster may remain with a different root from the one that was asked for.
+        if sets_root && is_new {
+            order(cx, Command::Leave { force: true }).await?;
+        }
+        return Err(refusal);
+    }
+    if sets_root {
+        wait_for_root(cx).await?;
     }
     Ok(body::ok(&cx.node()?.id().to_string().into()))
+}
+
+/// Clients read the join tokens next, and those change when the rotation ends.
+async fn wait_for_root(cx: &Context) -> Result<()> {
+    let deadline = Instant::now() + ROTATION_MAX;
+    let is_rotating = |cluster: &Arc<Cluster>| cluster.root_ca.root_rotation.is_some();
+    while cx.view().await?.state.cluster().is_some_and(is_rotating) {
+        if Instant::now() > deadline {
+            return Err(ApiError::unavailable(
+                "the cluster is running, but the rotation to its root CA continues in the \
+                 background; `swarmctl ca` shows what it waits for",
+            ));
+        }
+        sleep(ROTATION_POLL).await;
+    }
+    Ok(())
 }
 
 async fn configure(cx: &Context, init: &serde_json::Value) -> Result<()> {

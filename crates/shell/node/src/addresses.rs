@@ -86,6 +86,11 @@ impl Addresses {
         })
     }
 
+    /// The address that `INTERFACE:PORT` stands for now, if the machine has that interface.
+    pub fn of_interface(named: &str) -> Option<SocketAddr> {
+        of_interface(named)?.parse().ok()
+    }
+
     /// Notes them for the next start.
     pub(crate) fn remember(&self, memory: &mut Memory) {
         memory.listen_addr = self.listen.to_string();

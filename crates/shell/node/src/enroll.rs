@@ -33,6 +33,9 @@ const JOIN_PATIENCE: Duration = Duration::from_secs(120);
 /// The same while it is not known that a manager is at the address at all.
 const CONTACT_PATIENCE: Duration = Duration::from_secs(30);
 
+/// The same while nothing listens there: the manager may be restarting, or the address wrong.
+const LISTENER_PATIENCE: Duration = Duration::from_secs(5);
+
 /// Bounds of the pause before the second attempt, and before any. It is random below them, so that
 /// machines that came at once do not come back at once.
 const PAUSE_MS: std::ops::Range<u64> = 500..5_000;
@@ -155,7 +158,9 @@ pub async fn first(
         .map_err(|e: pki::TokenError| NodeError::Token(e.to_string()))?;
     let download = || download_root(addr, &parsed, network.clone());
     let is_slow = |error: &DialError| matches!(error, DialError::Slow { .. });
-    let roots = retry(CONTACT_PATIENCE, is_slow, download).await?;
+    let is_closed = |error: &DialError| matches!(error, DialError::Refused { .. });
+    let contact = || retry(CONTACT_PATIENCE, is_slow, download);
+    let roots = Box::pin(retry(LISTENER_PATIENCE, is_closed, contact)).await?;
     let dialer = Dialer::first_certificate(roots.clone())?.on(network);
     let availability = api::node_spec::Availability::from(availability).into();
     let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest {
