@@ -45,7 +45,7 @@ Objects in a stack | control/src/check | CHANGES_MAX
 Total size of a stack | control/src/check | BYTES_MAX
 Standalone containers' network attachments on a node | control/src/attachment | PER_NODE_MAX
 Aliases of such an attachment | control/src/attachment | ALIASES_MAX
-Length of an Engine API request line, including its URL | docker-server/src/rewrite | LINE_BYTES_MAX";
+Engine API request line, with its URL | docker-server/src/rewrite | LINE_BYTES_MAX";
 
 /// Returns the differences between the reference and the source.
 pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {
