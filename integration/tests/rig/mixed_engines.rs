@@ -118,3 +118,25 @@ fn the_cluster_view_spans_image_stores_and_versions() -> Result<()> {
     assert!(!reader.http("GET /tasks", "")?.1.to_string().contains("42x"));
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn the_classic_image_store_replaces_a_pinned_image_of_another_architecture() -> Result<()> {
+    const IMAGE: &str = "127.0.0.1:5000/app:multi";
+    for engine in [System, Docker28] {
+        let Some(cluster) = formed(&[engine])? else {
+            return Ok(());
+        };
+        let (rig, docker) = (cluster.rig()?, cluster.rig()?.engine(1)?);
+        rig.on(1, &["python3", "-c", include_str!("versions.py")])?;
+        docker.ok(&format!("docker pull -q --platform linux/s390x {IMAGE}"))?;
+        let create = ["service", "create", "-q", "--timeout=60s", "--name=web"];
+        cluster.ctl_ok(0, &[&create[..], &["--replicas=2", IMAGE]].concat())?;
+        let architecture = "docker image inspect -f '{{.Architecture}}'";
+        let of_tasks = "$(docker inspect -f '{{.Image}}' $(docker ps -qf name=web))";
+        let used = docker.ok(&format!("{architecture} {of_tasks}"))?;
+        assert!(!used.contains("s390x"), "{engine:?}: {used}");
+        docker.prints(&format!("{architecture} {IMAGE}"), "s390x")?;
+    }
+    Ok(())
+}

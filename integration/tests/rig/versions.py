@@ -1,5 +1,6 @@
 """A registry on this host's loopback with the images app:1 to app:4: busybox and 20 MB of zeros.
 
+app:multi is an index of app:1 and an image for s390x.
 Layers are held back while /run/hold exists. Returns once it listens, and ends with the host.
 """
 
@@ -16,6 +17,8 @@ import time
 
 TYPE = "application/vnd.docker."
 MANIFEST = TYPE + "distribution.manifest.v2+json"
+INDEX = TYPE + "distribution.manifest.list.v2+json"
+NATIVE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 FILLER_BYTES = 20_000_000
 content: dict[str, bytes] = {"": b"{}"}
 
@@ -29,7 +32,7 @@ def blob(kind: str, data: bytes) -> dict[str, object]:
     return {"mediaType": TYPE + kind, "size": len(data), "digest": digest(data)}
 
 
-def add_image(tag: str) -> None:
+def add_image(tag: str, architecture: str = NATIVE) -> None:
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as tar:
         tar.add(os.path.realpath(shutil.which("busybox") or "busybox"), "busybox")
@@ -38,7 +41,7 @@ def add_image(tag: str) -> None:
         tar.addfile(filler, io.BytesIO(bytes(FILLER_BYTES)))
     config = {
         "os": "linux",
-        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
+        "architecture": architecture,
         "config": {"Cmd": ["/busybox", "sleep", "900"], "StopSignal": "SIGKILL"},
         "rootfs": {"type": "layers", "diff_ids": [digest(layer.getvalue())]},
     }
@@ -52,6 +55,20 @@ def add_image(tag: str) -> None:
     content[tag] = content[digest(body)] = body
 
 
+def add_index(tag: str, images: dict[str, str]) -> None:
+    manifests = [
+        {
+            "mediaType": MANIFEST,
+            "size": len(content[image]),
+            "digest": digest(content[image]),
+            "platform": {"os": "linux", "architecture": architecture},
+        }
+        for architecture, image in images.items()
+    ]
+    body = json.dumps({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}).encode()
+    content[tag] = content[digest(body)] = body
+
+
 class Registry(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         while "/blobs/" in self.path and os.path.exists("/run/hold"):
@@ -62,7 +79,8 @@ class Registry(http.server.BaseHTTPRequestHandler):
         error = {"errors": [{"code": "MANIFEST_UNKNOWN", "message": "manifest unknown"}]}
         body = found or json.dumps(error).encode()
         self.send_response(200 if found else 404)
-        self.send_header("Content-Type", MANIFEST if found else "application/json")
+        kind = INDEX if body == content["multi"] else MANIFEST
+        self.send_header("Content-Type", kind if found else "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Docker-Content-Digest", digest(body))
         self.end_headers()
@@ -79,6 +97,8 @@ class Registry(http.server.BaseHTTPRequestHandler):
 
 for number in range(1, 5):
     add_image(str(number))
+add_image("foreign", "s390x")
+add_index("multi", {NATIVE: "1", "s390x": "foreign"})
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 5000), Registry)
 if os.fork() == 0:
     os.setsid()

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
 use bollard::models::{CreateImageInfo, OciPlatform};
-use bollard::query_parameters::CreateImageOptionsBuilder;
+use bollard::query_parameters::{CreateImageOptionsBuilder, RemoveImageOptions};
 use executor::{ExecError, ResolvedImage};
 use futures_util::StreamExt;
 use run_options::{Pull, RunOptions};
@@ -41,6 +41,9 @@ const REGISTRY_BUSY: [&str; 9] = [
     "Service Unavailable",
     "Gateway Time",
 ];
+
+/// How the classic image store says that another image has the digest of the one that it pulled.
+const DIGEST_TAKEN: &str = "cannot overwrite digest";
 
 /// When images are pulled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -140,10 +143,12 @@ impl Images {
         if !is_due {
             return None;
         }
-        let error = self
-            .pull_once(engine, spec, PullPolicy::Always)
-            .await
-            .err()?;
+        let pull = || Box::pin(self.pull_once(engine, spec, PullPolicy::Always));
+        let mut error = pull().await.err()?;
+        let is_taken = error.to_string().to_lowercase().contains(DIGEST_TAKEN);
+        if is_taken && self.release_digest(engine, spec).await {
+            error = pull().await.err()?;
+        }
         tracing::warn!(
             image = spec.image,
             %error,
@@ -151,6 +156,25 @@ impl Images {
         );
         // One that broke off is made again if the image is not there.
         (!error.is_temporary()).then(|| error.to_string())
+    }
+
+    /// Takes a pinned digest from the image of another architecture that has it, and returns
+    /// whether it is free. That image keeps its tags. The engine refuses if a container uses it.
+    async fn release_digest(&self, engine: &Engine, spec: &ContainerSpec) -> bool {
+        // Another task may have released it since.
+        if !self.is_foreign(engine, &spec.image).await {
+            return true;
+        }
+        let (name, digest) = split_reference(&spec.image);
+        let (reference, options) = (format!("{name}@{digest}"), None::<RemoveImageOptions>);
+        let removed = engine
+            .docker()
+            .remove_image(&reference, options, None)
+            .await;
+        let error = removed.err().filter(|error| !is_not_found(error));
+        let warn =
+            |error: &_| tracing::warn!(reference, error = words(error), "cannot untag image");
+        error.inspect(warn).is_none()
     }
 
     /// Pulls an image that is not on the node.
