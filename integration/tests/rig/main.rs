@@ -5,6 +5,7 @@ mod addresses;
 mod applications;
 mod attachable;
 mod backups;
+mod clients;
 mod cluster_view;
 mod compose;
 mod connections;

@@ -44,7 +44,8 @@ const NETWORK_MODULES: [&str; 11] = [
 ];
 
 /// Modules of the rig's tests that are in `rig-docker`.
-const DOCKER_MODULES: [&str; 7] = [
+const DOCKER_MODULES: [&str; 8] = [
+    "clients",
     "cluster_view",
     "engine_api",
     "exec",
