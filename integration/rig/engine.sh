@@ -17,6 +17,8 @@ PACKAGES=docker.io,docker-cli,docker-compose,containerd,runc,patchelf
 PROGRAMS='dockerd docker-proxy docker docker-compose containerd containerd-shim-runc-v2 ctr runc'
 
 die() { echo "engine.sh: $*" >&2; exit 1; }
+# shellcheck disable=SC2016 # The placeholder is apt's.
+debian_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p; }
 
 suite=forky
 dir=${XDG_CACHE_HOME:-$HOME/.cache}/swarmd-tools/engine-$suite
@@ -34,9 +36,10 @@ fi
 if [ ! -e "$dir/suite" ]; then
   command -v mmdebstrap >/dev/null || die "mmdebstrap is not installed; run .ci/tools"
   rm -rf "$root"
-  # shellcheck disable=SC2016 # The placeholder is apt's.
-  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
-  [ -n "$mirror" ] || die "apt knows no mirror of Debian (apt-get update)"
+  # A new machine has no package lists.
+  [ -n "$(debian_mirror)" ] || apt-get update -qq
+  mirror=$(debian_mirror)
+  [ -n "$mirror" ] || die "apt knows no mirror of Debian"
   # mmdebstrap reads nothing of the machine's configuration, which says how to treat that mirror.
   mapfile -t options < <(apt-config dump | sed -nE 's/^Acquire::(Check-|https?::Proxy).*/--aptopt=&/p')
   mmdebstrap --variant=extract --include="$PACKAGES" "${options[@]}" "$suite" "$root" "$mirror" ||

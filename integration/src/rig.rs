@@ -76,6 +76,11 @@ impl Rig {
         if let Some(name) = lacking {
             return Some(format!("needs the program {name}"));
         }
+        if std::env::var_os("RIG_ENGINES").is_none() && find_program("mmdebstrap").is_none() {
+            return Some(
+                "needs the program mmdebstrap for Docker 28, or RIG_ENGINES=system".into(),
+            );
+        }
         let freezer = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let has_freezer = freezer
             .lines()
@@ -83,7 +88,8 @@ impl Rig {
         (!has_freezer).then(|| "needs cgroup version 1 with the freezer controller".into())
     }
 
-    /// Makes hosts with running Docker Engines: the machine's, or those that `RIG_ENGINES` names.
+    /// Makes hosts with running Docker Engines: those that `RIG_ENGINES` names, or Docker 28 with
+    /// the containerd image store.
     ///
     /// # Errors
     /// If they do not come up.

@@ -42,7 +42,8 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    let needs_tests = areas.iter().any(|area| area.steps.contains(&Step::Tests));
+    let mut steps = areas.iter().flat_map(|area| area.steps);
+    let needs_tests = steps.any(|step| matches!(step, Step::Tests | Step::OnEngines(..)));
     let suites = if needs_tests {
         suites::build()?
     } else {
@@ -111,19 +112,42 @@ fn commands(area: &Area, step: Step, suites: &[Suite]) -> Vec<(String, Command)>
             return vec![(line.to_owned(), command)];
         }
         Step::Tests => {
-            let select = |suite: &Suite| {
-                let is_here = |test: &&Test| areas::of_test(suite, test) == Some(area.name);
-                let tests: Vec<_> = suite.tests.iter().filter(is_here).collect();
-                let title = format!("{} tests of {}", tests.len(), suite.title());
-                (!tests.is_empty()).then(|| (title, suite.command(&tests)))
-            };
-            return suites.iter().filter_map(select).collect();
+            let is_here =
+                |suite: &Suite, test: &Test| areas::of_test(suite, test) == Some(area.name);
+            return test_commands(suites, is_here);
+        }
+        Step::OnEngines(engines, modules) => {
+            let mut commands = test_commands(suites, |suite, test| {
+                areas::is_rig_test_of(modules, suite, test)
+            });
+            for (title, command) in &mut commands {
+                *title += &format!(" on {engines}");
+                command.env("RIG_ENGINES", engines);
+            }
+            return commands;
         }
     };
     let mut command = cargo();
     command.args(line.split(' '));
     command.env("RUSTDOCFLAGS", "-D warnings");
     vec![(format!("cargo {line}"), command)]
+}
+
+/// One command for each suite that has selected tests.
+fn test_commands(
+    suites: &[Suite],
+    is_selected: impl Fn(&Suite, &Test) -> bool,
+) -> Vec<(String, Command)> {
+    let select = |suite: &Suite| {
+        let tests: Vec<_> = suite
+            .tests
+            .iter()
+            .filter(|test| is_selected(suite, test))
+            .collect();
+        let title = format!("{} tests of {}", tests.len(), suite.title());
+        (!tests.is_empty()).then(|| (title, suite.command(&tests)))
+    };
+    suites.iter().filter_map(select).collect()
 }
 
 /// Cargo, without the variables that `cargo run` set for this program. Some build scripts watch
@@ -195,6 +219,29 @@ mod tests {
                 "no test is in this area"
             ]
         );
+    }
+
+    #[test]
+    fn a_step_on_other_engines_names_them_and_leaves_out_the_long_tests_of_requests() {
+        let names = [
+            "overlay::a",
+            "overlay::none_of_100_000_requests_fails",
+            "power::a",
+        ];
+        let test = |name: &str| Test {
+            name: name.to_owned(),
+            tier: suites::Tier::Soak,
+        };
+        let suite = Suite {
+            package: "integration".to_owned(),
+            target: "rig".to_owned(),
+            tests: names.map(test).into(),
+            ..Suite::default()
+        };
+        let found = commands(&AREAS[0], Step::OnEngines("system", &["overlay"]), &[suite]);
+        assert_eq!(found[0].0, "1 tests of integration (rig) on system");
+        let engines = ("RIG_ENGINES".as_ref(), Some("system".as_ref()));
+        assert!(found[0].1.get_envs().any(|variable| variable == engines));
     }
 
     #[test]

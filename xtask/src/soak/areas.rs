@@ -26,6 +26,8 @@ pub(super) enum Step {
     Script(&'static str),
     /// The tests that [`of_test`] assigns to the area.
     Tests,
+    /// The rig's tests of these modules once more, with this value of `RIG_ENGINES`.
+    OnEngines(&'static str, &'static [&'static str]),
 }
 
 /// Modules of the rig's tests that are in `rig-networks`.
@@ -65,6 +67,24 @@ const COMPOSE_MODULES: [&str; 6] = [
     "users",
 ];
 
+/// Modules of the rig's tests that depend most on the version of a node's engine.
+const OLD_ENGINE_MODULES: [&str; 11] = [
+    "attachable",
+    "cluster_view",
+    "containers",
+    "ends",
+    "engine_api",
+    "engines",
+    "exec",
+    "import",
+    "overlay",
+    "rollout",
+    "stock_engine",
+];
+
+/// Modules of the rig's tests in which the engines of different nodes work together.
+const MIXED_ENGINE_MODULES: [&str; 4] = ["cluster_view", "exec", "overlay", "run_anywhere"];
+
 /// What the names of the tests in the area `requests` contain.
 const REQUESTS_TEST: &str = "::none_of_100_000_requests_fails";
 
@@ -101,6 +121,14 @@ pub(super) const AREAS: &[Area] = &[
         "rig-machines",
         "those that set up and upgrade machines over SSH",
     ),
+    Area {
+        name: "rig-engines",
+        about: "some of them again on the machine's older engine, and on mixed clusters",
+        steps: &[
+            Step::OnEngines("system", &OLD_ENGINE_MODULES),
+            Step::OnEngines("28-containerd,system,28", &MIXED_ENGINE_MODULES),
+        ],
+    },
     Area {
         name: "machines",
         about: "two emulated machines with systemd, through an upgrade and a reboot",
@@ -179,6 +207,13 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
     })
 }
 
+/// Whether a test is one of the rig in one of these modules, and needs no input from outside.
+pub(super) fn is_rig_test_of(modules: &[&str], suite: &Suite, test: &Test) -> bool {
+    let module = test.name.split("::").next().unwrap_or_default();
+    let is_on_rig = of_test(suite, test).is_some_and(|area| area.starts_with("rig"));
+    is_on_rig && modules.contains(&module)
+}
+
 /// The first of the fresh seeds: each second has a hundred of its own.
 pub(super) fn fresh_seed() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -220,6 +255,14 @@ mod tests {
             assert_eq!(area(package, target, name, Tier::Soak), Some(expected));
             assert!(named(expected).unwrap().steps.contains(&Step::Tests));
             assert_eq!(area(package, target, name, Tier::Manual), None);
+        }
+    }
+
+    #[test]
+    fn the_modules_that_run_on_other_engines_exist() {
+        for module in OLD_ENGINE_MODULES.iter().chain(&MIXED_ENGINE_MODULES) {
+            let file = crate::tidy::root().join(format!("integration/tests/rig/{module}.rs"));
+            assert!(file.exists(), "{module}");
         }
     }
 
