@@ -90,12 +90,18 @@ impl SourceArgs {
                 let own = std::env::current_exe().and_then(std::fs::canonicalize);
                 let own = own.unwrap_or_default();
                 match own.parent().filter(|dir| dir.join("swarmd").exists()) {
-                    Some(dir) => programs(dir, None),
+                    Some(dir) => programs(dir, restic_beside(dir).as_deref()),
                     None => Ok(Source::Missing),
                 }
             }
         }
     }
+}
+
+/// The restic that the user has put beside this program. One in `/usr/bin` is the distribution's,
+/// which may be too old.
+fn restic_beside(dir: &Path) -> Option<PathBuf> {
+    Some(dir.join("restic")).filter(|file| dir != Path::new("/usr/bin") && file.is_file())
 }
 
 fn programs(dir: &Path, restic: Option<&Path>) -> Result<Source> {
@@ -114,5 +120,20 @@ fn package(file: &Path) -> Result<Source> {
             format!("{} is not a directory or a .deb package", file.display()),
             FROM_HINT,
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restic_beside_the_programs_is_installed_unless_it_is_the_distributions() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(restic_beside(dir.path()), None);
+        let file = dir.path().join("restic");
+        std::fs::write(&file, "").unwrap();
+        assert_eq!(restic_beside(dir.path()), Some(file));
+        assert_eq!(restic_beside(Path::new("/usr/bin")), None);
     }
 }
