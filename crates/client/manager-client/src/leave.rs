@@ -2,13 +2,20 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use clap::Args;
+use tokio::time::{Instant, sleep};
 use wire::Refusal;
 use wire::swarm::v1::StatusRequest;
 
 use crate::client::{self, Client, call};
 use crate::error::{CliError, Result};
+use crate::out;
+
+/// How long a node that was just demoted may take to become a worker.
+const ROLE_CHANGE_MAX: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(200);
 
 /// Flags of `leave`.
 #[derive(Debug, Args)]
@@ -28,29 +35,64 @@ pub struct LeaveArgs {
 /// If it does not run, or is a manager that is not forced; then nothing was done. If `swarmd`
 /// fails, which says why itself.
 pub async fn run(socket: &Path, args: &LeaveArgs) -> Result<()> {
-    let stream = client::open(socket).await.map_err(|error| {
-        CliError::Failed(format!(
-            "{error}; a stopped node leaves with `swarmd leave`"
-        ))
-    })?;
+    let deadline = Instant::now() + ROLE_CHANGE_MAX;
+    let mut has_told = false;
+    while let Some(obstacle) = check(socket, args).await? {
+        if Instant::now() >= deadline || !is_running(&args.state_dir) {
+            return Err(obstacle);
+        }
+        if !std::mem::replace(&mut has_told, true) {
+            out::note("waiting for the daemon, which may be changing its role");
+        }
+        sleep(POLL).await;
+    }
+    swarmd(&["stop"], &args.state_dir)?;
+    match args.force {
+        true => swarmd(&["leave", "--force"], &args.state_dir),
+        false => swarmd(&["leave"], &args.state_dir),
+    }
+}
+
+/// The process ID of the daemon that last held the state directory.
+fn daemon_pid(state_dir: &Path) -> Option<i32> {
+    let lock = std::fs::read_to_string(state_dir.join("lock")).ok()?;
+    lock.trim().parse().ok()
+}
+
+fn is_running(state_dir: &Path) -> bool {
+    daemon_pid(state_dir).is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists())
+}
+
+/// Checks that the node may leave. Returns an obstacle that ends by itself after a demotion: the
+/// node closes its socket for a moment, and gets a worker's certificate later.
+async fn check(socket: &Path, args: &LeaveArgs) -> Result<Option<CliError>> {
+    let stream = match client::open(socket).await {
+        Ok(stream) => stream,
+        Err(error) => {
+            let text = format!("{error}; a stopped node leaves with `swarmd leave`");
+            return Ok(Some(CliError::Failed(text)));
+        }
+    };
     // A machine may run several nodes, and the wrong one must not lose its state.
     let serves = stream.peer_cred().ok().and_then(|peer| peer.pid());
-    let holds = std::fs::read_to_string(args.state_dir.join("lock")).unwrap_or_default();
-    if serves.is_none() || serves != holds.trim().parse().ok() {
+    if serves.is_none() || serves != daemon_pid(&args.state_dir) {
         return Err(CliError::Failed(format!(
             "{} is not the state directory of the node at {}; name that with --state-dir",
             args.state_dir.display(),
             socket.display()
         )));
     }
-    if !args.force {
-        check_is_worker(&Client::connect(socket).await?).await?;
-        check_has_no_managers_certificate(&args.state_dir)?;
+    if args.force {
+        return Ok(None);
     }
-    swarmd(&["stop"], &args.state_dir)?;
-    match args.force {
-        true => swarmd(&["leave", "--force"], &args.state_dir),
-        false => swarmd(&["leave"], &args.state_dir),
+    let client = match Client::connect(socket).await {
+        Ok(client) => client,
+        Err(error) => return Ok(Some(error)),
+    };
+    match check_is_worker(&client).await {
+        Ok(()) => Ok(check_has_no_managers_certificate(&args.state_dir).err()),
+        Err(error) if error.is_passing() => Ok(Some(error)),
+        Err(error) => Err(error),
     }
 }
 
