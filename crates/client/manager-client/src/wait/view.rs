@@ -35,6 +35,12 @@ pub(super) fn summary(watched: &Watched, now: Option<Duration>) -> String {
              `swarmctl service rollback {name}` goes back",
             progress.tasks_up_to_date, progress.tasks_desired
         ),
+        // Only a job with a schedule converges before it has run.
+        (Some(Verdict::Converged), _)
+            if watched.target.job && progress.tasks_completed < progress.tasks_desired =>
+        {
+            format!("converged, {counts}; it runs when its schedule is due")
+        }
         (Some(Verdict::Converged), _) => format!("converged, {counts}"),
         (Some(Verdict::Failed(why)), _) => format!("failed: {why}"),
         (None, Some(at)) => match now {
@@ -234,6 +240,22 @@ mod tests {
         });
         watched.target.job = true;
         assert_eq!(counts(&watched), "2/3 completed, 1 running");
+    }
+
+    #[test]
+    fn a_job_that_converges_without_running_waits_for_its_schedule() {
+        let told = |tasks_completed| {
+            let mut watched = watched(ServiceProgress {
+                tasks_completed,
+                tasks_running: 0,
+                ..converging()
+            });
+            watched.target.job = true;
+            watched.verdict = Some(Verdict::Converged);
+            summary(&watched, None)
+        };
+        assert!(told(0).ends_with("0/3 completed; it runs when its schedule is due"));
+        assert_eq!(told(3), "web: converged, 3/3 completed");
     }
 
     #[test]
