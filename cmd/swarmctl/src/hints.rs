@@ -30,6 +30,13 @@ const COMMANDS: [(&[&str], &str); 14] = [
 const STACK_CONFIG: &str =
     "there is no command 'config': `swarmctl stack deploy --dry-run` shows what files mean";
 
+/// Commands of `docker compose` that exist for services.
+const COMPOSE_COMMANDS: [(&str, &str); 3] = [
+    ("exec", "swarmctl exec"),
+    ("restart", "swarmctl service update --force"),
+    ("scale", "swarmctl service scale"),
+];
+
 /// Flags of `docker run`, and what services have instead.
 const FLAGS: [(&[&str], &str); 11] = [
     (&["-v", "--volume", "--tmpfs"], "mount"),
@@ -97,6 +104,14 @@ fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
     let (before, typed) = words.split_at(words.iter().position(|word| word == unknown)?);
     match (help::named(root, before).1.as_str(), unknown) {
         ("stack", "config") => return Some(STACK_CONFIG.to_owned()),
+        ("compose", _) => {
+            let (_, meant) = COMPOSE_COMMANDS
+                .iter()
+                .find(|(habit, _)| *habit == unknown)?;
+            return Some(format!(
+                "there is no command '{unknown}': use `{meant}`, and name the service PROJECT_SERVICE"
+            ));
+        }
         ("" | "service", _) => {}
         _ => return None,
     }
@@ -162,6 +177,10 @@ mod tests {
             ("node update --label a=b n", "use --label-add"),
             ("swarm init --advertise-addr a", "`swarmd init`"),
             ("swarm join-token worker", "`swarmctl join-token`"),
+            (
+                "compose exec web sh",
+                "`swarmctl exec`, and name the service PROJECT_SERVICE",
+            ),
             ("-s a.sock scale web=3", "`swarmctl service scale`"),
         ] {
             let error = refusal(&format!("swarmctl {line}"));

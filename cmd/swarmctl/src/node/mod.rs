@@ -9,7 +9,7 @@ use wire::api;
 use wire::swarm::v1::AdmitRequest;
 
 use crate::client::{Client, call};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::out::inspect::{self, InspectArgs, all_of};
 use crate::task::query::{self, Query};
 use crate::{out, resolve, show};
@@ -136,7 +136,11 @@ async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
         force,
     };
     let attempt = format!("remove node {name}");
-    call(&attempt, client.control().remove_node(request))
-        .await
-        .map(drop)
+    match call(&attempt, client.control().remove_node(request)).await {
+        // The manager's sentence is Docker's, and names no command.
+        Err(error) if error.to_string().contains("must be demoted") => Err(CliError::Failed(
+            format!("{error}; make it a worker first with `swarmctl node demote {name}`"),
+        )),
+        answer => answer.map(drop),
+    }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use store::State;
 use types::service::{CanaryPhase, UpdateState};
-use types::{NodeId, NodeState, Service, Timestamp};
+use types::{NodeId, NodeRole, NodeState, Service, Timestamp};
 use wire::swarm::v1::{self as pb, Problem};
 
 use crate::Member;
@@ -16,6 +16,9 @@ const CRASH_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 /// An update that has run this long is reported.
 const UPDATE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// The hint for what `doctor` measures.
+const DOCTOR: &str = "`swarmctl doctor` examines the nodes and suggests a fix";
 
 /// The managers as one of them sees them.
 #[derive(Debug, Clone, Default)]
@@ -71,16 +74,26 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     all
 }
 
+/// The hint for a node that does not answer.
+fn on_absence(name: &str, is_manager: bool) -> String {
+    let remove = match is_manager {
+        true => format!("`swarmctl node demote {name}` and then `swarmctl node rm {name}`"),
+        false => format!("`swarmctl node rm {name}`"),
+    };
+    format!("`swarmd status` on {name} says why it is away; if it is gone for good, run {remove}")
+}
+
 fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
     let mut all = Vec::new();
     if !managers.has_quorum {
         let text = "the cluster has no quorum, so nothing can change and no task is replaced\n\
-                    hint: start the managers that are down";
+                    hint: start the managers that are down; `swarmctl cluster status` lists them";
         all.push(problem("no-quorum", true, ("cluster", ""), text));
     }
     for member in managers.members.iter().filter(|m| !m.reachable) {
         let (name, margin) = (state.node_name(member.node_id), managers.margin());
-        let text = format!("manager {name} is unreachable; {margin} more may fail");
+        let hint = on_absence(&name, true);
+        let text = format!("manager {name} is unreachable; {margin} more may fail\nhint: {hint}");
         all.push(problem(
             "manager-unreachable",
             margin == 0,
@@ -90,7 +103,7 @@ fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
     }
     for (node, reported) in &managers.problems {
         let name = state.node_name(*node);
-        let text = format!("manager {name}: {}", reported.message);
+        let text = format!("manager {name}: {}\nhint: {DOCTOR}", reported.message);
         all.push(problem(&reported.kind, true, ("node", &name), &text));
     }
     all
@@ -102,16 +115,17 @@ fn of_nodes(state: &State) -> Vec<Problem> {
         let name = state.node_name(node.id);
         let mut add = |kind, text: String| all.push(problem(kind, false, ("node", &name), &text));
         if node.status.state == NodeState::Down {
-            add("node-down", format!("node {name} is down"));
+            let hint = on_absence(&name, node.role == NodeRole::Manager);
+            add("node-down", format!("node {name} is down\nhint: {hint}"));
         } else if let Some(trouble) = types::network_status::trouble(node) {
             add(
                 "node-network",
-                format!("node {name} has a network problem: {trouble}"),
+                format!("node {name} has a network problem: {trouble}\nhint: {DOCTOR}"),
             );
         }
     }
     for name in crate::volume::nodes_with_full_disk(state) {
-        let text = format!("the disk of node {name} is almost full");
+        let text = format!("the disk of node {name} is almost full\nhint: {DOCTOR}");
         all.push(problem("node-disk-full", false, ("node", &name), &text));
     }
     all
@@ -221,7 +235,7 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
     for proxy in crate::ingress::status::ingress(state).nodes {
         if proxy.state == "failing" {
             let text = format!(
-                "the proxy of node {}: {}",
+                "the proxy of node {}: {}\nhint: `swarmctl ingress status` shows every proxy",
                 proxy.node,
                 proxy.problems.join("; ")
             );
@@ -236,7 +250,10 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
     for route in crate::ingress::status::routes(state, now, |_, _| <_>::default()) {
         if !route.problem.is_empty() {
             let is_expired = (1..=now.0).contains(&route.not_after_ns);
-            let text = format!("route {}: {}", route.route, route.problem);
+            let text = format!(
+                "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",
+                route.route, route.problem
+            );
             all.push(problem(
                 "route-certificate",
                 is_expired,

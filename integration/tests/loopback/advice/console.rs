@@ -70,3 +70,47 @@ fn the_hint_of_a_problem_shows_its_cause() -> Result<()> {
     has(explain.run(&mut cluster, 0)?, "node.labels.missing");
     Ok(())
 }
+
+#[test]
+fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
+    let cluster = &mut Cluster::loopback("sim")?;
+    cluster.form(3, 1)?;
+    let look = advice("`swarmd status` on {name} says why it is away");
+    has(look.run(cluster, 3)?, "worker");
+    let doctor = advice("`swarmctl doctor` examines the nodes and suggests a fix");
+    // The machine of the test may have findings of its own.
+    let examined = command(cluster, &doctor)?.output()?;
+    has(String::from_utf8(examined.stdout)?, "quorum");
+    // Simulated tasks run no commands.
+    advice("swarmctl exec").with(&["--help"]).run(cluster, 0)?;
+
+    let manager = advice("`swarmctl node demote {name}` and then `swarmctl node rm {name}`");
+    for (node, remove) in [(3, advice("`swarmctl node rm {name}`")), (2, manager)] {
+        cluster.kill(node)?;
+        let said = cluster.wait("the node to be down", SOON * 3, |cluster| {
+            let said = ctl(
+                cluster,
+                "alert ls --filter kind=node-down --format {{.Hint}}",
+            )?
+            .ok()?;
+            Ok(said.contains("gone for good").then_some(said))
+        })?;
+        if node == 2 {
+            let refused = ctl(cluster, "node rm n3")?.refused(1)?;
+            let demote = advice("make it a worker first with `swarmctl node demote {name}`");
+            demote.heard(&refused)?.run(cluster, 0)?;
+        }
+        remove.heard(&said)?.run(cluster, 0)?;
+    }
+    assert_eq!(ctl(cluster, "node ls -q")?.ok()?.lines().count(), 2);
+
+    cluster.kill(1)?;
+    let look = cluster.wait("the quorum to be lost", SOON * 3, |cluster| {
+        let said = ctl(cluster, "alert ls --format json")?.ok()?;
+        advice("that are down; `swarmctl cluster status` lists them")
+            .heard(&said)
+            .map(Some)
+    })?;
+    has(look.run(cluster, 0)?, "n2");
+    Ok(())
+}
