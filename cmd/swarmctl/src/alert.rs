@@ -1,5 +1,6 @@
 //! `alert`: the problems of the cluster, and the webhooks that are told of them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -124,7 +125,11 @@ async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
             ("Hint", p.hint),
         ])
     };
-    let all = found.problems.into_iter();
+    let mut all = found.problems;
+    all.retain(|p| is_wanted(&filters, "kind", &p.kind));
+    let mut seen = BTreeSet::from([""]);
+    let hints = all.iter().filter(|p| seen.insert(&p.hint));
+    let hints: Vec<_> = hints.map(|p| format!("hint: {}", p.hint)).collect();
     let listing = Listing {
         columns: &[
             ("Severity", "SEVERITY"),
@@ -133,10 +138,7 @@ async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
         ],
         extra: &[("ID", "ID"), ("Object", "OBJECT"), ("Hint", "HINT")],
         table: None,
-        rows: all
-            .filter(|p| is_wanted(&filters, "kind", &p.kind))
-            .map(shown)
-            .collect(),
+        rows: all.into_iter().map(shown).collect(),
     };
     if found.omitted > 0 {
         out::note(&format!(
@@ -144,7 +146,11 @@ async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
             found.omitted
         ));
     }
-    out::list(&listing, args)
+    out::list(&listing, args)?;
+    if args.format.is_none() && !args.quiet {
+        hints.iter().for_each(|hint| out::note(hint));
+    }
+    Ok(())
 }
 
 async fn webhooks(client: &Client, args: &ListArgs) -> Result<()> {

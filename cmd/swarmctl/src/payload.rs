@@ -49,7 +49,7 @@ pub(crate) struct CreateArgs {
     /// Label (may be repeated)
     #[arg(short, long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
-    /// Secret driver that provides the value (secrets only)
+    /// Secret driver; it is recorded but never called, so tasks get an empty file (secrets only)
     #[arg(short, long, value_name = "DRIVER")]
     driver: Option<String>,
     /// Expand the value as a template ("golang")
@@ -126,7 +126,22 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
         driver: args.driver.clone(),
         templating: args.template_driver.clone(),
     };
-    out::print(&kind.create(client, &new).await?)
+    let id = kind.create(client, &new).await.map_err(|error| {
+        let kind = kind.name();
+        let hint = format!(
+            "a {kind} cannot change; create one with a new name, and update its services with \
+             --{kind}-rm and --{kind}-add"
+        );
+        error.with_hint(tonic::Code::AlreadyExists, &hint)
+    })?;
+    if args.driver.is_some() {
+        out::note_with_hints(&format!(
+            "warning: secret drivers are not supported, so tasks get an empty file for secret {}\n\
+             hint: create the secret from a file, without --driver",
+            args.name
+        ));
+    }
+    out::print(&id)
 }
 
 /// The value of a secret or config.

@@ -702,7 +702,7 @@ async fn removing_does_not_wait_for_nodes_that_are_down() {
     });
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
-    let told = "removed: 1 task may still run on w1, which is down or disconnected\n";
+    let told = "stopping: 1 task may still run on w1, which is down or disconnected\n";
     assert_eq!(outcome.stderr, told);
 }
 
@@ -731,9 +731,9 @@ async fn removing_follows_what_the_leader_counts_also_when_another_takes_over() 
     let told: Vec<_> = outcome.stderr.lines().collect();
     assert!(told[0].contains("no manager leads"), "{outcome:?}");
     let counted = [
-        "removed: 3 tasks still run",
-        "removed: 1 task still runs; 2 tasks may still run on w1, which is down or disconnected",
-        "removed: 2 tasks may still run on w1, which is down or disconnected",
+        "stopping: 3 tasks still run",
+        "stopping: 1 task still runs; 2 tasks may still run on w1, which is down or disconnected",
+        "stopping: 2 tasks may still run on w1, which is down or disconnected",
     ];
     assert_eq!(told[1..], counted);
 }
@@ -741,7 +741,8 @@ async fn removing_follows_what_the_leader_counts_also_when_another_takes_over() 
 #[tokio::test]
 async fn a_drain_follows_what_the_leader_counts_and_counts_itself_if_that_knows_no_nodes() {
     use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
-    let kept = "node w1id: 2 tasks still run, its replacement web.3 waits: no room\n";
+    let kept = "node w1id: 2 tasks still run, its replacement web.3 waits: no room\n\
+                node w1id: all tasks have stopped\n";
     for (counts_nodes, told) in [(true, kept), (false, "")] {
         let nodes = |_: ListNodesRequest| {
             let node = Node {
@@ -817,7 +818,10 @@ async fn removing_does_not_compare_each_task_with_every_other() {
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(
         (outcome.code, outcome.stderr.as_str()),
-        (0, "removed: 20000 tasks still run\n")
+        (
+            0,
+            "stopping: 20000 tasks still run\nstopping: all tasks have stopped\n"
+        )
     );
 }
 
@@ -833,4 +837,67 @@ async fn a_change_whose_connection_breaks_is_not_called_undone() {
     });
     let said = run_at(&socket, &["network", "create", "a"]).await.stderr;
     assert!(said.contains("may or may not have been done"), "{said}");
+}
+
+const CREATE_SECRET: &str = "/docker.swarmkit.v1.Control/CreateSecret";
+
+#[tokio::test]
+async fn a_secret_with_a_driver_is_created_with_a_warning() {
+    use wire::api::{CreateSecretRequest, CreateSecretResponse};
+    let script = Script::default().unary(CREATE_SECRET, |_: CreateSecretRequest| {
+        Ok(CreateSecretResponse::default())
+    });
+    let outcome = run(script, &["secret", "create", "--driver=vault", "pw"]).await;
+    assert_eq!(outcome.code, 0, "{outcome:?}");
+    assert!(outcome.stderr.contains("an empty file"), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn creating_a_secret_again_says_how_to_rotate_it() {
+    use wire::api::{CreateSecretRequest, CreateSecretResponse};
+    let script = Script::default().unary(CREATE_SECRET, |_: CreateSecretRequest| {
+        Err::<CreateSecretResponse, _>(Status::already_exists("taken"))
+    });
+    let outcome = run(script, &["secret", "create", "pw", "-"]).await;
+    assert_eq!(outcome.code, 1, "{outcome:?}");
+    let hint = "taken\nhint: a secret cannot change";
+    assert!(outcome.stderr.contains(hint), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn the_table_of_problems_is_followed_by_each_hint_once() {
+    use wire::swarm::v1::{ListProblemsRequest, ListProblemsResponse, Problem};
+    let problems = |_: ListProblemsRequest| {
+        let with = |hint: &str| Problem {
+            hint: hint.into(),
+            ..<_>::default()
+        };
+        Ok(ListProblemsResponse {
+            problems: vec![with("start it"), with(""), with("start it")],
+            ..<_>::default()
+        })
+    };
+    let script = Script::default().unary("/swarm.v1.Alerts/ListProblems", problems);
+    let table = run(script.clone(), &["alert", "ls"]).await;
+    assert_eq!(table.stderr, "hint: start it\n");
+    let json = run(script, &["alert", "ls", "--format=json"]).await;
+    assert_eq!((json.code, json.stderr.as_str()), (0, ""));
+}
+
+#[tokio::test]
+async fn a_manager_that_cannot_be_reached_comes_with_a_hint() {
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = closed.local_addr().unwrap();
+    drop(closed);
+    let token = format!("SWMUSR-1-{}-{}", "0".repeat(64), "0".repeat(64));
+    for (scheme, hint) in [("https", "--api tcp://0.0.0.0:"), ("ssh", "with --host")] {
+        let output = tokio::process::Command::new(env!("CARGO_BIN_EXE_swarmctl"))
+            .args([&format!("--host={scheme}://{address}"), "node", "ls"])
+            .env("SWARMCTL_TOKEN", &token)
+            .env_remove("SWARMCTL_TOKEN_FILE")
+            .output();
+        let said = String::from_utf8(output.await.unwrap().stderr).unwrap();
+        let last = said.lines().last().unwrap();
+        assert!(last.starts_with("hint: ") && last.contains(hint), "{said}");
+    }
 }

@@ -107,7 +107,10 @@ impl Client {
             .await;
         let channel = connected.map_err(|error| {
             let why = std::error::Error::source(&error).unwrap_or(&error);
-            CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
+            CliError::Failed(format!(
+                "cannot reach swarmd at {url}: {why}\n\
+                 hint: if this manager is down, connect to another one with --host"
+            ))
         })?;
         Ok(Self {
             channel: Channel::new(Link::Connection(channel), Bearer::default()),

@@ -83,6 +83,17 @@ impl CliError {
         }
     }
 
+    /// Adds a hint to a call that was refused with this code.
+    #[must_use]
+    pub fn with_hint(mut self, refused: Code, hint: &str) -> Self {
+        if let Self::Call { why, code, .. } = &mut self
+            && *code == refused
+        {
+            why.push_str(&format!("\nhint: {hint}"));
+        }
+        self
+    }
+
     /// The code that the process ends with.
     pub fn exit_code(&self) -> u8 {
         match self {

@@ -84,7 +84,15 @@ pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStrea
         .with_custom_certificate_verifier(Arc::new(Pinned { pinned, provider }))
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let tcp = TcpStream::connect(address).await?;
+    let port = address.1;
+    let tcp = TcpStream::connect(address).await;
+    let tcp = tcp.map_err(|error| match error.kind() {
+        io::ErrorKind::ConnectionRefused => io::Error::other(format!(
+            "connection refused\nhint: the manager must be running, and must open its port for \
+             users with --api tcp://0.0.0.0:{port}"
+        )),
+        _ => error,
+    })?;
     tcp.set_nodelay(true)?;
     let name = ServerName::try_from(users::SERVER_NAME).map_err(io::Error::other)?;
     let connected = Box::pin(TlsConnector::from(Arc::new(config)).connect(name, tcp)).await;

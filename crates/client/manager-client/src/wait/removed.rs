@@ -26,6 +26,11 @@ const POLL: Duration = Duration::from_millis(300);
 const PAUSE_FACTOR: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
+/// What is known before the first answer.
+const UNCOUNTED: &str = "tasks may still run";
+/// Ends the progress lines, so that the last one does not say that a task runs.
+const STOPPED: &str = "all tasks have stopped";
+
 /// Slots by the id of their service.
 type Slots = BTreeMap<String, BTreeSet<u64>>;
 
@@ -84,9 +89,10 @@ impl Left {
     fn tell(self, show: impl Fn(String)) -> bool {
         let is_over = self.waits.is_none();
         let texts: Vec<_> = [self.waits, self.unknown].into_iter().flatten().collect();
-        if !texts.is_empty() {
-            show(texts.join("; "));
-        }
+        show(match texts.is_empty() {
+            true => STOPPED.to_owned(),
+            false => texts.join("; "),
+        });
         is_over
     }
 }
@@ -100,9 +106,10 @@ pub async fn gone(client: &Client, tasks: &Tasks, what: &str, args: &WaitArgs) -
     if args.detach {
         return Ok(());
     }
-    let shown = RefCell::new("tasks may still run".to_owned());
+    let shown = RefCell::new(UNCOUNTED.to_owned());
     let show = |now: String| {
-        if now != *shown.borrow() && !args.quiet {
+        let never_waited = now == STOPPED && *shown.borrow() == UNCOUNTED;
+        if now != *shown.borrow() && !never_waited && !args.quiet {
             out::note(&format!("{what}: {now}"));
         }
         shown.replace(now);
