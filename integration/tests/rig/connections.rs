@@ -1,6 +1,6 @@
 //! What names mean on every host, and that no client notices when a task goes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use integration::Cluster;
@@ -207,8 +207,10 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
         cluster.freeze(1, true)?;
         cluster.ctl_ok(0, &["service", "scale", "--detach", &format!("web={left}")])?;
         // Twice the time for requests in flight, and less than a node may be silent.
-        std::thread::sleep(Duration::from_secs(4));
-        let served = both();
+        let (began, mut served) = (Instant::now(), both());
+        while served.is_ok() && began.elapsed() < Duration::from_secs(4) {
+            served = both();
+        }
         cluster.freeze(1, false)?;
         served?;
         cluster.wait("the task to stop", SOON, |_| {

@@ -70,6 +70,9 @@ def add_index(tag: str, images: dict[str, str]) -> None:
 
 
 class Registry(http.server.BaseHTTPRequestHandler):
+    # containerd falls back to HTTP only if the answer to its TLS handshake has a status line.
+    default_request_version = "HTTP/1.0"
+
     def do_GET(self) -> None:
         while "/blobs/" in self.path and os.path.exists("/run/hold"):
             if self.is_config():
