@@ -118,7 +118,9 @@ pub(super) fn stack_of_push(
     let stack = owner(state, |owned| owned.images.contains(&repository)).or(claiming);
     let Some(stack) = stack.filter(|stack| principal.has(stack)) else {
         return forbid(format!(
-            "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME"
+            "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME\n\
+             hint: if an admin has deployed the stack, ask them to run: swarmctl stack grant STACK \
+             --adopt"
         ));
     };
     // An engine that has an image does not read its layers again, so its ID would be enough.
