@@ -3,6 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 use types::Timestamp;
+use wire::api::update_status::UpdateState;
 use wire::api::{Service, Task, TaskState};
 use wire::swarm::v1::{
     ExplainRequest, ExplainResponse, FilterVerdict, NodeRefusal, NodeScore, PastTask, Stage,
@@ -39,7 +40,12 @@ pub(crate) struct ExplainArgs {
 pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     let task = match resolve::service_or_task(client, &args.task).await? {
         Found::Task(task) => *task,
-        Found::Service(service) => most_telling(client, &service).await?,
+        Found::Service(service) => {
+            if let Some(warning) = paused_update(&service) {
+                out::note(&warning);
+            }
+            most_telling(client, &service).await?
+        }
     };
     let request = ExplainRequest {
         task_id: task.id,
@@ -49,6 +55,13 @@ pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     let explained = call(&attempt, client.cluster().explain(request)).await?;
     let text = |explained: &ExplainResponse| text(explained, human::now());
     out::answer(&explained, args.format.as_deref(), text, value)
+}
+
+/// After a failed start-first update every slot still runs its old task, which explains nothing.
+fn paused_update(service: &Service) -> Option<String> {
+    let status = service.update_status.as_ref()?;
+    let is_paused = [UpdateState::Paused, UpdateState::RollbackPaused].contains(&status.state());
+    is_paused.then(|| format!("warning: service {}: {}", service.name(), status.message))
 }
 
 /// A task that waits; else one that runs; else the last one that ended.
@@ -273,6 +286,27 @@ mod tests {
     use wire::api::TaskState;
 
     use super::*;
+
+    #[test]
+    fn only_a_paused_update_is_mentioned_with_its_cause() {
+        let warning = |state: UpdateState| {
+            let status = wire::api::UpdateStatus {
+                state: state.into(),
+                message: "task t1 failed".into(),
+                ..<_>::default()
+            };
+            paused_update(&Service {
+                update_status: Some(status),
+                ..<_>::default()
+            })
+        };
+        assert!(
+            warning(UpdateState::Paused)
+                .unwrap()
+                .ends_with("task t1 failed")
+        );
+        assert_eq!(warning(UpdateState::Completed), None);
+    }
 
     #[test]
     fn a_pending_task_shows_which_filter_refused_which_nodes() {
