@@ -109,7 +109,8 @@ fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
                 .iter()
                 .find(|(habit, _)| *habit == unknown)?;
             return Some(format!(
-                "there is no command '{unknown}': use `{meant}`, and name the service PROJECT_SERVICE"
+                "there is no command '{unknown}': use `{meant}`, and name the service \
+                 PROJECT_SERVICE"
             ));
         }
         ("" | "service", _) => {}

@@ -198,9 +198,11 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
         format!("for i in $(seq 30); do busybox timeout 5 busybox wget -qO- {to} || exit 1; done")
     };
     let outside = burst(&format!("http://{worker}:8080/"));
+    // By address, because the stalled daemon answers no DNS query.
+    let inside = burst(&format!("http://{}/", meaning(&cluster, "web", 1)?.trim()));
     let both = || {
         rig.client(&["sh", "-c", &outside])?;
-        within(&cluster, 1, "client", &burst("http://web/"))
+        within(&cluster, 1, "client", &inside)
     };
     cluster.wait("the mesh", SOON, |_| both().map(Some))?;
     for left in [2, 1] {
