@@ -56,7 +56,9 @@ fn the_old_task_runs_until_the_new_image_is_on_the_node() -> Result<()> {
     ensure!(cluster.list_tasks(0, "web")?.len() == 1);
     // As a client of the Engine API sends it.
     let failure = run(&cluster, &format!("{typo} --no-resolve-image"))?.refused(1)?;
-    ensure!(failure.contains("manifest unknown"), "{failure}");
+    // The classic image store and containerd's have their own words for it.
+    let causes = ["manifest unknown", "app:typo: not found"];
+    ensure!(causes.iter().any(|why| failure.contains(why)), "{failure}");
     ensure!(cluster.rig()?.containers(1, "web")? == before.0);
 
     on_host(&cluster, "touch /run/hold")?;

@@ -415,6 +415,7 @@ mod tests {
         }
         assert_eq!(network_news(v1::NetworkNews::default()), Ok(None));
         let cut = v1::NetworkNews {
+            version: 0,
             news: Some(Told::Left("x".into())),
             more: false,
         };
