@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -28,6 +28,9 @@ pub fn program_or_skip(name: &str) -> anyhow::Result<Option<PathBuf>> {
     }
     Ok(found)
 }
+
+/// Older versions of curl sign a body without sending its digest.
+const UNSIGNED: &str = "x-amz-content-sha256: UNSIGNED-PAYLOAD";
 
 /// SeaweedFS on the machine outside of a rig's cluster. It ends when this is dropped.
 #[derive(Debug)]
@@ -65,28 +68,25 @@ impl S3Server {
             location: format!("s3:http://{address}:{S3_PORT}/backups/shop"),
         };
         let bucket = format!("http://{address}:{S3_PORT}/backups");
-        wait_for("the bucket to be created", Duration::from_secs(120), || {
-            let mut put: Command = rig.script();
-            put.args([
-                "client",
-                "curl",
-                "-fsS",
-                "--noproxy",
-                "*",
-                "-m",
-                "10",
-                "-X",
-                "PUT",
-            ]);
-            put.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "test:s3cret"]);
-            let done = put.arg(&bucket).output()?;
-            // An earlier request may have created it after its timeout.
-            let exists = String::from_utf8_lossy(&done.stderr).contains("error: 409");
-            ensure!(done.status.success() || exists, "{done:?}");
-            Ok(Some(()))
+        // A bucket can exist before the server can store and return an object.
+        wait_for("the S3 server", Duration::from_secs(120), || {
+            let _or_it_exists = s3_request(rig, &["-X", "PUT", &bucket]);
+            let probe = format!("{bucket}/probe");
+            s3_request(rig, &["-X", "PUT", "-H", UNSIGNED, "-d", "ready", &probe])?;
+            Ok((s3_request(rig, &[&probe])? == "ready").then_some(()))
         })?;
         Ok(server)
     }
+}
+
+fn s3_request(rig: &Rig, args: &[&str]) -> anyhow::Result<String> {
+    let curl = "curl -fsS --noproxy * -m 10 --aws-sigv4 aws:amz:us-east-1:s3 -u test:s3cret";
+    rig.client(
+        &curl
+            .split(' ')
+            .chain(args.iter().copied())
+            .collect::<Vec<_>>(),
+    )
 }
 
 impl Drop for S3Server {
