@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use provision::context::{self, Selection};
 
 use crate::error::{CliError, Result};
@@ -202,6 +202,11 @@ fn remote(given: Option<ssh::Remote>, names_socket: bool) -> Result<Option<ssh::
 }
 
 impl Cli {
+    /// The definition of all commands, with their examples.
+    pub(crate) fn documented() -> clap::Command {
+        help::with_examples(Self::command())
+    }
+
     /// Reads a command line that begins with the name of the program.
     ///
     /// # Errors
@@ -214,7 +219,7 @@ impl Cli {
             chosen.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, why + "\n"))?;
             Ok::<_, clap::Error>(cli)
         };
-        let command = with_dashed_values(help::command());
+        let command = with_dashed_values(Self::documented());
         match read(command.clone()) {
             // Help and completions show switches without the values that few people give them.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
@@ -257,7 +262,7 @@ impl Cli {
         if let Command::Service(command) = &self.command {
             command.check()?;
         }
-        let selection = self.selection();
+        let (selection, all) = (self.selection(), Self::documented);
         let connect = async || selection.connect().await;
         match self.command {
             Command::Machine(command) => return provision::run(&selection, command).await,
@@ -268,8 +273,8 @@ impl Cli {
                 return Err(CliError::Usage(text.into()));
             }
             Command::Leave(args) => return leave::run(&self.socket, &args).await,
-            Command::Completion { shell } => return completion::print(shell),
-            Command::Man { dir } => return completion::manual(&dir),
+            Command::Completion { shell } => return completion::print(&all(), shell),
+            Command::Man { dir } => return completion::manual(all(), &dir),
             Command::Doctor(args) => {
                 let is_local = !selection.is_remote()?;
                 return Box::pin(crate::doctor::run(connect().await, is_local, &args)).await;
@@ -292,7 +297,7 @@ impl Cli {
             Command::Console(args) => Box::pin(crate::web::run(&client, args)).await,
             Command::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
             Command::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
-            Command::Names { words } => Box::pin(completion::names(&client, &words)).await,
+            Command::Names { words } => Box::pin(completion::names(&client, all(), &words)).await,
             Command::Cluster(command) => Box::pin(cluster::run(&client, command)).await,
             Command::JoinToken(args) => Box::pin(join_token::run(&client, &args)).await,
             Command::Ca(args) => Box::pin(ca::run(&client, &args)).await,
@@ -332,8 +337,8 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        help::command().debug_assert();
-        with_valued_switches(with_dashed_values(help::command())).debug_assert();
+        Cli::documented().debug_assert();
+        with_valued_switches(with_dashed_values(Cli::documented())).debug_assert();
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use clap::Command;
 use clap_complete::Shell;
 
 use crate::client::Client;
@@ -39,11 +40,10 @@ const ZSH: &str = r#"_swarmctl() {
 ///
 /// # Errors
 /// If the output is closed.
-pub(crate) fn print(shell: Shell) -> Result<()> {
+pub(crate) fn print(all: &Command, shell: Shell) -> Result<()> {
     let mut script = Vec::new();
     // The generators would offer hidden commands too.
-    let all = help::command();
-    let mut shown = clap::Command::new("swarmctl")
+    let mut shown = Command::new("swarmctl")
         .version(env!("CARGO_PKG_VERSION"))
         .args(all.get_arguments())
         .subcommands(all.get_subcommands().filter(|c| !c.is_hide_set()));
@@ -61,7 +61,7 @@ pub(crate) fn print(shell: Shell) -> Result<()> {
 ///
 /// # Errors
 /// If the cluster cannot be asked.
-pub(crate) async fn names(client: &Client, words: &[String]) -> Result<()> {
+pub(crate) async fn names(client: &Client, root: Command, words: &[String]) -> Result<()> {
     fn of(objects: &[impl Named]) -> BTreeSet<String> {
         objects.iter().map(|one| one.name().to_owned()).collect()
     }
@@ -69,7 +69,7 @@ pub(crate) async fn names(client: &Client, words: &[String]) -> Result<()> {
         let entries = kind.list(client, &Filters::parse(&[], &[])?).await?;
         Ok(entries.into_iter().map(|entry| entry.name).collect())
     };
-    let names = match kind_after(words).unwrap_or_default().as_str() {
+    let names = match kind_after(&root, words).unwrap_or_default().as_str() {
         "service" | "task" | "logs" | "exec" => of(&list::services(client, <_>::default()).await?),
         "node" | "machine" => of(&list::nodes(client, Vec::new()).await?),
         "network" => of(&list::networks(client, <_>::default()).await?),
@@ -94,9 +94,8 @@ pub(crate) async fn names(client: &Client, words: &[String]) -> Result<()> {
 }
 
 /// The flag whose value comes next, or else the group of the command that takes a name.
-fn kind_after(words: &[String]) -> Option<String> {
-    let root = help::command();
-    let (command, path) = help::named(&root, words);
+fn kind_after(root: &Command, words: &[String]) -> Option<String> {
+    let (command, path) = help::named(root, words);
     let last = words.last()?;
     let is_last = |arg: &&clap::Arg| {
         arg.get_long()
@@ -121,8 +120,8 @@ fn kind_after(words: &[String]) -> Option<String> {
 ///
 /// # Errors
 /// If the directory cannot be written.
-pub(crate) fn manual(dir: &Path) -> Result<()> {
-    let written = clap_mangen::generate_to(help::command(), dir);
+pub(crate) fn manual(root: Command, dir: &Path) -> Result<()> {
+    let written = clap_mangen::generate_to(root, dir);
     written.map_err(|e| {
         CliError::Failed(format!(
             "cannot write manual pages to {}: {e}",

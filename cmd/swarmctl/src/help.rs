@@ -1,8 +1,6 @@
 //! The command line as help, manual pages and completions show it.
 
-use clap::{Arg, Command, CommandFactory};
-
-use crate::cli::Cli;
+use clap::{Arg, Command};
 
 /// Each is shown by the command that it begins with.
 const EXAMPLES: &str = "\
@@ -49,9 +47,9 @@ ca --rotate
 ca --rotate --ca-cert root.pem --ca-key root-key.pem
 join-token --rotate worker";
 
-/// All commands, with their examples.
-pub(crate) fn command() -> Command {
-    Cli::command().mut_subcommands(|command| completed(command, ""))
+/// Adds the examples to all commands.
+pub(crate) fn with_examples(root: Command) -> Command {
+    root.mut_subcommands(|command| completed(command, ""))
 }
 
 fn completed(mut command: Command, parents: &str) -> Command {
@@ -89,13 +87,14 @@ pub(crate) fn named<'a>(mut command: &'a Command, words: &[String]) -> (&'a Comm
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::Cli;
 
     #[test]
     fn every_example_is_read_and_shown() {
         for example in EXAMPLES.lines() {
             let words = crate::parse::words::split(&format!("swarmctl {example}")).unwrap();
             assert!(Cli::read(&words).is_ok(), "{example}");
-            let help = named(&command(), &words)
+            let help = named(&Cli::documented(), &words)
                 .0
                 .clone()
                 .render_help()

@@ -1,11 +1,10 @@
 //! Tests that compare the user manual with the command line.
 
 use crate::cli::Cli;
-use crate::help;
 
 #[test]
 fn the_command_reference_is_current() -> std::io::Result<()> {
-    command_reference::assert_current(help::command())
+    command_reference::assert_current(Cli::documented())
 }
 
 #[test]

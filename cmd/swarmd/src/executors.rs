@@ -62,7 +62,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
         config.registry_config.clone_from(&registry_config);
         config.offer = offer(args);
         config.pulled_images_file = Some(args.state_dir.join("worker").join("pulled-images.json"));
-        crate::api::check_engine(args, &config.address).map(|()| config)
+        crate::sockets::check_engine(args, &config.address).map(|()| config)
     };
     let plane = Arc::new(LazyPlane::default());
     let executor: Arc<dyn Executor> = match kind(args, before.as_ref()) {

@@ -14,38 +14,6 @@ Otherwise, run this on each survivor and take the one with the highest term, and
 with the highest index. There, `swarmd run --force-new-cluster` takes all others out of the log;
 after that, `swarmd run` on the other survivors lets them in again.";
 
-const UNDONE: &str = "\
-Every change made after that time is undone:
-  - Tasks created since then are stopped. No volume is deleted: a container with anonymous volumes
-    is kept, and its node logs its name.
-  - Nodes removed since then are members again. Remove each with `swarmctl node rm --force NODE`.
-  - Join tokens rotated since then are valid again. Rotate them with
-    `swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`.
-  - Secrets, configs, the unlock key and the root CA are those of the backup.";
-
-/// Tells the operator what a restore has done, and what it has undone.
-pub(crate) fn write_summary(out: &mut impl Write, done: &node::Restored) -> std::io::Result<()> {
-    writeln!(out, "Restored the backup taken at {}.", done.taken_at)?;
-    if done.is_drill {
-        return writeln!(
-            out,
-            "This drill is a separate cluster, and its node is drained."
-        );
-    }
-    writeln!(out, "{UNDONE}")?;
-    if let Some(node) = done.kept_node {
-        writeln!(out, "This machine remains node {node} and keeps its tasks.")?;
-    }
-    if let Some(dir) = &done.replaced {
-        let dir = dir.display();
-        writeln!(
-            out,
-            "The previous state, with its keys, is in {dir}. Delete it when you no longer need it."
-        )?;
-    }
-    Ok(())
-}
-
 /// Shows a backup, or runs a node from it.
 pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
     let RestoreArgs {

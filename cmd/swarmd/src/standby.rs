@@ -16,8 +16,9 @@ use tokio::task::JoinHandle;
 
 use crate::cli::{self, Cli, NodeArgs};
 use crate::entry::Entry;
+use crate::lifecycle::{self, Signals};
 use crate::report::{self, Reporter};
-use crate::run::{self, Signals};
+use crate::sockets::sockets;
 use crate::stand_in::Absence;
 use crate::{api, detach, executors, exit, unlock};
 
@@ -54,7 +55,7 @@ pub(crate) async fn serve(
     let runner = executors::choose(&args, &entry.start).await?.runner;
     args.executor = ValueEnum::from_str(&runner.executor, false).unwrap_or(args.executor);
     args.docker_host.clone_from(&runner.docker_host);
-    let api = api::serve(&api::sockets(&args), &runner).await?;
+    let api = api::serve(&sockets(&args), &runner).await?;
     let mut daemon = Daemon {
         args,
         api,
@@ -262,7 +263,7 @@ impl Daemon {
     ) -> anyhow::Result<(Node, Reporter)> {
         let chosen = executors::choose(&args, &entry.start).await?;
         self.lock = None;
-        Box::pin(run::start(args, entry, chosen)).await
+        Box::pin(lifecycle::start(args, entry, chosen)).await
     }
 
     fn attend(&mut self, node: Node, reporter: Reporter) {
@@ -270,7 +271,7 @@ impl Daemon {
         self.vault = Some(node.vault().clone());
         let (stop, told) = oneshot::channel();
         let told = async { told.await.unwrap_or_default() };
-        let task = tokio::spawn(run::attend_until(node, reporter, true, told));
+        let task = tokio::spawn(lifecycle::attend_until(node, reporter, true, told));
         self.node = Some(Running { stop, task });
     }
 

@@ -77,7 +77,7 @@ async fn show(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
     say!("  swarmctl service ps {}", demo::NAME);
     say!("  swarmctl service scale {}=20", demo::NAME);
     say!("  swarmctl service logs {}", demo::NAME);
-    let api = crate::api::default_socket(&nodes.control_socket());
+    let api = crate::sockets::default_socket(&nodes.control_socket());
     say!("  docker -H unix://{} service ls", api.display());
     match console(nodes).await {
         Ok(console) => {

@@ -34,6 +34,7 @@ mod service_view;
 mod settle;
 mod slot;
 mod slot_index;
+mod slot_reading;
 mod slot_step;
 mod spec_change;
 mod spec_diff;

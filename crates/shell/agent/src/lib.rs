@@ -29,6 +29,7 @@ mod networks;
 mod owner;
 mod peers;
 mod removals;
+mod reopen;
 mod session;
 mod sessions;
 mod traffic;

@@ -19,11 +19,10 @@ use wire::api::{self, log_broker_client::LogBrokerClient};
 use wire::convert::timestamp;
 
 use crate::connect::{Connect, ConnectError, reach};
-use crate::limits::{
-    LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_PAUSE, STREAM_RETRY_PAUSE, SUBSCRIPTIONS_MAX,
-};
+use crate::limits::{LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_PAUSE, SUBSCRIPTIONS_MAX};
 use crate::owner::Message;
 use crate::peers::Peer;
+use crate::reopen::anew;
 
 /// Serves the log subscriptions of one session.
 #[derive(Clone)]
@@ -76,25 +75,6 @@ impl OwnConnection {
         };
         *newest = Some((channel.clone(), calls + 1));
         Ok(channel)
-    }
-}
-
-/// Opens a stream beside a session anew whenever it breaks. Never ends: it must not cost the
-/// session.
-pub(crate) async fn anew<F: Future<Output = Result<(), tonic::Status>>>(
-    what: &str,
-    listen: impl Fn() -> F,
-) {
-    loop {
-        match listen().await {
-            // A manager that does not offer it.
-            Err(status) if status.code() == Code::Unimplemented => {
-                return std::future::pending().await;
-            }
-            Err(status) => tracing::debug!(reason = status.message(), "{what} were cut off"),
-            Ok(()) => {}
-        }
-        sleep(STREAM_RETRY_PAUSE).await;
     }
 }
 

@@ -20,7 +20,7 @@ use wire::swarm::v1::{
 
 use crate::drain;
 use crate::limits::MESSAGE_BYTES_MAX;
-use crate::logs::anew;
+use crate::reopen::anew;
 
 /// Receives who is on the networks of this node's tasks: the node's data plane.
 pub trait NetworkSink: Send + Sync {

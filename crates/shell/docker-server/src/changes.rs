@@ -11,7 +11,7 @@ use store::State;
 use wire::api::control_client::ControlClient;
 
 use crate::body::{self, Request, Response};
-use crate::handler::Context;
+use crate::context::Context;
 
 pub(crate) async fn make(cx: &Context, change: &Change, mut request: Request) -> Result<Response> {
     let body = match *request.method() {

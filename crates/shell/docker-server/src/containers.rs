@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use types::Task;
 
 use crate::body::{self, JSON, Request, Response};
+use crate::context::Context;
 use crate::engines::Engines;
-use crate::handler::Context;
 use crate::networks::{tables, uri};
 use crate::{logs, remote, standalone};
 

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::body::{self, Body, Request, Response};
 use crate::connection::copy_output;
-use crate::server::Phase;
+use crate::phase::Phase;
 
 /// Marks what was passed on, so that a daemon that is its own engine does not ask itself for ever.
 pub(crate) const PASSED: HeaderValue = HeaderValue::from_static("1.1 swarmd");

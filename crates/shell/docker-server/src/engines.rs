@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use types::{NodeId, NodeRole};
 
 use crate::body::{self, Request, Response};
-use crate::handler::Context;
+use crate::context::Context;
 use crate::networks::{tables, uri};
 use crate::remote;
 

@@ -22,8 +22,8 @@ use store::Change;
 use types::{NodeId, Timestamp};
 
 use crate::body::{self, Body, JSON, Request, Response, Sink};
+use crate::context::Context;
 use crate::engines::{self, Engines};
-use crate::handler::Context;
 use crate::rights;
 
 /// Pause before another node is asked again whose events broke off.

@@ -9,12 +9,8 @@ use wire::api::GetUnlockKeyRequest;
 use wire::api::ca_client::CaClient;
 
 use crate::body::{self, Request, Response};
-use crate::handler::Context;
-use crate::server::Phase;
-
-/// Scripts look for the first sentence, which is dockerd's.
-pub(crate) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be \
-                                 used. Give this manager the key with `docker swarm unlock`.";
+use crate::context::Context;
+use crate::phase::Phase;
 
 pub(crate) async fn key(cx: &Context) -> Result<Response> {
     let mut client = CaClient::new(cx.channel()?);

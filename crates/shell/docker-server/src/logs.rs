@@ -11,7 +11,7 @@ use tonic::{Code, Status, Streaming};
 use wire::api::{SubscribeLogsMessage, logs_client::LogsClient};
 
 use crate::body::{self, Response, Sink};
-use crate::handler::Context;
+use crate::context::Context;
 use crate::log_end;
 
 /// How long a subscription that broke is asked for again: far longer than a vote takes.

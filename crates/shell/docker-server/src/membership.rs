@@ -11,15 +11,12 @@ use tokio::time::{Instant, sleep};
 use types::Cluster;
 
 use crate::body::{self, Request, Response};
-use crate::handler::Context;
-use crate::server::Phase;
+use crate::context::Context;
+use crate::phase::Phase;
 
 /// How long `init` waits for the rotation to a root that it was given, and how often it looks.
 const ROTATION_MAX: Duration = Duration::from_secs(45);
 const ROTATION_POLL: Duration = Duration::from_millis(100);
-
-/// A command, and where its outcome goes.
-pub type Order = (Command, oneshot::Sender<Result<()>>);
 
 pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Response> {
     let body = body::read_json(&mut request).await?;
@@ -106,7 +103,7 @@ fn obstacle(phase: &Phase, command: &Command) -> Option<&'static str> {
     match (phase, command) {
         (Phase::Pending, _) => Some("this node is starting or stopping; try again in a moment"),
         (Phase::Locked(_), Command::Leave { force: true }) => None,
-        (Phase::Locked(_), _) => Some(crate::lock::LOCKED),
+        (Phase::Locked(_), _) => Some(crate::phase::LOCKED),
         (Phase::Inactive, Command::Leave { .. }) => Some("This node is not part of a swarm"),
         (_, Command::Leave { force: false }) if is_manager => Some(
             "this node is a manager; demote it first, or give --force, which deletes its copy of \

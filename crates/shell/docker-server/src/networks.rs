@@ -16,7 +16,7 @@ use types::network::OLD_LEADERS_REFUSAL;
 use wire::api;
 
 use crate::body::{self, Request, Response};
-use crate::handler::Context;
+use crate::context::Context;
 
 /// How long a removal waits for tasks to end: `docker stack rm` asks right after the services.
 const DRAIN_MAX: Duration = Duration::from_secs(60);

@@ -3,10 +3,9 @@
 //! The call lives in the answer's body, or in the task that serves the upgraded connection. So it
 //! ends with the client, and each side gets only as much as it takes.
 
-use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use docker_api::{ApiError, Result, containers};
@@ -33,37 +32,11 @@ use wire::swarm::v1::exec_output::Output;
 use wire::swarm::v1::{self as pb, ExecInput, ExecOutput};
 
 use crate::body::{Body, Request, Response};
+use crate::context::Context;
 use crate::engine;
-use crate::handler::Context;
 
 /// The header with a client's credentials for a registry.
 pub(crate) const REGISTRY_AUTH: HeaderName = HeaderName::from_static("x-registry-auth");
-
-/// Execs that are remembered as cut off. Their clients ask at once.
-const CUT_EXECS_MAX: usize = 1_024;
-
-/// Execs whose connection broke. An upgraded connection cannot say so, and the docker command would
-/// take the part that it got for a success; but it asks for the exit code next.
-#[derive(Default)]
-pub(crate) struct CutExecs(Mutex<VecDeque<String>>);
-
-impl CutExecs {
-    fn add(&self, id: String) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.push_front(id);
-        all.truncate(CUT_EXECS_MAX);
-    }
-
-    pub(crate) fn check(&self, id: &str) -> Result<()> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let why = "the connection to the command's node broke: its output was cut off, and it may \
-                   still run";
-        match all.iter().any(|cut| cut == id) {
-            true => Err(ApiError::unavailable(why)),
-            false => Ok(()),
-        }
-    }
-}
 
 /// Passes a request about a task's container on, and its answer back.
 pub(crate) async fn pass(

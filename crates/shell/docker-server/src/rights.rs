@@ -13,7 +13,7 @@ use types::access::{Login, Role};
 use wire::swarm::v1::{WhoAmIRequest, users_client::UsersClient};
 
 use crate::body::Request;
-use crate::server::Phase;
+use crate::phase::Phase;
 use crate::socket::Access;
 
 /// Most bytes of a path in the audit log.

@@ -20,8 +20,8 @@ use wire::swarm::v1::RenameContainerRequest;
 use wire::swarm::v1::cluster_client::ClusterClient;
 
 use crate::body::{self, Request, Response};
+use crate::context::Context;
 use crate::engines::{self, Engines, escaped};
-use crate::handler::Context;
 use crate::volumes::Volume;
 
 /// How long the scheduler, and then the node, may take to say anything.

@@ -7,9 +7,9 @@ use node::Handle;
 use serde_json::{Value, json};
 
 use crate::body::{self, Response};
+use crate::context::Context;
 use crate::engine::common_version;
-use crate::handler::Context;
-use crate::server::Phase;
+use crate::phase::Phase;
 
 pub(crate) async fn ping(cx: &Context) -> Response {
     let engine = match cx.engine() {

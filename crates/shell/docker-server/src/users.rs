@@ -29,8 +29,10 @@ use transport::PeerInfo;
 use types::access::{Login, Role};
 use types::image::Sha256;
 
+use crate::context::Shared;
+use crate::phase::Phase;
 use crate::rights;
-use crate::server::{self, Phase, Shared};
+use crate::serve::serve_http;
 use crate::socket::Access;
 use crate::tls::{ALPN_GRPC, Configs};
 
@@ -202,7 +204,7 @@ async fn engine_api(
     };
     // An upgraded connection outlives its HTTP server. Through this pipe it can still be cut.
     let (mut near, far) = tokio::io::duplex(BUFFER_BYTES);
-    let served = server::serve_http(far, peer, port.shared.clone(), port.access);
+    let served = serve_http(far, peer, port.shared.clone(), port.access);
     let carried = async {
         let copied = tokio::io::copy_bidirectional(&mut stream, &mut near).await;
         drop(near);

@@ -1,0 +1,149 @@
+//! Starts one node, reports on it, and stops it.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use node::{Node, NodeConfig, Status};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use types::node::Availability;
+
+use crate::cli::{AvailabilityArg, NodeArgs};
+use crate::entry::Entry;
+use crate::executors::Chosen;
+use crate::ready::announce;
+use crate::report::{self, Reporter};
+use crate::stand_in::{self, Absence};
+use crate::{detach, launch};
+
+/// Everything must have ended by then; SIGTERM promises ten seconds.
+const STOP_MAX: Duration = Duration::from_secs(9);
+
+/// How often a node that has started is asked how it is.
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+
+fn config(args: NodeArgs, entry: Entry, chosen: Chosen) -> NodeConfig {
+    NodeConfig {
+        state_dir: args.state_dir,
+        listen_addr: args.listen_addr,
+        advertise_addr: args.advertise_addr,
+        control_socket: args.control_socket,
+        executor: chosen.executor,
+        plane: chosen.plane,
+        runner: chosen.runner,
+        hostname: args.hostname,
+        labels: args.label_list.into_iter().chain(args.labels).collect(),
+        availability: match args.availability {
+            AvailabilityArg::Active => Availability::Active,
+            AvailabilityArg::Pause => Availability::Pause,
+            AvailabilityArg::Drain => Availability::Drain,
+        },
+        start: entry.start,
+        managers: entry.managers,
+        address_pool: entry.address_pool,
+        data_path: node::DataPathOptions {
+            addr: args.data_path_addr,
+            port: entry.data_path_port,
+            encrypt: entry.encrypt_traffic,
+        },
+        unlock_key: entry.unlock_key,
+        metrics_addr: args.metrics_addr,
+    }
+}
+
+/// The signals that ask this process to stop.
+pub(crate) struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    /// Watches for them from now on.
+    pub(crate) fn watch() -> anyhow::Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?,
+            interrupt: signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?,
+        })
+    }
+
+    /// Waits for one of them, and says that it came.
+    pub(crate) async fn told_to_stop(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+        tracing::info!("stopping; tasks keep running");
+        report::notify("STOPPING=1");
+    }
+}
+
+/// Starts a node.
+pub(crate) async fn start(
+    args: NodeArgs,
+    entry: Entry,
+    chosen: Chosen,
+) -> anyhow::Result<(Node, Reporter)> {
+    let reporter = Reporter::new(args.state_dir.clone(), chosen.runner.executor.clone());
+    let node = Node::start(config(args, entry, chosen)).await?;
+    tokio::spawn(crate::console::serve(node.handle()));
+    Ok((node, reporter))
+}
+
+/// Reports on a node until it ends by itself.
+async fn attend(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyhow::Result<()> {
+    let tell = |status: &Status| {
+        reporter.report(status);
+        waits(status, resumes);
+    };
+    let mut ready = node.ready(tell).await?;
+    // Tokens are for whoever typed `swarmd init`, not for the journal of a daemon on standby.
+    ready.join_tokens.take_if(|_| resumes);
+    ready.unlock_key.take_if(|_| resumes);
+    reporter.flush().await;
+    reporter.report(&node.status());
+    reporter.flush().await;
+    stand_in::dismiss(reporter.state_dir());
+    announce(&ready);
+    loop {
+        tokio::select! {
+            ended = node.ended() => return Ok(ended?),
+            () = tokio::time::sleep(REPORT_PERIOD) => reporter.report(&node.status()),
+        }
+    }
+}
+
+/// Reports on a node until it ends, or stops it when `told` is done, which says whether the
+/// node is expected back.
+pub(crate) async fn attend_until(
+    mut node: Node,
+    reporter: Reporter,
+    resumes: bool,
+    told: impl Future<Output = Option<Absence>>,
+) -> anyhow::Result<()> {
+    let absence = tokio::select! {
+        ended = attend(&mut node, reporter, resumes) => return ended,
+        absence = told => absence,
+    };
+    let deadline = tokio::time::Instant::now() + STOP_MAX;
+    if let Some(absence) = absence {
+        absence.begin(&node).await;
+    }
+    match tokio::time::timeout_at(deadline, node.stop()).await {
+        Ok(stopped) => stopped?,
+        Err(_) => tracing::warn!("not everything ended in time"),
+    }
+    Ok(())
+}
+
+/// Tells whoever started a node in the background what it waits for. In the foreground the log
+/// does. One that resumes counts as started by then: it may wait for machines that nobody starts
+/// before.
+fn waits(status: &Status, resumes: bool) {
+    if resumes {
+        report::notify("READY=1");
+    }
+    if let Some(reason) = &status.waiting_for
+        && (detach::is_child() || launch::is_launched())
+    {
+        report::say(format_args!("{}{reason}", detach::WAITS));
+    }
+}

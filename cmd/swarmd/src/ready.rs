@@ -1,0 +1,89 @@
+//! What a node prints when it is ready.
+
+use std::io::Write;
+
+use node::Ready;
+
+use crate::{detach, report};
+
+const UNDONE: &str = "\
+Every change made after that time is undone:
+  - Tasks created since then are stopped. No volume is deleted: a container with anonymous volumes
+    is kept, and its node logs its name.
+  - Nodes removed since then are members again. Remove each with `swarmctl node rm --force NODE`.
+  - Join tokens rotated since then are valid again. Rotate them with
+    `swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`.
+  - Secrets, configs, the unlock key and the root CA are those of the backup.";
+
+/// Tells whoever started the node that it serves. They may have gone, which changes nothing.
+pub(crate) fn announce(ready: &Ready) {
+    report::notify("READY=1");
+    let _unread = write_ready(&mut std::io::stdout(), ready);
+}
+
+fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
+    let addr = &ready.advertise_addr;
+    if let Some(restored) = &ready.restored {
+        write_summary(out, restored)?;
+    }
+    if let Some((worker, manager)) = &ready.join_tokens {
+        if !ready.other_addrs.is_empty() {
+            let others = ready.other_addrs.join(", ");
+            writeln!(
+                out,
+                "advertising {addr}; this machine also has {others}, which --advertise-addr selects"
+            )?;
+        }
+        writeln!(
+            out,
+            "to add a worker:  swarmd join --token {worker} --detach {addr}"
+        )?;
+        writeln!(
+            out,
+            "to add a manager: swarmd join --token {manager} --detach {addr}"
+        )?;
+    }
+    if let Some(key) = &ready.unlock_key {
+        let key = key.expose_text();
+        writeln!(
+            out,
+            "to unlock a manager after a restart, `swarmctl cluster unlock` needs {key}"
+        )?;
+    }
+    let Ready {
+        node_id,
+        cluster_id,
+        role,
+        ..
+    } = ready;
+    let role = role.name();
+    writeln!(
+        out,
+        "{} id={node_id} role={role} cluster={cluster_id} addr={addr}",
+        detach::READY
+    )?;
+    out.flush()
+}
+
+/// Tells the operator what a restore has done, and what it has undone.
+fn write_summary(out: &mut impl Write, done: &node::Restored) -> std::io::Result<()> {
+    writeln!(out, "Restored the backup taken at {}.", done.taken_at)?;
+    if done.is_drill {
+        return writeln!(
+            out,
+            "This drill is a separate cluster, and its node is drained."
+        );
+    }
+    writeln!(out, "{UNDONE}")?;
+    if let Some(node) = done.kept_node {
+        writeln!(out, "This machine remains node {node} and keeps its tasks.")?;
+    }
+    if let Some(dir) = &done.replaced {
+        let dir = dir.display();
+        writeln!(
+            out,
+            "The previous state, with its keys, is in {dir}. Delete it when you no longer need it."
+        )?;
+    }
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! What a request may use: the state that all connections share, and the rights of its caller.
+
+use std::sync::{Arc, OnceLock};
+
+use docker_api::membership::Command;
+use docker_api::objects::View;
+use docker_api::route::Version;
+use docker_api::{ApiError, Query, Result};
+use http::{Method, StatusCode};
+use manager::control_api::access::Masks;
+use manager::ledger::Ledger;
+use node::{Handle, LocalChannel, LocalManager, Reader};
+use policy::Reach;
+use store::State;
+use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
+use transport::PeerInfo;
+use types::NodeId;
+use wire::api::control_client::ControlClient;
+
+use crate::barrier::Barrier;
+use crate::body::{Request, Response};
+use crate::cut_execs::CutExecs;
+use crate::engine::Engine;
+use crate::node_list::NodeList;
+use crate::phase::{LOCKED, Phase};
+use crate::rights::{self, Grant};
+
+/// Scripts look for these words of dockerd.
+const NO_MANAGER: &str = "This node is not a swarm manager.";
+
+/// A command, and where its outcome goes.
+pub type Order = (Command, oneshot::Sender<Result<()>>);
+
+pub(crate) struct Shared {
+    pub(crate) phase: watch::Sender<Phase>,
+    pub(crate) engine: Option<Engine>,
+    pub(crate) barrier: Barrier,
+    pub(crate) masks: Masks,
+    pub(crate) nodes: NodeList,
+    pub(crate) cut: CutExecs,
+    /// Held while a container is placed that may be the first of a volume.
+    pub(crate) new_volumes: Mutex<()>,
+    pub(crate) orders: OnceLock<mpsc::Sender<Order>>,
+    /// Held while an order is carried out.
+    pub(crate) turn: Semaphore,
+}
+
+/// What a request may use.
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) phase: Phase,
+    pub(crate) grant: Grant,
+    pub(crate) is_cluster_view: bool,
+    pub(crate) peer: PeerInfo,
+    pub(crate) version: Version,
+    /// The version as the client's path begins with it; empty if it does not.
+    pub(crate) version_prefix: String,
+    pub(crate) query: Query,
+}
+
+impl Context {
+    pub(crate) fn node(&self) -> Result<&Handle> {
+        let why = match &self.phase {
+            Phase::Active(node) => return Ok(node),
+            Phase::Inactive => "It is in no cluster; use `docker swarm init` or `join`.",
+            Phase::Locked(_) => return Err(ApiError::unavailable(LOCKED)),
+            Phase::Failed(why) => why,
+            Phase::Pending => "It is starting; try again in a moment.",
+        };
+        Err(ApiError::unavailable(format!("{NO_MANAGER} {why}")))
+    }
+
+    pub(crate) fn manager(&self) -> Result<LocalManager> {
+        let node = self.node()?;
+        node.manager().ok_or_else(|| {
+            let known: Vec<_> = node.managers().into_iter().map(|(_, addr)| addr).collect();
+            let colon = if known.is_empty() { "" } else { ": " };
+            let known = known.join(", ");
+            ApiError::unavailable(format!(
+                "{NO_MANAGER} Run this command on a manager{colon}{known}"
+            ))
+        })
+    }
+
+    pub(crate) fn channel(&self) -> Result<LocalChannel> {
+        Ok(self.manager()?.channel(self.peer.clone()))
+    }
+
+    pub(crate) fn control(&self) -> Result<ControlClient<LocalChannel>> {
+        self.channel().map(ControlClient::new)
+    }
+
+    /// The cluster as the peer may see it, with every change acknowledged before this call.
+    pub(crate) async fn view(&self) -> Result<View> {
+        let manager = self.manager()?;
+        let view = self.shared.barrier.view(manager.clone()).await?;
+        let state = self.reader_of(&manager).mask(view.state);
+        let state = state.map_err(|_| rights::unknown())?;
+        Ok(View { state, ..view })
+    }
+
+    /// This manager's state as the peer may see it, however old it is.
+    pub(crate) fn local_state(&self) -> Result<Arc<State>> {
+        let state = self.reader_of(&self.manager()?).state();
+        state.map_err(|_| rights::unknown())
+    }
+
+    /// The state and its changes without a mask, for those who may reach every engine anyway.
+    pub(crate) fn ledger(&self) -> Result<Arc<Ledger>> {
+        let ledger = match self.grant.reach {
+            Reach::Engines => self.reader_of(&self.manager()?).unrestricted(),
+            Reach::Cluster => None,
+        };
+        ledger.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, "this is for admins"))
+    }
+
+    /// The only way of a request to the cluster state. A context exists only for a request that the
+    /// policy table has admitted.
+    pub(crate) fn reader_of(&self, manager: &LocalManager) -> Reader {
+        manager.reader(&self.peer, &self.shared.masks)
+    }
+
+    /// The only way to the engine: a read-only socket has none, nor have users below admins.
+    pub(crate) fn engine(&self) -> Option<&Engine> {
+        let engine = self.shared.engine.as_ref();
+        engine.filter(|_| self.grant.reach == Reach::Engines)
+    }
+
+    /// This node, if its engine speaks for its containers.
+    pub(crate) fn here(&self) -> Option<NodeId> {
+        self.engine().and(self.node().ok()).map(Handle::id)
+    }
+
+    pub(crate) async fn pass(&self, request: Request) -> Result<Response> {
+        let why = "there is no Docker Engine behind this socket: it serves only the cluster";
+        match self.engine() {
+            Some(engine) => engine.pass(request).await,
+            // `docker inspect` tries kind after kind for as long as the answer is 404.
+            None if request.method() == Method::GET => {
+                Err(ApiError::new(StatusCode::NOT_FOUND, why))
+            }
+            None => Err(ApiError::unsupported(why)),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The cached and rate-limited list of all nodes.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use docker_api::objects::{Managers, View};
+use docker_api::route::Kind;
+use docker_api::{Query, Result};
+use futures_util::StreamExt;
+use tokio::time::{Instant, sleep};
+use types::NodeId;
+
+use crate::body;
+
+/// What one manager writes of lists of all nodes. That is enough for four waiting commands among a
+/// thousand nodes; more of them look less often, instead of taking the manager's processors.
+const NODE_BYTES_PER_SEC: f64 = 32e6;
+
+/// So much of that may be used at once.
+const BURST: Duration = Duration::from_millis(250);
+
+/// The last list of all nodes. Every command that waits asks for it five times a second.
+#[derive(Default)]
+pub(crate) struct NodeList {
+    last: ArcSwapOption<(Source, Bytes)>,
+    /// When the lists that were asked for so far have had their time.
+    busy_until: Mutex<Option<Instant>>,
+}
+
+/// All that the list is made from.
+#[derive(PartialEq)]
+struct Source {
+    versions: Vec<(NodeId, u64)>,
+    managers: Arc<Managers>,
+}
+
+impl NodeList {
+    /// Waits until one more list is within [`NODE_BYTES_PER_SEC`].
+    pub(crate) async fn turn(&self) {
+        let bytes = self
+            .last
+            .load()
+            .as_deref()
+            .map_or(0, |(_, list)| list.len());
+        let start = {
+            let mut busy_until = self
+                .busy_until
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            let start = busy_until.unwrap_or_else(Instant::now).max(Instant::now());
+            *busy_until = Some(start + Duration::from_secs_f64(bytes as f64 / NODE_BYTES_PER_SEC));
+            start
+        };
+        sleep(start.duration_since(Instant::now()).saturating_sub(BURST)).await;
+    }
+
+    pub(crate) async fn of(&self, view: &View) -> Result<Bytes> {
+        let source = Source {
+            versions: view
+                .state
+                .nodes()
+                .iter()
+                .map(|n| (n.id, n.meta.version))
+                .collect(),
+            managers: view.managers.clone(),
+        };
+        if let Some((known, bytes)) = self.last.load().as_deref()
+            && *known == source
+        {
+            return Ok(bytes.clone());
+        }
+        let nodes = view.list(Kind::Node, &Query::default())?;
+        let bytes = Bytes::from(body::array(nodes).concat().await);
+        self.last.store(Some(Arc::new((source, bytes.clone()))));
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn one_waiting_command_is_never_held_up_and_many_take_turns() {
+        let (list, start) = (NodeList::default(), Instant::now());
+        let source = Source {
+            versions: Vec::new(),
+            managers: Arc::default(),
+        };
+        list.last
+            .store(Some(Arc::new((source, vec![0; 2_000_000].into()))));
+        for _ in 0..20 {
+            list.turn().await;
+            sleep(Duration::from_millis(200)).await;
+        }
+        assert_eq!(start.elapsed().as_millis() / 100, 40);
+        join_all((0..37).map(|_| list.turn())).await;
+        assert_eq!(start.elapsed().as_millis() / 100, 60);
+    }
+}

@@ -1,0 +1,22 @@
+//! The state of the daemon, which decides what a request can use.
+
+use node::{Handle, Unlocker};
+
+/// Scripts look for the first sentence, which is dockerd's.
+pub(crate) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be \
+                                 used. Give this manager the key with `docker swarm unlock`.";
+
+/// Whether the daemon is in a cluster.
+#[derive(Clone)]
+pub enum Phase {
+    /// It is in none.
+    Inactive,
+    /// Its node is starting or stopping.
+    Pending,
+    /// Its node waits for the unlock key.
+    Locked(Unlocker),
+    /// Its node runs.
+    Active(Handle),
+    /// Its node cannot go on, for this reason.
+    Failed(String),
+}

@@ -1,0 +1,95 @@
+//! Serves HTTP on one connection.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{CONNECTION, UPGRADE};
+use http::{HeaderValue, StatusCode};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::sync::CancellationToken;
+use transport::PeerInfo;
+
+use crate::body::Response;
+use crate::context::Shared;
+use crate::rewrite::Rewriter;
+use crate::socket::Access;
+use crate::{connection, handler};
+
+/// How long a connection may be without a request. Longer than Go's clients keep one (90 s), so
+/// that none is closed under a request.
+const IDLE_MAX: Duration = Duration::from_secs(300);
+
+/// How long a response may take once a client on TCP has ended its input. Unlike on a Unix socket,
+/// nothing tells whether that client still reads.
+const HALF_CLOSED_TCP_MAX: Duration = Duration::from_secs(5);
+
+const PIPE_BYTES: usize = 64 << 10;
+
+pub(crate) async fn serve_http(
+    connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    peer: PeerInfo,
+    shared: Arc<Shared>,
+    access: Access,
+) {
+    let (near, far) = tokio::io::duplex(PIPE_BYTES);
+    let (queries, taken) = std::sync::mpsc::channel();
+    let (input_ended, is_tcp) = (
+        CancellationToken::new(),
+        matches!(peer, PeerInfo::User { .. }),
+    );
+    let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
+        if let Ok(Some(query)) = taken.try_recv() {
+            request.extensions_mut().insert(query);
+        }
+        Box::pin(respond(shared.clone(), access, peer.clone(), request))
+    });
+    let served = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_MAX)
+        .half_close(true)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(far), service)
+        .with_upgrades();
+    let abandoned = async {
+        input_ended.cancelled().await;
+        tokio::time::sleep(HALF_CLOSED_TCP_MAX).await;
+    };
+    let served = async {
+        tokio::select! {
+            ended = served => if let Err(error) = ended {
+                tracing::debug!(%error, "a request to the Engine API failed");
+            },
+            () = abandoned, if is_tcp => {}
+        }
+        // The last response, or an upgraded connection, is still being copied.
+        std::future::pending().await
+    };
+    let carried = connection::carry(connection, near, Rewriter::new(queries), &input_ended);
+    let ended = tokio::select! {
+        ended = Box::pin(carried) => ended,
+        ended = Box::pin(served) => ended,
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a client of the Engine API went away");
+    }
+}
+
+async fn respond(
+    shared: Arc<Shared>,
+    access: Access,
+    peer: PeerInfo,
+    request: http::Request<hyper::body::Incoming>,
+) -> Result<Response, Infallible> {
+    let wants_upgrade = request.headers().contains_key(UPGRADE);
+    let mut response = Box::pin(handler::answer(shared, access, peer, request)).await;
+    // Nothing after such a request is rewritten, so the next one needs a new connection.
+    if wants_upgrade && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(CONNECTION, close);
+    }
+    Ok(response)
+}
