@@ -13,7 +13,7 @@ use crate::disks::Disk;
 use crate::support::SOON;
 
 /// Writes an archive of the image `web:1` whose layers have this content.
-fn archive(cluster: &Cluster, layers: &[&[u8]]) -> Result<String> {
+pub(crate) fn archive(cluster: &Cluster, layers: &[&[u8]]) -> Result<String> {
     let blob = |bytes: &[u8]| Blob {
         digest: Hasher::digest(bytes),
         size_bytes: bytes.len() as u64,

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Result, ensure};
 use integration::{Binaries, Cluster, Docker, Release, Role};
 
+use crate::advice::advice;
 use crate::engine_api::standby;
 use crate::managers::{raise_level, write};
 use crate::support::{SOON, processes, reserve_port, sleepers};
@@ -296,7 +297,10 @@ fn docker_swarm_init_and_update_take_an_external_ca() -> Result<()> {
     let said = docker.ok(&init)?;
     ensure!(said.contains(&cluster.token(0, Role::Worker)?), "{said}");
     cluster.join(0, Role::Worker, &[])?;
-    all_trust(&cluster, fs::read_to_string(outer)?.trim())?;
+    let outer = fs::read_to_string(outer)?;
+    all_trust(&cluster, outer.trim())?;
+    let shown = advice("continues in the background; `swarmctl ca`").run(&mut cluster, 0)?;
+    ensure!(shown.contains(outer.trim()), "{shown}");
 
     let urls = "docker info -f '{{range .Swarm.Cluster.Spec.CAConfig.ExternalCAs}}{{.URL}}{{end}}'";
     docker.eventually("docker swarm update --task-history-limit 3 >&2", "")?;

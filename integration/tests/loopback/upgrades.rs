@@ -295,8 +295,12 @@ fn a_manager_of_0_2_0_is_sent_nothing_that_it_would_ignore() -> anyhow::Result<(
     cluster.form(1, 0)?;
     cluster.install(&new);
     let create = "service create -d --no-resolve-image --name web";
+    let said = ctl(&cluster, &format!("{create} --route a.internal:80 busybox"))?.refused(1)?;
+    let look = advice(
+        "route needs feature level 3; upgrade all managers, and see `swarmctl cluster status`",
+    );
+    has(look.heard(&said)?.run(&mut cluster, 0)?, "level 2");
     for line in [
-        format!("{create} --route a.internal:80 busybox"),
         format!("{create} --privileged busybox"),
         "route ls".to_owned(),
         "cluster update --encrypt-traffic".to_owned(),

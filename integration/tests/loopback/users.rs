@@ -3,6 +3,8 @@
 use anyhow::Result;
 use integration::{Cluster, Docker, Output, Role};
 
+use crate::advice::advice;
+use crate::images::archive;
 use crate::support::{SOON, reserve_port};
 
 const SHOP: &str = r#"
@@ -208,4 +210,23 @@ fn a_node_that_runs_host_processes_gets_no_session_where_deployers_have_deployed
     site.ok("root service create -d --name own --mode global busybox touch $PWD/own")?;
     site.eventually("test -e own")?;
     site.ok("test ! -e ran").map(drop)
+}
+
+#[test]
+fn a_deployer_replaces_an_admins_image_only_after_the_stack_has_adopted_it() -> Result<()> {
+    let mut site = Site::new()?;
+    let first = archive(&site.cluster, &[b"first"])?;
+    site.ok(&format!(
+        "root user token ci > ci.token; root image push --file {first}
+        root service create -d --name shop_web --label com.docker.stack.namespace=shop web:1"
+    ))?;
+    site.eventually("as ci image ls")?;
+    let push = format!(
+        "as ci image push --file {}",
+        archive(&site.cluster, &[b"second"])?
+    );
+    let said = site.run(&push)?.refused(1)?;
+    let adopt = advice("ask them to run: swarmctl stack grant STACK --adopt").heard(&said)?;
+    adopt.with(&["shop"]).run(&mut site.cluster, 0)?;
+    site.eventually(&push)
 }

@@ -282,6 +282,5 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     advice("It is in no cluster; use `docker swarm init`").run(cluster, 0)?;
     docker.ok("docker swarm leave --force")?;
     advice("this node is in no cluster; `docker swarm init`").run(cluster, 0)?;
-    let rotate = advice("afterwards with `docker swarm ca --rotate`");
-    rotate.with(&["--detach"]).run(cluster, 0).map(drop)
+    Ok(())
 }
