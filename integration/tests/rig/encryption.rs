@@ -197,9 +197,10 @@ fn chatter(dir: &str, nc: &str, to: &str) -> String {
     )
 }
 
-/// Ends [`chatter`], and fails unless every line came back.
+/// Ends [`chatter`]. Unless every line came back, it shows how far the connection got and fails.
 const CHECK_CHATTER: &str = "touch stop; tail -n 1 echoed | grep -qx end && \
-                             awk '$1 != NR && $1 != \"end\" {exit 1}' echoed";
+                             awk '$1 != NR && $1 != \"end\" {exit 1}' echoed || \
+                             { wc -l echoed; tail -n 1 echoed | cut -c-80; pgrep -l nc; exit 1; }";
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
@@ -265,14 +266,21 @@ fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Res
     cluster.wait("cleartext", SOON, |cluster| {
         Ok(is_visible(cluster, || through_mesh(cluster))?.then_some(()))
     })?;
+    every_line_came_back(&cluster, &outside, &own)
+}
 
+fn every_line_came_back(cluster: &Cluster, outside: &str, own: &str) -> Result<()> {
     cluster.wait("every line to come back", SOON, |cluster| {
         let results = [
-            within(cluster, 0, "client", &format!("cd /; {CHECK_CHATTER}")).is_ok(),
-            sh(cluster, 1, &format!("cd {outside}; {CHECK_CHATTER}")).is_ok(),
-            sh(cluster, 1, &format!("cd {own}; {CHECK_CHATTER}")).is_ok(),
+            within(cluster, 0, "client", &format!("cd /; {CHECK_CHATTER}")),
+            sh(cluster, 1, &format!("cd {outside}; {CHECK_CHATTER}")),
+            sh(cluster, 1, &format!("cd {own}; {CHECK_CHATTER}")),
         ];
-        ensure!(results == [true; 3], "task, outside, own: {results:?}");
+        let failures = results.map(|result| result.err().map(|error| error.to_string()));
+        ensure!(
+            failures == [None, None, None],
+            "task, outside, own: {failures:?}"
+        );
         Ok(Some(()))
     })
 }
