@@ -231,6 +231,11 @@ fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Res
     cluster.rig()?.client(&["sh", "-c", &from_outside])?;
     sh(&cluster, 1, &chatter(&own, "busybox nc", "127.0.0.1 8007"))?;
     within(&cluster, 0, "client", &chatter("/", "nc", "web 7"))?;
+    cluster.wait("the connections to open", SOON, |cluster| {
+        within(cluster, 0, "client", "grep -q '^1 ' /echoed")?;
+        let both = format!("grep -q '^1 ' {outside}/echoed && grep -q '^1 ' {own}/echoed");
+        sh(cluster, 1, &both).map(Some)
+    })?;
 
     // While the port is blocked the cluster waits, and then starts by itself.
     drop_input(&cluster, 2, "udp dport 4790 drop;")?;
@@ -283,6 +288,52 @@ fn every_line_came_back(cluster: &Cluster, outside: &str, own: &str) -> Result<(
         );
         Ok(Some(()))
     })
+}
+
+/// Gives some packets from port 7 a sequence number far outside the window. Old kernels see the
+/// same in a packet that was delayed. One of the two numbers is ahead, wherever the window is.
+const STRAY_PACKETS: &str = "table ip stray { chain out { type filter hook output priority 0; \
+    tcp sport 7 tcp flags & (syn | psh) == psh numgen inc mod 7 0 tcp sequence set 1; \
+    tcp sport 7 tcp flags & (syn | psh) == psh numgen inc mod 7 3 tcp sequence set 2147483649; \
+    }; }";
+
+/// Connection tracking calls such a packet invalid and does not translate it. A client that gets it
+/// knows no such connection, and resets the task's end.
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn connections_outlast_packets_outside_the_tcp_window() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    ctl(&cluster, "network create front")?;
+    serve(&cluster, "web", "n1", "--network=front -p=8007:7")?;
+    serve(&cluster, "client", "n1", "--network=front")?;
+    let rig = cluster.rig()?;
+    let server = rig.containers(1, "web")?.pop().context("no server")?;
+    let enter = format!("nsenter -n -t $(docker inspect -f '{{{{.State.Pid}}}}' {server})");
+    sh(&cluster, 1, &format!("{enter} nft '{STRAY_PACKETS}'"))?;
+    let entry = format!("{} 8007", rig.address(2));
+    cluster.wait("the mesh", SOON, |_| {
+        let probe = format!("busybox nc -w 2 {entry} </dev/null");
+        rig.client(&["sh", "-c", &probe]).map(Some)
+    })?;
+    let [outside, own] = ["outside", "own"].map(|name| cluster.dir().join(name));
+    let (outside, own) = (outside.display().to_string(), own.display().to_string());
+    sh(&cluster, 1, &format!("mkdir {outside} {own}"))?;
+    rig.client(&["sh", "-c", &chatter(&outside, "busybox nc", &entry)])?;
+    sh(&cluster, 1, &chatter(&own, "busybox nc", "127.0.0.1 8007"))?;
+    within(&cluster, 0, "client", &chatter("/", "nc", "web 7"))?;
+    cluster.wait("50 lines on each connection", SOON, |cluster| {
+        let has_50 = |dir: &str| format!("grep -q '^50 ' {dir}/echoed");
+        let has = [
+            within(cluster, 0, "client", &has_50("")).is_ok(),
+            sh(cluster, 1, &has_50(&outside)).is_ok(),
+            sh(cluster, 1, &has_50(&own)).is_ok(),
+        ];
+        ensure!(has == [true; 3], "task, outside, own: {has:?}");
+        Ok(Some(()))
+    })?;
+    every_line_came_back(&cluster, &outside, &own)
 }
 
 #[test]

@@ -20,6 +20,9 @@ const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 /// The same for IPv6.
 const BRIDGE_FILTER_IPV6: &str = "/proc/sys/net/bridge/bridge-nf-call-ip6tables";
 
+/// Whether connection tracking accepts packets outside the TCP window.
+const BE_LIBERAL: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal";
+
 /// A silent pair is kept longer than the kernel tracks a silent connection, which is five days.
 const PAIR_LIFE: &str = "6d";
 
@@ -66,6 +69,16 @@ pub(crate) fn lead_back_ipv6(gateway: Ipv4Addr, subnet: Subnet) -> io::Result<()
         Ok(()) if setting.exists() => fs::write(setting, "0"),
         Ok(()) => Ok(()),
         Err(_) => filter_bridges(setting, None),
+    }
+}
+
+/// Has the thread's namespace translate packets outside the TCP window too. A client that gets one
+/// with the task's own address knows no such connection, and resets the task's end of it.
+pub(crate) fn translate_outside_window() -> io::Result<()> {
+    match fs::write(BE_LIBERAL, "1") {
+        // The setting appears with the first rule that translates.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        written => written,
     }
 }
 

@@ -263,6 +263,7 @@ impl Segment {
             change(&gone, &new)?;
             if let Some(rules) = new_rules {
                 Tool::Nft.script(&rules)?;
+                answers::translate_outside_window()?;
                 services
                     .iter()
                     .for_each(|(family, of)| forget_flows(*family, of));

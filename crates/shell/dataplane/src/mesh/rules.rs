@@ -32,6 +32,7 @@ pub(crate) fn rules(ways: &Ways, (told, mesh): (&Told<'_>, &Mesh), local: &Local
         targets(&mut text, ways);
         entrances(&mut text, ways);
         missed(&mut text, ways);
+        untranslated(&mut text, ways);
         marking(&mut text, family, tunnels(mesh, told.node).keys());
         leaving(&mut text, family, told, local);
     }
@@ -196,6 +197,21 @@ fn missed(text: &mut String, ways: &Ways) {
     line(
         text,
         format_args!("chain missed {{ type filter hook input priority -2; {elsewhere}{drop}}}"),
+    );
+}
+
+/// A reply outside the TCP window is not translated. Whoever got it would know no such connection,
+/// and reset the task's end of it.
+fn untranslated(text: &mut String, ways: &Ways) {
+    let all = ways.clients.iter().chain(&ways.peers);
+    let targets = all.filter(|(port, _)| port.0 == Protocol::Tcp);
+    let targets: BTreeSet<_> = targets.flat_map(|(_, targets)| targets).collect();
+    let source = |(address, port): &Target| format!("{} . {port}", ways.family.address(*address));
+    let first = format!("ct state invalid {} saddr . tcp sport", ways.family.nft());
+    let drop = about(&first, targets.into_iter().map(source), "drop");
+    line(
+        text,
+        format_args!("chain untranslated {{ type filter hook prerouting priority -151; {drop}}}"),
     );
 }
 
