@@ -1,7 +1,8 @@
 //! Copies a directory as it is at one moment, with a pause that covers only what changed lately.
 //!
 //! 1. [`Copier::prefetch`] runs while tasks write. It copies entries into a pool, named by their
-//!    inode and change time. The pool's copy of a directory is empty.
+//!    inode and change time. The pool's copy of a directory is empty. A second pass copies what
+//!    was too new for the first, or changed during it.
 //! 2. [`Copier::capture`] runs during the pause. It writes a manifest of the tree, and copies the
 //!    entries for which the pool has no current version.
 //! 3. [`Copier::assemble`] runs after the pause. It builds the tree from links into the pool.
@@ -30,6 +31,9 @@ use crate::error::CANCELED;
 
 /// A file that changed more recently may change again without getting another change time.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// With more entries that are too new for the first pass, it pays to wait for a second.
+const UNSETTLED_MAX: u64 = 500;
 
 /// The most that is copied between two looks at the deadline.
 const CHUNK_BYTES: u64 = 16 << 20;
@@ -101,28 +105,43 @@ struct Capture {
 impl Copier {
     /// Copies the entries that are at rest into the pool.
     pub(crate) fn prefetch(&self) -> io::Result<()> {
+        let began = Instant::now();
+        let unsettled = self.prefetch_once()?;
+        let took = began.elapsed();
+        if took < SETTLE_TIME && unsettled <= UNSETTLED_MAX {
+            return Ok(());
+        }
+        // No third pass follows, because each may add a version of every busy file to the pool.
+        std::thread::sleep(SETTLE_TIME.saturating_sub(took));
+        self.prefetch_once().map(drop)
+    }
+
+    /// Returns the number of entries that were too new to be copied.
+    fn prefetch_once(&self) -> io::Result<u64> {
         let settled = SystemTime::now() - SETTLE_TIME;
         // A write through a memory mapping sets the change time only if its page was clean.
         rustix::fs::syncfs(File::open(&self.source)?)?;
         self.prefetch_entry(&self.source, settled, 0)
     }
 
-    fn prefetch_entry(&self, path: &Path, settled: SystemTime, depth: usize) -> io::Result<()> {
+    fn prefetch_entry(&self, path: &Path, settled: SystemTime, depth: usize) -> io::Result<u64> {
         self.check(depth)?;
         let entry = Handle::open(path)?;
-        if changed_at(&entry.meta) < settled {
+        let is_settled = changed_at(&entry.meta) < settled;
+        if is_settled {
             self.add_to_pool(path, &entry)?;
         }
+        let mut unsettled = u64::from(!is_settled);
         if !entry.meta.is_dir() {
-            return Ok(());
+            return Ok(unsettled);
         }
         for child in fs::read_dir(entry.path())? {
             match self.prefetch_entry(&child?.path(), settled, depth + 1) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
-                other => other?,
+                other => unsettled += other?,
             }
         }
-        Ok(())
+        Ok(unsettled)
     }
 
     /// Puts all that the copy needs into the pool. Nothing may write to the source meanwhile.
@@ -429,6 +448,16 @@ mod tests {
             "cat $(find . -type f ! -name manifest) | sort",
         );
         assert_eq!(pooled, "1\n2\n9\na\nb\n");
+    }
+
+    #[test]
+    fn a_burst_of_new_files_is_not_left_to_the_pause() {
+        let (_dir, copier) = prefetched("true");
+        let count = UNSETTLED_MAX + 1;
+        sh(&copier.source, &format!("seq {count} | xargs touch"));
+        copier.prefetch().unwrap();
+        let pooled = sh(&copier.pool, "find . -type f | wc -l");
+        assert_eq!(pooled.trim(), count.to_string());
     }
 
     #[test]
