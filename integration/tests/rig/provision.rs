@@ -174,6 +174,29 @@ fn two_commands_make_a_cluster_that_is_upgraded_without_restarting_a_task() -> R
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
+fn a_context_outlasts_the_loss_of_its_manager() -> Result<()> {
+    let Some(lab) = Lab::up(3)? else {
+        return Ok(());
+    };
+    lab.ok(INIT)?;
+    lab.ok("machine add --manager root@198.18.0.2 deploy@198.18.0.3")?;
+    let first = lab.name(1)?;
+    lab.sh(
+        1,
+        "kill -9 $(cat /run/sshd.pid) $(cat /var/lib/swarmd/lock)",
+    )?;
+    let said = lab.ok("node ls")?;
+    assert!(said.contains("ssh://root@198.18.0.1 is unreachable; using"));
+    // A manager that the user has named is never replaced.
+    lab.refused("--host ssh://root@198.18.0.1 node ls", "cannot reach")?;
+    let said = lab.ok(&format!("machine rm --force {first}"))?;
+    assert!(said.contains("Context lab now connects to"));
+    assert_eq!(lab.ok("node ls -q")?.lines().count(), 2);
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_machine_that_cannot_join_is_left_as_it_was() -> Result<()> {
     let Some(lab) = Lab::up(2)? else {
         return Ok(());

@@ -41,6 +41,9 @@ pub(crate) struct Access {
     pub login: Login,
     #[serde(default)]
     pub sudo: bool,
+    /// The ID of the cluster, if the node was a manager when its login was recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manager_of: Option<String>,
 }
 
 impl Access {
@@ -65,6 +68,23 @@ impl Config {
     /// Reads the user's file. A user without one has no contexts.
     pub(crate) fn load() -> Result<Self> {
         dir().map_or_else(|| Ok(Self::default()), |dir| Self::load_from(&dir))
+    }
+
+    /// Records the login of a node. Earlier nodes of the same machine are no longer managers.
+    pub(crate) fn record(&mut self, node_id: &str, access: Access) {
+        let earlier = self.machines.values_mut();
+        for other in earlier.filter(|other| other.login == access.login) {
+            other.manager_of = None;
+        }
+        self.machines.insert(node_id.to_owned(), access);
+    }
+
+    /// The other recorded managers of the cluster that has a manager at this URL.
+    pub(crate) fn fellow_managers(&self, url: &str) -> Vec<&Access> {
+        let managers = self.machines.values().filter(|m| m.manager_of.is_some());
+        let (own, mut others): (Vec<_>, Vec<_>) = managers.partition(|m| m.login.url() == url);
+        others.retain(|other| own.iter().any(|own| own.manager_of == other.manager_of));
+        others
     }
 
     fn load_from(dir: &Path) -> Result<Self> {
@@ -140,6 +160,33 @@ mod tests {
             }
         });
         assert_eq!(Config::load_from(dir.path()).unwrap().contexts.len(), 8);
+    }
+
+    #[test]
+    fn only_managers_of_the_same_cluster_stand_in_for_each_other() {
+        let mut config = Config::default();
+        let mut record = |id: &str, login: &str, cluster: Option<&str>| {
+            let access = Access {
+                login: login.parse().unwrap(),
+                sudo: false,
+                manager_of: cluster.map(str::to_owned),
+            };
+            config.record(id, access);
+        };
+        record("1", "m1", Some("old"));
+        record("2", "m2", Some("old"));
+        record("3", "m1", Some("new"));
+        record("4", "m3", Some("new"));
+        record("5", "w1", None);
+        record("6", "w2", None);
+        let fellows = |url| -> Vec<_> {
+            let fellows = config.fellow_managers(url).into_iter();
+            fellows.map(|access| access.login.url()).collect()
+        };
+        assert_eq!(fellows("ssh://m1"), ["ssh://m3"]);
+        for alone in ["ssh://m2", "ssh://w1", "ssh://unknown"] {
+            assert!(fellows(alone).is_empty(), "{alone}");
+        }
     }
 
     #[test]

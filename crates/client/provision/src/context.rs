@@ -9,9 +9,9 @@ use manager_client::out;
 use manager_client::out::listing::{ListArgs, Listing, Row};
 use manager_client::ssh::Remote;
 
-use crate::config::{Config, Context};
-use crate::failed;
+use crate::config::{Access, Config, Context};
 use crate::login::is_plain;
+use crate::{cluster, failed};
 
 /// The context of the local control socket.
 const DEFAULT: &str = "default";
@@ -50,7 +50,29 @@ impl Selection {
     /// # Errors
     /// If the context is unknown, or the manager cannot be reached.
     pub async fn connect(&self) -> Result<Client> {
-        self.endpoint()?.connect().await
+        Ok(self.reach().await?.1)
+    }
+
+    /// Connects to the selected manager, or to another one if that of a context is down.
+    pub(crate) async fn reach(&self) -> Result<(Endpoint, Client)> {
+        let endpoint = self.endpoint()?;
+        let error = match endpoint.connect().await {
+            Ok(client) => return Ok((endpoint, client)),
+            Err(error) => error,
+        };
+        let config = Config::load().unwrap_or_default();
+        let name = self.name(&config);
+        let Some(Context { host, .. }) = config.contexts.get(name) else {
+            return Err(error);
+        };
+        for other in config.fellow_managers(host) {
+            if let Some(reached) = Box::pin(stand_in(other)).await {
+                let url = other.login.url();
+                out::note(&format!("warning: {host} is unreachable; using {url}"));
+                return Ok(reached);
+            }
+        }
+        Err(error)
     }
 
     /// Whether the selected manager is on another machine.
@@ -87,6 +109,14 @@ impl Selection {
         let current = current.filter(|_| !is_overridden && !yields);
         self.context.as_deref().or(current).unwrap_or(DEFAULT)
     }
+}
+
+/// Connects to a recorded manager, unless it has since joined another cluster or been demoted.
+async fn stand_in(access: &Access) -> Option<(Endpoint, Client)> {
+    let endpoint = Endpoint::Remote(access.login.remote(access.sudo).ok()?);
+    let client = endpoint.connect().await.ok()?;
+    let cluster = cluster::status(&client).await.ok()?.cluster_id;
+    (access.manager_of == Some(cluster)).then_some((endpoint, client))
 }
 
 fn unknown(name: &str) -> CliError {

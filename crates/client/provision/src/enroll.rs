@@ -165,16 +165,28 @@ fn access(machine: &Machine) -> Access {
     Access {
         login: machine.login.clone(),
         sudo: machine.facts.uses_sudo,
+        manager_of: None,
     }
 }
 
 /// Remembers and labels a node that has joined.
 async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> Result<Node> {
-    Config::update(|config| {
-        config.machines.insert(id.to_owned(), access(machine));
-        Ok(())
-    })?;
+    let record = |manager_of| {
+        let access = Access {
+            manager_of,
+            ..access(machine)
+        };
+        Config::update(|config| {
+            config.record(id, access);
+            Ok(())
+        })
+    };
+    // First, so that a node that never becomes ready can be removed.
+    record(None)?;
     let node = cluster::until_ready(client, id).await?;
+    if node.role() == NodeRole::Manager {
+        record(Some(cluster::status(client).await?.cluster_id))?;
+    }
     if !args.labels.is_empty() {
         let add = |spec: &mut NodeSpec| {
             let labels = &mut spec.annotations.get_or_insert_default().labels;
@@ -190,8 +202,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
 /// Joins machines to the selected cluster. All are checked before the first is changed.
 pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let source = args.common.source.load()?;
-    let endpoint = selection.endpoint()?;
-    let client = endpoint.connect().await?;
+    let (endpoint, client) = selection.reach().await?;
     let status = cluster::status(&client).await?;
     let settings = resolve::the_cluster(&client).await?;
     let mut seed = seed(&endpoint, &status, settings.vxlanudp_port).await?;
