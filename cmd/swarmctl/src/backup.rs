@@ -79,8 +79,13 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             repository,
             list,
         } => {
-            let request = repository.request(Kind::List, &volume.unwrap_or_default());
+            let request = repository.request(Kind::List, volume.as_deref().unwrap_or_default());
             let listed = operation::perform(client, "list the snapshots", request).await?;
+            if volume.is_none() && !list.quiet {
+                out::note(
+                    "These are snapshots of the cluster state. Name a volume to see its own.",
+                );
+            }
             show::snapshots(&listed.outcome.unwrap_or_default().snapshots, &list)
         }
         Command::Ps(list) => show::operations(client, &list).await,

@@ -8,6 +8,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use provision::context::{self, Selection};
 
+use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::payload::Kind;
 use crate::{
@@ -262,70 +263,73 @@ impl Cli {
         if let Command::Service(command) = &self.command {
             command.check()?;
         }
-        let (selection, all) = (self.selection(), Self::documented);
+        let selection = self.selection();
         let connect = async || selection.connect().await;
         match self.command {
-            Command::Machine(command) => return provision::run(&selection, command).await,
-            Command::Context(command) => return context::run(&selection, command),
-            Command::DialStdio => return ssh::serve(&self.socket).await,
+            Command::Machine(command) => provision::run(&selection, command).await,
+            Command::Context(command) => context::run(&selection, command),
+            Command::DialStdio => ssh::serve(&self.socket).await,
             Command::Leave(_) if selection.is_remote()? => {
                 let text = "a node leaves on its own machine: run `swarmctl leave` there";
-                return Err(CliError::Usage(text.into()));
+                Err(CliError::Usage(text.into()))
             }
-            Command::Leave(args) => return leave::run(&self.socket, &args).await,
-            Command::Completion { shell } => return completion::print(&all(), shell),
-            Command::Man { dir } => return completion::manual(all(), &dir),
+            Command::Leave(args) => leave::run(&self.socket, &args).await,
+            Command::Completion { shell } => completion::print(&Self::documented(), shell),
+            Command::Man { dir } => completion::manual(Self::documented(), &dir),
             Command::Doctor(args) => {
                 let is_local = !selection.is_remote()?;
-                return Box::pin(crate::doctor::run(connect().await, is_local, &args)).await;
+                Box::pin(crate::doctor::run(connect().await, is_local, &args)).await
             }
-            Command::Version(args) => return version::run(connect().await, &args).await,
-            Command::Compose(args) => return Box::pin(compose::run(connect, args)).await,
+            Command::Version(args) => version::run(connect().await, &args).await,
+            Command::Compose(args) => Box::pin(compose::run(connect, args)).await,
             Command::Stack(stack::Command::Deploy(args)) if args.is_rehearsal() => {
-                return Box::pin(args.rehearse(connect().await)).await;
+                Box::pin(args.rehearse(connect().await)).await
             }
-            _ => {}
+            command => command.run_with(connect().await?).await,
         }
-        let client = connect().await?;
+    }
+}
+
+impl Command {
+    /// Runs a command that needs a connection to a manager and nothing else.
+    async fn run_with(self, client: Client) -> Result<()> {
         // The commands differ much in size; a box each keeps the caller's frame small.
-        match self.command {
-            Command::Service(command) => Box::pin(service::run(&client, command)).await,
-            Command::Node(command) => Box::pin(node::run(&client, command)).await,
-            Command::Task(command) => Box::pin(task::run(&client, command)).await,
-            Command::Exec(args) => Box::pin(exec::run(&client, &args)).await,
-            Command::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
-            Command::Console(args) => Box::pin(crate::web::run(&client, args)).await,
-            Command::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
-            Command::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
-            Command::Names { words } => Box::pin(completion::names(&client, all(), &words)).await,
-            Command::Cluster(command) => Box::pin(cluster::run(&client, command)).await,
-            Command::JoinToken(args) => Box::pin(join_token::run(&client, &args)).await,
-            Command::Ca(args) => Box::pin(ca::run(&client, &args)).await,
-            Command::Secret(command) => {
-                Box::pin(payload::run(&client, Kind::Secret, command)).await
+        match self {
+            Self::Service(command) => Box::pin(service::run(&client, command)).await,
+            Self::Node(command) => Box::pin(node::run(&client, command)).await,
+            Self::Task(command) => Box::pin(task::run(&client, command)).await,
+            Self::Exec(args) => Box::pin(exec::run(&client, &args)).await,
+            Self::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
+            Self::Console(args) => Box::pin(crate::web::run(&client, args)).await,
+            Self::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
+            Self::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
+            Self::Names { words } => {
+                Box::pin(completion::names(&client, Cli::documented(), &words)).await
             }
-            Command::Config(command) => {
-                Box::pin(payload::run(&client, Kind::Config, command)).await
-            }
-            Command::Stack(command) => Box::pin(stack::run(&client, command)).await,
-            Command::Image(command) => Box::pin(crate::image::run(&client, command)).await,
-            Command::Network(command) => Box::pin(network::run(&client, command)).await,
-            Command::Ingress(command) => Box::pin(crate::ingress::run(&client, command)).await,
-            Command::Route(command) => Box::pin(crate::ingress::run_route(&client, command)).await,
-            Command::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
-            Command::Backup(command) => Box::pin(crate::backup::run(&client, command)).await,
-            Command::User(command) => Box::pin(crate::user::run(&client, command)).await,
-            Command::Alert(command) => Box::pin(crate::alert::run(&client, command)).await,
-            Command::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
-            Command::Version(_)
-            | Command::Completion { .. }
-            | Command::Doctor(_)
-            | Command::Compose(_)
-            | Command::Man { .. }
-            | Command::Leave(_)
-            | Command::Machine(_)
-            | Command::Context(_)
-            | Command::DialStdio => Ok(()),
+            Self::Cluster(command) => Box::pin(cluster::run(&client, command)).await,
+            Self::JoinToken(args) => Box::pin(join_token::run(&client, &args)).await,
+            Self::Ca(args) => Box::pin(ca::run(&client, &args)).await,
+            Self::Secret(command) => Box::pin(payload::run(&client, Kind::Secret, command)).await,
+            Self::Config(command) => Box::pin(payload::run(&client, Kind::Config, command)).await,
+            Self::Stack(command) => Box::pin(stack::run(&client, command)).await,
+            Self::Image(command) => Box::pin(crate::image::run(&client, command)).await,
+            Self::Network(command) => Box::pin(network::run(&client, command)).await,
+            Self::Ingress(command) => Box::pin(crate::ingress::run(&client, command)).await,
+            Self::Route(command) => Box::pin(crate::ingress::run_route(&client, command)).await,
+            Self::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
+            Self::Backup(command) => Box::pin(crate::backup::run(&client, command)).await,
+            Self::User(command) => Box::pin(crate::user::run(&client, command)).await,
+            Self::Alert(command) => Box::pin(crate::alert::run(&client, command)).await,
+            Self::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
+            Self::Version(_)
+            | Self::Completion { .. }
+            | Self::Doctor(_)
+            | Self::Compose(_)
+            | Self::Man { .. }
+            | Self::Leave(_)
+            | Self::Machine(_)
+            | Self::Context(_)
+            | Self::DialStdio => Ok(()),
         }
     }
 }

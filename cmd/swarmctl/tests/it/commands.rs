@@ -127,9 +127,8 @@ async fn create_waits_until_the_service_is_stable() {
     )
     .await;
     assert_eq!((code, stdout.trim()), (0, ID), "{stderr}");
-    // That is said if the first report takes half a second.
     assert_eq!(
-        stderr.trim_start_matches("web: waiting for the first report\n"),
+        stderr,
         "web: 1/2 running\nweb: verify: 2/2 running\nweb: converged, 2/2 running\n"
     );
 }

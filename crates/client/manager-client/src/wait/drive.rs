@@ -8,6 +8,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
+use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use super::state::{Verdict, Watched, crash_loop};
@@ -41,7 +42,6 @@ pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) ->
     let mut screen = Screen::new(args.quiet);
     let ended = follow(client, &mut all, args, &mut screen).await;
     screen.end(&all);
-    ended?;
     let failed: Vec<_> = all
         .iter()
         .filter_map(|watched| match &watched.verdict {
@@ -49,6 +49,7 @@ pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) ->
             _ => None,
         })
         .collect();
+    ended.inspect_err(|_| failed.iter().for_each(|why| out::note(why)))?;
     if failed.is_empty() {
         Ok(())
     } else {
@@ -211,7 +212,8 @@ impl Screen {
                 shown.resize(all.len(), String::new());
                 for (watched, before) in all[new.clone()].iter().zip(&mut shown[new]) {
                     let line = view::summary(watched, None);
-                    if line != *before {
+                    let is_reported = watched.progress.phase() != Phase::Unspecified;
+                    if is_reported && line != *before {
                         out::note(&line);
                         *before = line;
                     }

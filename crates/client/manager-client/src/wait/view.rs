@@ -42,6 +42,10 @@ pub(super) fn summary(watched: &Watched, now: Option<Duration>) -> String {
             format!("converged, {counts}; it runs when its schedule is due")
         }
         (Some(Verdict::Converged), _) => format!("converged, {counts}"),
+        // The command's error has the cause and the ways to go on.
+        (Some(Verdict::Failed(_)), _) if progress.phase() == Phase::Paused => {
+            "failed: the update is paused".to_owned()
+        }
         (Some(Verdict::Failed(why)), _) => format!("failed: {why}"),
         (None, Some(at)) => match now {
             Some(now) => {
@@ -256,6 +260,16 @@ mod tests {
         };
         assert!(told(0).ends_with("0/3 completed; it runs when its schedule is due"));
         assert_eq!(told(3), "web: converged, 3/3 completed");
+    }
+
+    #[test]
+    fn the_line_of_a_paused_update_leaves_the_details_to_the_error() {
+        let paused = watched(ServiceProgress {
+            phase: Phase::Paused.into(),
+            failure: "task web.1 failed".into(),
+            ..converging()
+        });
+        assert_eq!(summary(&paused, None), "web: failed: the update is paused");
     }
 
     #[test]
