@@ -4,8 +4,9 @@ use std::sync::{Arc, OnceLock};
 
 use docker_api::membership::Command;
 use docker_api::objects::View;
-use docker_api::route::Version;
+use docker_api::route::{self, Route, Version};
 use docker_api::{ApiError, Query, Result};
+use executor_docker::query_of;
 use http::{Method, StatusCode};
 use manager::control_api::access::Masks;
 use manager::ledger::Ledger;
@@ -24,6 +25,7 @@ use crate::engine::Engine;
 use crate::node_list::NodeList;
 use crate::phase::{LOCKED, Phase};
 use crate::rights::{self, Grant};
+use crate::socket::Access;
 
 /// Scripts look for these words of dockerd.
 const NO_MANAGER: &str = "This node is not a swarm manager.";
@@ -52,7 +54,7 @@ pub(crate) struct Context {
     pub(crate) phase: Phase,
     pub(crate) grant: Grant,
     pub(crate) is_cluster_view: bool,
-    pub(crate) peer: PeerInfo,
+    peer: PeerInfo,
     pub(crate) version: Version,
     /// The version as the client's path begins with it; empty if it does not.
     pub(crate) version_prefix: String,
@@ -60,6 +62,29 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// The route of a request and its context, if the policy table admits it.
+    pub(crate) async fn admit(
+        shared: Arc<Shared>,
+        (peer, access): (PeerInfo, Access),
+        request: &mut Request,
+    ) -> Result<(Self, Route)> {
+        let (route, version) = Route::parse(request.method(), request.uri().path())?;
+        let phase = shared.phase.borrow().clone();
+        let grant = rights::admit(&phase, (&peer, access), &route, request).await?;
+        let (given, _) = route::split(request.uri().path());
+        let context = Self {
+            shared,
+            phase,
+            grant,
+            is_cluster_view: access == Access::Cluster && grant.reach == Reach::Engines,
+            peer,
+            version,
+            version_prefix: given.map(|_| format!("/v{version}")).unwrap_or_default(),
+            query: Query::parse(query_of(request)),
+        };
+        Ok((context, route))
+    }
+
     pub(crate) fn node(&self) -> Result<&Handle> {
         let why = match &self.phase {
             Phase::Active(node) => return Ok(node),

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use docker_api::route::{self, Route, ViewRoute};
-use docker_api::{Query, Result};
+use docker_api::Result;
+use docker_api::route::{Route, ViewRoute};
 use executor_docker::query_of;
 use hyper::body::Incoming;
-use policy::Reach;
 use transport::PeerInfo;
 
 use crate::body::{self, Request, Response};
@@ -15,8 +14,8 @@ use crate::engine;
 use crate::engines::Engines;
 use crate::socket::Access;
 use crate::{
-    changes, containers, events, images, lock, logs, membership, networks, objects, rights,
-    standalone, system, volumes,
+    changes, containers, events, images, lock, logs, membership, networks, objects, standalone,
+    system, volumes,
 };
 
 pub(crate) async fn answer(
@@ -28,21 +27,7 @@ pub(crate) async fn answer(
     let mut request = request.map(body::incoming);
     let answered = async move {
         engine::refuse_loop(&request)?;
-        let (route, version) = Route::parse(request.method(), request.uri().path())?;
-        let query = Query::parse(query_of(&request));
-        let phase = shared.phase.borrow().clone();
-        let grant = rights::admit(&phase, (&peer, access), &route, &mut request).await?;
-        let (given, _) = route::split(request.uri().path());
-        let mut cx = Context {
-            shared,
-            phase,
-            grant,
-            is_cluster_view: access == Access::Cluster && grant.reach == Reach::Engines,
-            peer,
-            version,
-            version_prefix: given.map(|_| format!("/v{version}")).unwrap_or_default(),
-            query,
-        };
+        let (mut cx, route) = Context::admit(shared, (peer, access), &mut request).await?;
         let is_of_all = cx.is_cluster_view && cx.manager().is_ok();
         let of_all =
             is_of_all.then(|| ViewRoute::parse(request.method(), request.uri().path(), &cx.query));
