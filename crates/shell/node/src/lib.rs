@@ -42,5 +42,6 @@ pub use leave::{Left, leave};
 pub use node::{Node, Ready, Status};
 pub use observability::audit::AUDIT_TARGET;
 pub use reader::{Commits, Feed, Reader};
-pub use recovery::locked::{LOCKED, Locked, Unlocker};
+pub use recovery::locked::Locked;
 pub use recovery::restore::{Backup, Restored, describe_survivor};
+pub use recovery::unlocker::{LOCKED, Unlocker};

@@ -3,3 +3,4 @@
 pub(crate) mod locked;
 pub(crate) mod repair;
 pub(crate) mod restore;
+pub(crate) mod unlocker;

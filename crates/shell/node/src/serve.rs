@@ -25,7 +25,7 @@ use crate::error::NodeError;
 use crate::images::Images;
 use crate::observability::audit::AuditLayer;
 use crate::observability::doctor::Doctor;
-use crate::recovery::locked::{LOCKED, LockApi, Unlocker};
+use crate::recovery::unlocker::{LOCKED, LockApi, Unlocker};
 
 /// How long open calls may take to end when a server stops.
 const GRACE: Duration = Duration::from_millis(500);

@@ -19,6 +19,10 @@ use crate::config::{MEMORY_FILE, Memory};
 use crate::error::{LEAVING_DELETES, NodeError, RESTORE};
 use crate::identity::{files, found};
 
+/// Exists from the first change of a restore to its last. It holds the ids of the cluster and of
+/// the node whose identity is kept, since their files are moved away; otherwise it is empty.
+pub(super) const MARKER_FILE: &str = "restore-in-progress";
+
 fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
     dir.raft_log()
         .exists()
@@ -26,12 +30,22 @@ fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
         .transpose()
 }
 
+/// Refuses a directory that holds half of a restore.
+fn require_finished(dir: &StateDir) -> Result<(), NodeError> {
+    match dir.root().join(MARKER_FILE).exists() {
+        true => Err(NodeError::RestoreInterrupted {
+            dir: dir.root().display().to_string(),
+        }),
+        false => Ok(()),
+    }
+}
+
 /// The cluster that a directory belongs to, by whatever says so.
 ///
 /// # Errors
 /// If something of a cluster is there and nothing says of which, or a restore did not finish.
 pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
-    crate::recovery::restore::require_finished(dir)?;
+    require_finished(dir)?;
     let stated = match dir.cluster_id() {
         lost @ (Ok(None) | Err(StateDirError::Damaged { .. })) => lost,
         read => return Ok(read?),

@@ -20,7 +20,6 @@ use types::{Availability, NodeId, NodeRole};
 use wire::backup::Header;
 
 use self::directory::Previous;
-pub(crate) use self::directory::require_finished;
 use crate::config::{Memory, NodeConfig, RestoreOptions};
 use crate::error::NodeError;
 use crate::identity::{files, found, key_files, skew};

@@ -10,11 +10,7 @@ use types::{ClusterId, NodeId};
 
 use crate::error::NodeError;
 use crate::identity::files;
-use crate::recovery::repair;
-
-/// Exists from the first change of a restore to its last. It holds the ids of the cluster and of
-/// the node whose identity is kept, since their files are moved away; otherwise it is empty.
-const MARKER_FILE: &str = "restore-in-progress";
+use crate::recovery::repair::{self, MARKER_FILE};
 
 /// What a state directory held before a restore.
 #[derive(Default)]
@@ -102,14 +98,6 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
         // A start that found no log has left an empty one.
         Ok(replayed) => replayed.tables.cluster().is_some(),
         Err(error) => !error.is_data_loss() && !error.lacks_key(),
-    }
-}
-
-/// Refuses a directory that holds half of a restore.
-pub(crate) fn require_finished(dir: &StateDir) -> Result<(), NodeError> {
-    match dir.root().join(MARKER_FILE).exists() {
-        true => Err(NodeError::RestoreInterrupted { dir: shown(dir) }),
-        false => Ok(()),
     }
 }
 
