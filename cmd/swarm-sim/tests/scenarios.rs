@@ -118,6 +118,22 @@ fn each_host_gets_one_certificate_although_leaders_die_at_each_step() {
     assert!(count("CA hands out a certificate again") > 0, "{marks:?}");
 }
 
+/// Of four workers, one has a volume and one returns in time.
+#[test]
+fn down_nodes_are_removed_by_time_that_has_really_passed() {
+    let text = scenario!(only_nodes_without_data_that_stay_down_are_removed);
+    assert_eq!(run(text, text).get("a down node is removed"), Some(&2));
+}
+
+/// Each of the six nodes is asked once, by one of two leaders.
+#[test]
+fn a_new_leader_goes_on_shortening_certificates() {
+    let text = scenario!(certificates_are_shortened_whoever_leads);
+    let marks = run(text, text);
+    let asked = marks.get("a node is asked for a shorter certificate");
+    assert_eq!(asked, Some(&6), "{marks:?}");
+}
+
 /// Six tasks before the backup and four after it; only the three on lost managers are placed again.
 #[test]
 fn workers_keep_the_tasks_that_a_restored_backup_knows() {
@@ -248,6 +264,7 @@ scenarios! {
     an_autoscaled_canary_outlasts_its_leaders,
     an_update_goes_on_over_leader_changes,
     an_update_that_cannot_run_is_rolled_back,
+    certificates_are_shortened_whoever_leads,
     containers_that_ignore_their_stop_are_waited_for,
     every_node_is_drained_in_the_middle_of_an_update,
     everything_is_drained_and_scaled_to_zero_and_comes_back,
@@ -260,6 +277,7 @@ scenarios! {
     nodes_change_while_another_spec_holds,
     nodes_that_were_away_follow_an_update_one_after_another,
     nothing_is_made_twice_when_no_node_fits,
+    only_nodes_without_data_that_stay_down_are_removed,
     tasks_of_a_worker_that_was_cut_off_are_replaced_and_cleared_away,
     the_root_is_replaced_while_machines_are_away,
     the_unlock_key_changes_while_a_manager_is_off,

@@ -85,7 +85,7 @@ impl Identities {
             cluster_id: self.cluster,
         };
         if let Some(trust) = &mut self.trust {
-            trust.sign(tables, self.serial, subject);
+            trust.sign(tables, self.serial, subject, life);
         }
         Identity {
             certificate: Certificate {

@@ -6,6 +6,7 @@
 //! whose sizes and damage would otherwise steer the history. All are valid at one fixed moment.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use control::ControlError;
 use control::rotation::{self as steps, Wish};
@@ -19,7 +20,7 @@ use sim_script::Rng;
 use store::{Draft, State};
 use types::cluster::{JoinTokens, RootCa};
 use types::node::TlsInfo;
-use types::{Cluster, Entropy, Node, NodeId, NodeState, SecretBytes, Timestamp, defaults};
+use types::{Cluster, Entropy, Node, NodeId, NodeState, SecretBytes, Timestamp};
 
 /// When everything is signed and verified.
 const NOW: Timestamp = Timestamp(1_700_000_000_000_000_000);
@@ -114,7 +115,7 @@ impl Trust {
         })
     }
 
-    pub(crate) fn sign(&mut self, tables: &State, serial: u64, subject: Subject) {
+    pub(crate) fn sign(&mut self, tables: &State, serial: u64, subject: Subject, life: Duration) {
         let roots = tables.cluster().map_or(&self.first, |c| &c.root_ca).clone();
         let order = CertificateOrder {
             csr: &self.request,
@@ -122,7 +123,7 @@ impl Trust {
             role: subject.role,
             cluster_id: subject.cluster_id,
             now: NOW,
-            validity: defaults::NODE_CERT_EXPIRY,
+            validity: life,
             serial: Serial::draw(&mut self.rng),
         };
         let signer = Signer::of(&roots)

@@ -346,6 +346,17 @@ pub fn rotate(draft: &mut Draft, rng: &mut Rng) -> Edited {
     settings::update(draft, &id, version, Some(spec), rotation, rng).map(drop)
 }
 
+/// Certificates that are issued from now on have this life.
+pub fn certificate_life(draft: &mut Draft, life: Duration, rng: &mut Rng) -> Edited {
+    let Some(cluster) = draft.state().cluster().cloned() else {
+        return Ok(());
+    };
+    let mut spec = cluster.spec.clone();
+    spec.ca.node_cert_expiry = Some(life);
+    let (id, version) = (cluster.id.to_string(), cluster.meta.version);
+    settings::update(draft, &id, version, Some(spec), <_>::default(), rng).map(drop)
+}
+
 /// Managers are locked with a new key, or no more.
 pub fn autolock(draft: &mut Draft, locks: bool, rng: &mut Rng) -> Edited {
     let Some(cluster) = draft.state().cluster().cloned() else {

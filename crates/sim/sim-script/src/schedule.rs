@@ -187,6 +187,10 @@ acts! {
     RestoreVolume = "restore-volume",
     /// All traffic is encrypted; if it is already, the nodes rotate their keys.
     RotateTrafficKeys = "rotate-traffic-keys",
+    /// Workers without data are removed once they have been down for `ms`.
+    RemoveDownNodes = "remove-down-nodes",
+    /// Certificates live for `ms` from now on. Every manager must be an agent too.
+    ShortenCertificates = "shorten-certificates",
 }
 
 /// Something that is done at a moment.

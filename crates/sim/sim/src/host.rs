@@ -398,6 +398,8 @@ impl World {
             self.hear_of_forced(at);
             self.protect(at);
             self.drive_rotation(at);
+            self.remove_down_nodes(at);
+            self.shorten_certificates(at);
         }
         self.autoscale(at);
         self.order_certificates(at);

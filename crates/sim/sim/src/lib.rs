@@ -14,6 +14,7 @@ mod certificates;
 mod clients;
 mod clock;
 mod damage;
+mod expiry;
 mod faults;
 mod host;
 mod identity;

@@ -116,6 +116,7 @@ impl World {
                 self.start_operation(at, step)
             }
             Act::RotateTrafficKeys => self.rotate_traffic_keys(at),
+            Act::RemoveDownNodes | Act::ShortenCertificates => self.set_limit(at, step),
             Act::Rotate => self.rotate_tokens(at, &mut rng),
             Act::RotateAll => self.rotate_everything(at, &mut rng),
             Act::RotateRoot | Act::AbortRotation => {

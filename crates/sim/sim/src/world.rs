@@ -216,11 +216,12 @@ impl World {
     }
 
     fn populate(&mut self, scenario: &Scenario) {
-        // Only a rotation looks at signatures.
-        let rotates = scenario.steps.iter().any(|s| s.act == Act::RotateRoot);
+        // Only these look into certificates.
+        let signs = |step: &Step| matches!(step.act, Act::RotateRoot | Act::ShortenCertificates);
+        let is_signed = scenario.steps.iter().any(signs);
         let encrypts = |step: &Step| step.act == Act::RotateTrafficKeys;
         self.traffic_keys.is_played = scenario.steps.iter().any(encrypts);
-        let trust = rotates.then(|| Trust::new(self.seed, self.bug));
+        let trust = is_signed.then(|| Trust::new(self.seed, self.bug));
         self.identities = Identities::new(ClusterId::random(&mut self.rng), trust);
         let (life, tables) = (self.certificate_life(), State::default());
         for at in 0..self.params.managers {

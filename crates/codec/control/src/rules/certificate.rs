@@ -1,5 +1,6 @@
 //! Certificates: who gets one and for which role, before anything is signed, and how it is kept.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -226,6 +227,34 @@ pub fn outlives(node: &Node, life: Duration) -> bool {
     let longest = life.saturating_add(defaults::CERT_BACKDATE + ROUNDING);
     node.certificate.state == IssuanceState::Issued
         && identity.is_some_and(|i| i.not_after.since(i.not_before) > longest)
+}
+
+/// Which nodes one leader has yet to look at since the life of certificates was shortened.
+#[derive(Debug, Default)]
+pub struct Shortening {
+    /// The setting when it was last read.
+    known: Option<Duration>,
+    queue: VecDeque<NodeId>,
+}
+
+impl Shortening {
+    /// The next node to look at, and whether to [`shorten`] its certificate. The node stays the next
+    /// one until [`Self::advance`] is called.
+    pub fn peek(&mut self, state: &State) -> Option<(NodeId, bool)> {
+        let life = life(state);
+        // A setting that changes during a round is noted after it, and may start another.
+        if self.queue.is_empty() && self.known.replace(life).is_none_or(|known| known > life) {
+            self.queue.extend(state.nodes().iter().map(|node| node.id));
+        }
+        let (id, limit) = (*self.queue.front()?, self.known.unwrap_or(life));
+        let node = state.nodes().get(id);
+        Some((id, node.is_some_and(|node| outlives(node, limit))))
+    }
+
+    /// The next node was dealt with.
+    pub fn advance(&mut self) {
+        self.queue.pop_front();
+    }
 }
 
 /// Asks a node to renew its certificate, if that outlives the setting.

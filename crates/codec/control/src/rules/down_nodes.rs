@@ -8,8 +8,8 @@ use types::level::DOWN_NODE_REMOVAL;
 use types::node::Availability;
 use types::{Cluster, Node, NodeId, NodeRole, NodeState, Timestamp};
 
-use crate::crud;
 use crate::error::ControlError;
+use crate::{Member, crud};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -56,6 +56,17 @@ pub fn is_expired(state: &State, node: &Node, now: Timestamp) -> bool {
         // A drained or paused node is under maintenance.
         && node.spec.availability == Availability::Active
         && holds_nothing(state, node.id)
+}
+
+/// Removes a node if it is still expired in the draft, and returns whether it is gone. A node with
+/// very many tasks takes several calls.
+pub fn remove(draft: &mut Draft, id: NodeId, members: &[Member]) -> Result<bool> {
+    let (state, now) = (draft.state(), draft.state().time());
+    let node = state.nodes().get(id);
+    if !node.is_some_and(|node| is_expired(state, node, now)) {
+        return Ok(false);
+    }
+    super::node::remove(draft, &id.to_string(), false, members, now)
 }
 
 /// A node that has never reported its volumes may have some.

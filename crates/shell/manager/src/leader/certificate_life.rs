@@ -1,11 +1,10 @@
 //! Applies a shortened life of certificates to those that are issued already: their nodes are
 //! asked to renew them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::certificate::{self, life, outlives};
+use control::certificate::{self, Shortening};
 use manager_store::ledger::Ledger;
 use store::{Change, Draft, State};
 use types::NodeId;
@@ -17,35 +16,16 @@ const PACE: Duration = Duration::from_millis(20);
 
 /// Follows the setting for the life of certificates.
 #[derive(Default)]
-pub(super) struct CertificateLife {
-    /// The setting when it was last read.
-    known: Option<Duration>,
-    /// The nodes that are still to be looked at since it was shortened.
-    queue: VecDeque<NodeId>,
-}
+pub(super) struct CertificateLife(Shortening);
 
 impl CertificateLife {
-    /// The next node to ask. It stays in the queue until it was asked.
+    /// The next node to ask. It stays the next one until it was asked.
     async fn next_node(&mut self, state: &State) -> Option<NodeId> {
-        let life = life(state);
         loop {
-            let Some(&id) = self.queue.front() else {
-                if self.known.replace(life).is_some_and(|known| known <= life) {
-                    return None;
-                }
-                self.queue.extend(state.nodes().iter().map(|node| node.id));
-                continue;
-            };
-            // A setting that changes during a round is noted after it, and may start another.
-            let limit = self.known.unwrap_or(life);
-            if state
-                .nodes()
-                .get(id)
-                .is_some_and(|node| outlives(node, limit))
-            {
+            if let (id, true) = self.0.peek(state)? {
                 return Some(id);
             }
-            self.queue.pop_front();
+            self.0.advance();
             tokio::task::consume_budget().await;
         }
     }
@@ -62,7 +42,7 @@ impl Controller for CertificateLife {
         if ledger.write(ask).await.is_err() {
             return Next::RETRY;
         }
-        self.queue.pop_front();
+        self.0.advance();
         Next::after(PACE)
     }
 }

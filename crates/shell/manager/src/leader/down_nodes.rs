@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::ControlError;
 use control::down_nodes::{self, DownNodes};
 use manager_store::ledger::Ledger;
 use manager_store::quorum::Quorum;
 use store::{Change, Draft, State};
 use tokio::time::Instant;
-use types::NodeId;
 
 use super::controller::{Controller, Next};
 
@@ -30,16 +28,6 @@ impl DownNodeRemoval {
             began: Instant::now(),
         }
     }
-
-    /// Decides again on the newest state. A node with very many tasks takes several passes.
-    fn remove(&self, draft: &mut Draft, id: NodeId) -> Result<bool, ControlError> {
-        let (state, now) = (draft.state(), draft.state().time());
-        let node = state.nodes().get(id);
-        if !node.is_some_and(|node| down_nodes::is_expired(state, node, now)) {
-            return Ok(false);
-        }
-        control::node::remove(draft, &id.to_string(), false, &self.quorum.members(), now)
-    }
 }
 
 impl Controller for DownNodeRemoval {
@@ -51,8 +39,9 @@ impl Controller for DownNodeRemoval {
         }
         let now = manager_store::clock::now();
         for id in self.nodes.due(&state, now, self.began.elapsed()) {
+            let remove = |draft: &mut Draft| down_nodes::remove(draft, id, &self.quorum.members());
             // What was not written is due again.
-            if let Ok(true) = ledger.write(|draft| self.remove(draft, id)).await {
+            if let Ok(true) = ledger.write(remove).await {
                 let name = state.node_name(id);
                 tracing::info!(node = %id, name, "removed a node that was down");
             }
