@@ -162,7 +162,10 @@ where
         match (bug, method.as_str()) {
             (Bug::StaleRead, "ListConfigs" | "ListServices") => {
                 let mut trusting = self.spoil.trusting.clone();
-                Box::pin(async move { trusting.call(request).await })
+                // The gate, which this call goes around, would say whose call it is.
+                Box::pin(transport::as_manager(async move {
+                    trusting.call(request).await
+                }))
             }
             (Bug::BelieveCopy, "Identify") => {
                 Box::pin(async { Ok(Status::unimplemented("").into_http()) })

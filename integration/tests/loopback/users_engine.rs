@@ -96,6 +96,9 @@ fn a_manager_that_has_missed_a_removal_gives_the_user_no_engine() -> Result<()> 
     let engine = curl(&site, "boss", "/containers/json");
     assert!(site.ok(&engine)?.contains("no Docker Engine behind"));
 
+    // A restart without a leader finds only the commits that a later entry has recorded.
+    site.ok("root user token eye > eye.token")?;
+    site.eventually("as eye user whoami")?;
     site.cluster.stop(1)?;
     crate::commands::ctl(&site.cluster, "user rm boss")?.ok()?;
     site.cluster.kill(0)?;

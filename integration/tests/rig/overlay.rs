@@ -83,15 +83,20 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
         assert_eq!(answering(&cluster, node, "www")?, everybody);
     }
 
-    // A task that takes the place of another has its address.
-    let had = address(&cluster, 1, "web")?;
+    // A task that takes the place of another has its addresses, on whichever interfaces.
+    let addresses = |cluster: &Cluster| {
+        let list = "ip -4 -o addr | awk '$4 ~ /^10[.]/ {print $4}' | sort";
+        within(cluster, 1, "web", list)
+    };
+    let (had, had_all) = (address(&cluster, 1, "web")?, addresses(&cluster)?);
+    assert_eq!(had_all.lines().count(), 2, "{had_all}");
     let container = cluster.rig()?.containers(2, "web")?.remove(0);
     cluster.rig()?.docker(2, &["kill", &container])?.ok()?;
     cluster.wait("another task in its place", SOON, |cluster| {
         let again = cluster.rig()?.containers(2, "web")?.pop();
         Ok(again.is_some_and(|again| again != container).then_some(()))
     })?;
-    assert_eq!(address(&cluster, 1, "web")?, had);
+    assert_eq!(addresses(&cluster)?, had_all);
 
     // A node whose daemon is stopped keeps what it knew, so it has to hear of that task first.
     cluster.wait("the new task to be asked", SOON, |cluster| {

@@ -33,7 +33,8 @@ pub(super) fn leave(plan: &mut Plan, head: &State) {
     }
 }
 
-/// Lets new tasks start at once although a pinned task of their slot may still run.
+/// Lets new tasks start at once although a pinned task of their slot may still run on a node that
+/// is down. On any other node, the rule for all slots would forbid it too.
 pub(super) fn second_writer(plan: &mut Plan, head: &State) {
     for action in plan.steps.iter_mut().flat_map(|step| &mut step.actions) {
         let Action::NewTask(new) = action else {
@@ -41,7 +42,8 @@ pub(super) fn second_writer(plan: &mut Plan, head: &State) {
         };
         let mut slot = head.tasks().of_slot(new.service, new.slot);
         let writes = |task: &Task| task.is_active() && volumes::pinned_volume(head, task).is_some();
-        if new.job_iteration.is_none() && slot.any(|task| writes(task)) {
+        let is_away = |task: &Task| task.node_id.is_some_and(|node| head.is_node_lost(node));
+        if new.job_iteration.is_none() && slot.any(|task| writes(task) && is_away(task)) {
             new.desired_state = TaskState::Running;
         }
     }
