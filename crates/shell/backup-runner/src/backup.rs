@@ -105,9 +105,21 @@ async fn capture(
     Ok(staging)
 }
 
-async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| Err(io::Error::other(error)))
+}
+
+/// Fills the pool in two passes at most, because each may add a version of every busy file.
+async fn prefetch(copier: &Copier) -> io::Result<()> {
+    let (first, second) = (copier.clone(), copier.clone());
+    if let Some(wait) = blocking(move || first.prefetch()).await? {
+        tokio::time::sleep(wait).await;
+        blocking(move || second.prefetch()).await?;
+    }
+    Ok(())
 }
 
 /// Copies the volume as it is at one moment. Returns how long its containers were paused.
@@ -118,10 +130,9 @@ async fn snapshot(
     copy: &Path,
     limit: Duration,
 ) -> Result<Duration> {
-    let (pool, early) = (copier.pool.clone(), copier.clone());
+    let pool = copier.pool.clone();
     disk::create_private(&pool)?;
-    let prefetched = blocking(move || early.prefetch()).await;
-    prefetched.cannot("copy the volume")?;
+    prefetch(&copier).await.cannot("copy the volume")?;
     let writers = writers(job).await?;
     journal
         .note(|notes| notes.paused.clone_from(&writers))
@@ -250,4 +261,26 @@ async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     let mut file = file.await.cannot_at("create", &path)?;
     file.write_all(&bytes).await.cannot_at("write", &path)?;
     file.flush().await.cannot_at("write", &path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_new_files_is_not_left_to_the_pause() {
+        let (source, pool) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        for name in 0..600 {
+            std::fs::write(source.path().join(name.to_string()), "").unwrap();
+        }
+        let copier = Copier {
+            source: source.path().to_owned(),
+            pool: pool.path().to_owned(),
+            cancel: <_>::default(),
+            deadline: None,
+        };
+        prefetch(&copier).await.unwrap();
+        // The directory has an entry too.
+        assert_eq!(std::fs::read_dir(&pool).unwrap().count(), 601);
+    }
 }

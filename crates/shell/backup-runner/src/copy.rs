@@ -103,27 +103,18 @@ struct Capture {
 }
 
 impl Copier {
-    /// Copies the entries that are at rest into the pool.
-    pub(crate) fn prefetch(&self) -> io::Result<()> {
-        let began = Instant::now();
-        let unsettled = self.prefetch_once()?;
-        let took = began.elapsed();
-        if took < SETTLE_TIME && unsettled <= UNSETTLED_MAX {
-            return Ok(());
-        }
-        // No third pass follows, because each may add a version of every busy file to the pool.
-        std::thread::sleep(SETTLE_TIME.saturating_sub(took));
-        self.prefetch_once().map(drop)
+    /// Copies the entries that are at rest into the pool. If that may have left much to the pause,
+    /// it returns how long to wait before a second pass.
+    pub(crate) fn prefetch(&self) -> io::Result<Option<Duration>> {
+        let (began, settled) = (Instant::now(), SystemTime::now() - SETTLE_TIME);
+        // A write through a memory mapping sets the change time only if its page was clean.
+        rustix::fs::syncfs(File::open(&self.source)?)?;
+        let unsettled = self.prefetch_entry(&self.source, settled, 0)?;
+        let wait = SETTLE_TIME.saturating_sub(began.elapsed());
+        Ok((wait.is_zero() || unsettled > UNSETTLED_MAX).then_some(wait))
     }
 
     /// Returns the number of entries that were too new to be copied.
-    fn prefetch_once(&self) -> io::Result<u64> {
-        let settled = SystemTime::now() - SETTLE_TIME;
-        // A write through a memory mapping sets the change time only if its page was clean.
-        rustix::fs::syncfs(File::open(&self.source)?)?;
-        self.prefetch_entry(&self.source, settled, 0)
-    }
-
     fn prefetch_entry(&self, path: &Path, settled: SystemTime, depth: usize) -> io::Result<u64> {
         self.check(depth)?;
         let entry = Handle::open(path)?;
@@ -448,16 +439,6 @@ mod tests {
             "cat $(find . -type f ! -name manifest) | sort",
         );
         assert_eq!(pooled, "1\n2\n9\na\nb\n");
-    }
-
-    #[test]
-    fn a_burst_of_new_files_is_not_left_to_the_pause() {
-        let (_dir, copier) = prefetched("true");
-        let count = UNSETTLED_MAX + 1;
-        sh(&copier.source, &format!("seq {count} | xargs touch"));
-        copier.prefetch().unwrap();
-        let pooled = sh(&copier.pool, "find . -type f | wc -l");
-        assert_eq!(pooled.trim(), count.to_string());
     }
 
     #[test]

@@ -238,8 +238,8 @@ pub struct Shortening {
 }
 
 impl Shortening {
-    /// The next node to look at, and whether to [`shorten`] its certificate. The node stays the next
-    /// one until [`Self::advance`] is called.
+    /// The next node to look at, and whether to [`shorten`] its certificate. The node stays the
+    /// next one until [`Self::advance`] is called.
     pub fn peek(&mut self, state: &State) -> Option<(NodeId, bool)> {
         let life = life(state);
         // A setting that changes during a round is noted after it, and may start another.
