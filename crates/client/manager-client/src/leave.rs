@@ -103,6 +103,10 @@ async fn check_is_worker(client: &Client) -> Result<()> {
         Err(error) if error.is(Refusal::NoManager) => return Ok(()),
         answer => answer?,
     };
+    // A demoted node answers for a moment after it has left the members; its certificate decides.
+    if status.members.iter().all(|m| m.node_id != status.node_id) {
+        return Ok(());
+    }
     Err(CliError::Failed(match status.members.len() {
         ..=1 => "this node is the only manager; `swarmctl leave --force` ends the cluster and \
                  deletes its state"
