@@ -329,47 +329,58 @@ pub fn scale_to(draft: &mut Draft, old: &Service, count: u64, now: Timestamp) ->
     change(draft, old, spec, now)
 }
 
-/// Other join tokens and another heartbeat period.
-pub fn rotate(draft: &mut Draft, rng: &mut Rng) -> Edited {
+/// Updates the cluster's settings. `edit` also says which keys are rotated.
+fn update_cluster(
+    draft: &mut Draft,
+    rng: &mut Rng,
+    edit: impl FnOnce(&mut ClusterSpec, &mut Rng) -> KeyRotation,
+) -> Edited {
     let Some(cluster) = draft.state().cluster().cloned() else {
         return Ok(());
     };
     let mut spec = cluster.spec.clone();
-    let period = rng.one_of(&[2, 5, 5]);
-    spec.heartbeat_period = Some(Duration::from_secs(period));
-    let rotation = KeyRotation {
-        worker_join_token: true,
-        manager_join_token: rng.chance(5_000),
-        manager_unlock_key: false,
-    };
+    let rotation = edit(&mut spec, rng);
     let (id, version) = (cluster.id.to_string(), cluster.meta.version);
     settings::update(draft, &id, version, Some(spec), rotation, rng).map(drop)
+}
+
+/// Other join tokens and another heartbeat period.
+pub fn rotate(draft: &mut Draft, rng: &mut Rng) -> Edited {
+    update_cluster(draft, rng, |spec, rng| {
+        spec.heartbeat_period = Some(Duration::from_secs(rng.one_of(&[2, 5, 5])));
+        KeyRotation {
+            worker_join_token: true,
+            manager_join_token: rng.chance(5_000),
+            manager_unlock_key: false,
+        }
+    })
 }
 
 /// Certificates that are issued from now on have this life.
 pub fn certificate_life(draft: &mut Draft, life: Duration, rng: &mut Rng) -> Edited {
-    let Some(cluster) = draft.state().cluster().cloned() else {
-        return Ok(());
-    };
-    let mut spec = cluster.spec.clone();
-    spec.ca.node_cert_expiry = Some(life);
-    let (id, version) = (cluster.id.to_string(), cluster.meta.version);
-    settings::update(draft, &id, version, Some(spec), <_>::default(), rng).map(drop)
+    update_cluster(draft, rng, |spec, _| {
+        spec.ca.node_cert_expiry = Some(life);
+        KeyRotation::default()
+    })
 }
 
 /// Managers are locked with a new key, or no more.
 pub fn autolock(draft: &mut Draft, locks: bool, rng: &mut Rng) -> Edited {
-    let Some(cluster) = draft.state().cluster().cloned() else {
-        return Ok(());
-    };
-    let mut spec = cluster.spec.clone();
-    spec.auto_lock_managers = locks;
-    let rotation = KeyRotation {
-        manager_unlock_key: locks,
-        ..KeyRotation::default()
-    };
-    let (id, version) = (cluster.id.to_string(), cluster.meta.version);
-    settings::update(draft, &id, version, Some(spec), rotation, rng).map(drop)
+    update_cluster(draft, rng, |spec, _| {
+        spec.auto_lock_managers = locks;
+        KeyRotation {
+            manager_unlock_key: locks,
+            ..KeyRotation::default()
+        }
+    })
+}
+
+/// Every node reports that it has no volumes. Real nodes report theirs by themselves.
+pub fn report_inventories(draft: &mut Draft) -> Edited {
+    for node in draft.state().clone().nodes().iter() {
+        control::volume::report(draft, node.id, <_>::default())?;
+    }
+    Ok(())
 }
 
 // Secrets and configs.

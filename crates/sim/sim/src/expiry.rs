@@ -19,10 +19,7 @@ impl World {
             if step.act == Act::ShortenCertificates {
                 return edits::certificate_life(draft, limit, &mut Rng::new(step.at));
             }
-            // Real nodes report their volumes by themselves.
-            for node in draft.state().clone().nodes().iter() {
-                control::volume::report(draft, node.id, <_>::default())?;
-            }
+            edits::report_inventories(draft)?;
             down_nodes::set_limit(draft, limit).map(drop)
         });
     }

@@ -39,11 +39,8 @@ pub(crate) struct Operations {
 
 /// Gives the cluster what real nodes and an operator would have: inventories and a target.
 fn equip(draft: &mut Draft) -> sim_script::edits::Edited {
-    let head = draft.state().clone();
-    for node in head.nodes().iter() {
-        control::volume::report(draft, node.id, <_>::default())?;
-    }
-    if !head.targets().is_empty() {
+    sim_script::edits::report_inventories(draft)?;
+    if !draft.state().targets().is_empty() {
         return Ok(());
     }
     let target = Target {
