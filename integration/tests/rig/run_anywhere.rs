@@ -146,14 +146,19 @@ fn images(cluster: &Cluster, view: &Docker) -> Result<()> {
     for host in 1..=3 {
         rig.on(host, &["python3", "-c", include_str!("registry.py")])?;
     }
-    // Equal errors are told once, but each image store has its own words.
-    let refused = view.sh("docker pull localhost:5000/app")?.refused(1)?;
-    let told = [("(on n", 1), ("(on 2 nodes)", 2), ("(on 3 nodes)", 3)];
-    let nodes = told.map(|(words, nodes)| refused.matches(words).count() * nodes);
-    ensure!(
-        nodes.iter().sum::<usize>() == 3 && nodes[0] < 3,
-        "{refused}"
-    );
+    // Equal errors are reported once, and the containerd image store has its own wording.
+    let mut with_containerd = 0;
+    for host in 1..=3 {
+        let store = rig.engine(host)?.ok("docker info -f '{{.DriverStatus}}'")?;
+        with_containerd += usize::from(store.contains("io.containerd"));
+    }
+    let groups: &[&str] = match with_containerd {
+        0 | 3 => &["(on 3 nodes)"],
+        _ => &["(on 2 nodes)", "(on n"],
+    };
+    for nodes in groups {
+        view.refuses("docker pull localhost:5000/app", nodes)?;
+    }
     view.ok(&format!(
         r#"echo '{{"auths": {{"localhost:5000": {{"auth": "dXNlcjp3b3Jk"}}}}}}' >{dir}/config.json
            docker --config {dir} pull localhost:5000/app"#
