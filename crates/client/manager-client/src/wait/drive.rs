@@ -42,14 +42,17 @@ pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) ->
     let mut screen = Screen::new(args.quiet);
     let ended = follow(client, &mut all, args, &mut screen).await;
     screen.end(&all);
-    let failed: Vec<_> = all
-        .iter()
-        .filter_map(|watched| match &watched.verdict {
-            Some(Verdict::Failed(why)) => Some(format!("service {}: {why}", watched.target.name)),
-            _ => None,
-        })
-        .collect();
-    ended.inspect_err(|_| failed.iter().for_each(|why| out::note(why)))?;
+    let failure = |watched: &Watched| match &watched.verdict {
+        Some(Verdict::Failed(why)) => Some(format!("service {}: {why}", watched.target.name)),
+        _ => None,
+    };
+    if let Err(error) = ended {
+        // The progress line of a paused update leaves out the cause, and so does this error.
+        let paused = all.iter().filter(|w| w.progress.phase() == Phase::Paused);
+        paused.filter_map(failure).for_each(|why| out::note(&why));
+        return Err(error);
+    }
+    let failed: Vec<_> = all.iter().filter_map(failure).collect();
     if failed.is_empty() {
         Ok(())
     } else {
