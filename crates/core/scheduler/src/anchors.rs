@@ -28,6 +28,11 @@ pub(crate) struct Anchors {
 }
 
 impl Anchors {
+    /// Whether no task with named volumes waits.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.reviews.is_empty() && self.stale.is_empty()
+    }
+
     /// Follows a change of anything but a task.
     pub(crate) fn observe(&mut self, change: &Change) {
         match change {
@@ -53,7 +58,7 @@ impl Anchors {
     pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>) {
         match (old, new) {
             (_, Some(task)) if waits(task) => _ = self.stale.insert(task.id),
-            (Some(task), _) if waits(task) => {
+            (Some(task), _) if !self.is_empty() && waits(task) => {
                 self.stale.remove(&task.id);
                 self.forget(task.id);
             }
@@ -63,6 +68,9 @@ impl Anchors {
 
     /// Something changed on a node.
     pub(crate) fn node_changed(&mut self, node: NodeId) {
+        if self.by_node.is_empty() {
+            return;
+        }
         let watching = self
             .by_node
             .range((node, TaskId::MIN)..=(node, TaskId::MAX));

@@ -71,7 +71,10 @@ impl Failures {
 
     /// Counts a task that has just failed.
     pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        if let Some(new) = new.filter(|_| !old.is_some_and(|old| old.status.has_failed())) {
+        let has_failed = |task: &Task| task.status.has_failed();
+        if let Some(new) = new.filter(|new| new.node_id.is_some() && has_failed(new))
+            && !old.is_some_and(has_failed)
+        {
             self.record(new);
         }
     }

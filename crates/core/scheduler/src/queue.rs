@@ -106,12 +106,14 @@ impl Queue {
         if task.status.state != TaskState::Pending {
             return None;
         }
-        let anchor = || self.anchors.get(&task.id).copied();
-        Some(match task.node_id.map(Anchor::Node).or_else(anchor) {
+        Some(match task.node_id {
             _ if task.desired_state >= TaskState::Shutdown => Wait::End,
-            Some(Anchor::Node(node)) => Wait::Check(node),
-            Some(Anchor::Blocked) => Wait::Operator,
-            None => Wait::Node,
+            Some(node) => Wait::Check(node),
+            None => match self.anchors.get(&task.id) {
+                Some(Anchor::Node(node)) => Wait::Check(*node),
+                Some(Anchor::Blocked) => Wait::Operator,
+                None => Wait::Node,
+            },
         })
     }
 
@@ -154,7 +156,7 @@ impl Queue {
         }
         if let (Some(task), Some(wait)) = (old, was) {
             self.remove(task, wait, classes);
-            if is.is_none() {
+            if is.is_none() && !self.anchors.is_empty() {
                 self.anchors.remove(&task.id);
             }
         }

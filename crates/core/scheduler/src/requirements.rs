@@ -9,7 +9,7 @@ use types::node::NETWORK_PLUGIN;
 pub(crate) use types::node::normal_arch;
 use types::options::{Concurrency, Strategy};
 use types::resources::count_by_kind;
-use types::service::{Protocol, PublishMode};
+use types::service::{PortConfig, Protocol, PublishMode};
 use types::task::RestartCondition;
 use types::{GenericResource, Task, TaskState, image, ingress, seed, standalone};
 use types::{dual_stack, port_scope};
@@ -67,11 +67,13 @@ impl Requirements {
     /// What a task asks.
     pub(crate) fn of(task: &Task) -> Self {
         let options = &task.service_spec.options;
+        let mut ports = declared_ports(task).iter();
+        let is_in_mesh = ports.any(|port| port.publish_mode == PublishMode::Ingress);
         let mut all = Self {
             affinities: options.affinities.clone(),
             strategy: options.strategy,
-            plugins: plugins(task),
-            is_in_mesh: is_in_mesh(task),
+            plugins: plugins(task, is_in_mesh),
+            is_in_mesh,
             ports: host_ports(task),
             cluster_volumes: mounts_cluster_volume(task),
             ..Self::default()
@@ -183,10 +185,11 @@ pub(crate) fn displaceable(task: &Task) -> Option<u8> {
 /// Ports the task publishes on its node under a fixed number.
 pub(crate) fn host_ports(task: &Task) -> Vec<HostPort> {
     let allocated = task.endpoint.as_ref().map(|e| e.ports.as_slice());
-    let declared = || task.service_spec.endpoint.as_ref().map(|e| &e.ports[..]);
-    let mut ports: Vec<HostPort> = allocated
-        .or_else(declared)
-        .unwrap_or_default()
+    let ports = allocated.unwrap_or_else(|| declared_ports(task));
+    if ports.is_empty() {
+        return Vec::new();
+    }
+    let mut ports: Vec<HostPort> = ports
         .iter()
         .filter(|p| p.publish_mode == PublishMode::Host && p.published_port != 0)
         .map(|p| (p.published_port, p.protocol))
@@ -196,69 +199,80 @@ pub(crate) fn host_ports(task: &Task) -> Vec<HostPort> {
     ports
 }
 
-fn is_in_mesh(task: &Task) -> bool {
+fn declared_ports(task: &Task) -> &[PortConfig] {
     let endpoint = task.service_spec.endpoint.as_ref();
-    let mut ports = endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    ports.any(|port| port.publish_mode == PublishMode::Ingress)
+    endpoint.map_or(&[], |endpoint| &endpoint.ports)
 }
 
-fn plugins(task: &Task) -> Vec<Plugin> {
-    let mounts = task.spec().container().map(|c| c.mounts.as_slice());
-    let volumes = mounts.unwrap_or_default().iter().filter_map(|mount| {
-        let driver = mount.volume.as_ref()?.driver.as_ref()?;
-        let foreign = !driver.name.is_empty() && driver.name != "local";
-        (mount.kind == MountKind::Volume && foreign).then(|| ("Volume", driver.name.clone()))
-    });
-    let seeds = mounts.unwrap_or_default().iter().filter_map(seed::parts);
-    let seeds = seeds.map(|_| (seed::PLUGIN_KIND, seed::PLUGIN_NAME.to_owned()));
-    let endpoint = task.service_spec.endpoint.as_ref();
-    let ports = || endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let in_mesh = is_in_mesh(task);
-    let scopes = ports().filter(|port| port.is_scoped());
-    let scopes = scopes
-        .take(1)
-        .map(|_| ("Network", port_scope::PLUGIN.to_owned()));
-    let ipv6 = task.networks.iter().filter(|a| a.network.spec.ipv6_enabled);
-    let ipv6 = ipv6.map(|_| ("Network", dual_stack::PLUGIN.to_owned()));
-    let is_standalone = task.is_standalone();
-    let runtime = is_standalone.then(|| (standalone::PLUGIN_KIND, standalone::KIND.to_owned()));
-    // A standalone container gets its addresses when it starts.
-    let attaches = is_standalone && !task.spec().networks.is_empty();
-    let is_reached = !task.networks.is_empty() || in_mesh || attaches;
-    let networks = is_reached.then(|| ("Network", NETWORK_PLUGIN.to_owned()));
-    let is_encrypted = task.networks.iter().any(|a| a.network.spec.is_encrypted());
-    let encryption = is_encrypted.then(|| ("Network", types::data_path::PLUGIN.to_owned()));
-    let attached = task.service_spec.attachments().iter();
-    let sysctls = attached.filter(|a| a.driver_attachment_opts.contains_key(SYSCTLS_OPTION));
-    let sysctls = sysctls.map(|_| ("Network", SYSCTLS_PLUGIN.to_owned()));
-    let log = task
-        .log_driver
-        .as_deref()
-        .or(task.spec().log_driver.as_ref());
-    let log = log
-        .filter(|driver| !driver.name.is_empty() && driver.name != "none")
-        .map(|driver| ("Log", driver.name.clone()));
-    let container = task.spec().container();
-    let is_stored = container.is_some_and(|c| image::is_stored(&c.image));
-    let store = is_stored.then(|| (image::PLUGIN_KIND, image::PLUGIN_NAME.to_owned()));
-    let is_routed = !task.service_spec.options.routes.is_empty();
-    let proxy = is_routed.then(|| (ingress::PLUGIN_KIND, ingress::PLUGIN_NAME.to_owned()));
-    let mut all: Vec<Plugin> = volumes
-        .chain(seeds)
-        .chain(networks)
-        .chain(encryption)
-        .chain(scopes)
-        .chain(ipv6)
-        .chain(log)
-        .chain(store)
-        .chain(sysctls)
-        .chain(proxy)
-        .chain(runtime)
-        .map(|(kind, name)| Plugin { kind, name })
-        .collect();
-    all.sort_unstable();
-    all.dedup();
+fn plugins(task: &Task, is_in_mesh: bool) -> Vec<Plugin> {
+    let mut all = Vec::new();
+    let mut add = |kind, name: &str| {
+        let name = name.to_owned();
+        all.push(Plugin { kind, name });
+    };
+    container_plugins(task, &mut add);
+    network_plugins(task, is_in_mesh, &mut add);
+    if all.len() > 1 {
+        all.sort_unstable();
+        all.dedup();
+    }
     all
+}
+
+fn container_plugins(task: &Task, add: &mut impl FnMut(&'static str, &str)) {
+    if task.is_standalone() {
+        add(standalone::PLUGIN_KIND, standalone::KIND);
+    }
+    let log = task.log_driver.as_deref();
+    if let Some(driver) = log.or(task.spec().log_driver.as_ref())
+        && !matches!(driver.name.as_str(), "" | "none")
+    {
+        add("Log", &driver.name);
+    }
+    let Some(container) = task.spec().container() else {
+        return;
+    };
+    if image::is_stored(&container.image) {
+        add(image::PLUGIN_KIND, image::PLUGIN_NAME);
+    }
+    for mount in &container.mounts {
+        if let Some(driver) = mount.volume.as_ref().and_then(|v| v.driver.as_ref())
+            && mount.kind == MountKind::Volume
+            && !matches!(driver.name.as_str(), "" | "local")
+        {
+            add("Volume", &driver.name);
+        }
+        if seed::parts(mount).is_some() {
+            add(seed::PLUGIN_KIND, seed::PLUGIN_NAME);
+        }
+    }
+}
+
+fn network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(&'static str, &str)) {
+    let spec = &task.service_spec;
+    // A standalone container gets its addresses when it starts.
+    let attaches = !spec.task.networks.is_empty() && task.is_standalone();
+    if !task.networks.is_empty() || is_in_mesh || attaches {
+        add("Network", NETWORK_PLUGIN);
+    }
+    for attachment in task.networks.iter() {
+        if attachment.network.spec.ipv6_enabled {
+            add("Network", dual_stack::PLUGIN);
+        }
+        if attachment.network.spec.is_encrypted() {
+            add("Network", types::data_path::PLUGIN);
+        }
+    }
+    let mut attachments = spec.attachments().iter();
+    if attachments.any(|a| a.driver_attachment_opts.contains_key(SYSCTLS_OPTION)) {
+        add("Network", SYSCTLS_PLUGIN);
+    }
+    if declared_ports(task).iter().any(PortConfig::is_scoped) {
+        add("Network", port_scope::PLUGIN);
+    }
+    if !spec.options.routes.is_empty() {
+        add(ingress::PLUGIN_KIND, ingress::PLUGIN_NAME);
+    }
 }
 
 fn mounts_cluster_volume(task: &Task) -> bool {

@@ -118,9 +118,11 @@ impl Scheduler {
     /// Follows a change. Every change after the view given to [`Scheduler::new`] must be shown,
     /// in order, those of its own plans too.
     pub fn observe(&mut self, change: &Change) {
+        if let Change::Task(diff) = change {
+            return self.task_changed(diff.old.as_deref(), diff.new.as_deref());
+        }
         self.anchors.observe(change);
         match change {
-            Change::Task(diff) => self.task_changed(diff.old.as_deref(), diff.new.as_deref()),
             Change::Node(diff) => self.node_changed(diff),
             Change::Service(diff) => {
                 let id = diff.latest().id;
@@ -702,17 +704,21 @@ impl<'a> Run<'a> {
             task.node_id.is_none_or(|id| id == node.id),
             "a task that was made for a node goes there"
         );
-        let Some(mut step) = self.claims(task, node.id) else {
-            return;
-        };
-        step.guards.extend([Guard::task(task), Guard::node(node)]);
-        step.actions.push(Action::Assign {
+        let guards = [Guard::task(task), Guard::node(node)];
+        let assign = Action::Assign {
             task: task.id,
             node: node.id,
             generic,
             volumes: Vec::new(),
-        });
-        self.plan.push(step);
+        };
+        if !volumes::needs_review(task) {
+            let (guards, actions) = (guards.into(), [assign].into());
+            self.plan.push(Step { guards, actions });
+        } else if let Some(mut step) = self.claims(task, node.id) {
+            step.guards.extend(guards);
+            step.actions.push(assign);
+            self.plan.push(step);
+        }
     }
 
     /// Writes why a task waits, unless its status says so already. Returns whether it is said.

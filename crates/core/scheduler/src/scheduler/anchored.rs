@@ -24,6 +24,9 @@ type Turns = BTreeMap<Option<ServiceId>, usize>;
 impl Scheduler {
     /// Reviews the tasks for which a claim, a node or their service has changed.
     pub(super) fn review_anchors(&mut self, run: &mut Run) {
+        if self.anchors.is_empty() {
+            return;
+        }
         let mut turns = Turns::new();
         for id in self.anchors.take_stale() {
             if let Some(task) = run.pending(id) {
@@ -158,12 +161,12 @@ impl Scheduler {
 }
 
 impl Run<'_> {
-    /// What must accompany the assignment of a task. `None` if this plan already changes one of its
-    /// claims: the next plan reviews the task with that change.
+    /// What must accompany the assignment of a task with named volumes. `None` if this plan already
+    /// changes one of its claims: the next plan reviews the task with that change.
     pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {
         let all = volumes::uses(self.view, task);
         if all.is_empty() {
-            return Some(self.without_claims(task));
+            return Some(self.without_claims());
         }
         let keys = || {
             all.iter()
@@ -182,9 +185,9 @@ impl Run<'_> {
 
     /// If only the feature level spares the task a claim, its assignment must not outlive that
     /// level: the rise may enter the log between this plan and its proposal.
-    fn without_claims(&self, task: &Task) -> Step {
+    fn without_claims(&self) -> Step {
         let mut step = Step::default();
-        if self.view.feature_level() < VOLUME_CLAIMS && volumes::needs_review(task) {
+        if self.view.feature_level() < VOLUME_CLAIMS {
             let version = self.view.cluster().map(|cluster| cluster.meta.version);
             step.guards
                 .extend(version.map(|version| Guard::Cluster { version }));
