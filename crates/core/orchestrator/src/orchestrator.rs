@@ -316,10 +316,10 @@ impl Orchestrator {
     }
 
     /// Settles one slot and says how it stands.
-    fn visit(
+    fn visit<'a>(
         &mut self,
-        service_view: &ServiceView<'_>,
-        slot: &Slot<'_>,
+        service_view: &ServiceView<'a>,
+        slot: &Slot<'a>,
         before: Option<SlotSummary>,
         work: &mut Work<'_>,
     ) -> Option<SlotSummary> {
@@ -455,7 +455,7 @@ struct Work<'a> {
 
 impl Work<'_> {
     /// Puts a task into an empty slot. What was displaced comes back as it was.
-    fn fill(&mut self, service_view: &ServiceView<'_>, slot: &Slot<'_>) {
+    fn fill<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
         if slot.tasks().any(|t| service_view.is_wanted(t)) {
             return;
         }
@@ -468,7 +468,7 @@ impl Work<'_> {
     }
 
     /// Gives a slot up with all its records.
-    fn give_up(&mut self, service_view: &ServiceView<'_>, slot: &Slot<'_>) {
+    fn give_up<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
         let mut step = SlotStep::new(service_view, slot, self.entropy);
         step.give_up();
         self.budget.push(step.finish());

@@ -1,6 +1,6 @@
 //! What all decisions about one service are made from.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -31,6 +31,8 @@ pub(crate) struct ServiceView<'a> {
     differences: BTreeMap<u64, Difference>,
     /// Whether any node could take a new task of the service.
     has_node: OnceCell<bool>,
+    /// The node that was looked up last. The rules ask for the node of one task many times.
+    last_node: Cell<Option<&'a Node>>,
 }
 
 /// How a task that is meant to run stands.
@@ -59,6 +61,7 @@ impl<'a> ServiceView<'a> {
             mode: service.spec.mode,
             differences: BTreeMap::new(),
             has_node: OnceCell::new(),
+            last_node: Cell::new(None),
         }
     }
 
@@ -69,6 +72,7 @@ impl<'a> ServiceView<'a> {
             mode,
             differences: self.differences.clone(),
             has_node: self.has_node.clone(),
+            last_node: self.last_node.clone(),
             ..*self
         }
     }
@@ -165,8 +169,12 @@ impl<'a> ServiceView<'a> {
 
     /// The node of a task.
     pub(crate) fn node_of(&self, task: &Task) -> Option<&'a Node> {
-        let node = task.node_id.and_then(|id| self.view.nodes().get(id));
-        node.map(Arc::as_ref)
+        let id = task.node_id?;
+        if self.last_node.get().is_none_or(|node| node.id != id) {
+            self.last_node
+                .set(self.view.nodes().get(id).map(Arc::as_ref));
+        }
+        self.last_node.get()
     }
 
     /// Whether the node that the task has is down or gone.

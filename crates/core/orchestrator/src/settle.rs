@@ -70,9 +70,9 @@ impl<'a> Reading<'a> {
 }
 
 /// Decides what a slot needs.
-pub(crate) fn settle(
-    service_view: &ServiceView<'_>,
-    slot: &Slot<'_>,
+pub(crate) fn settle<'a>(
+    service_view: &ServiceView<'a>,
+    slot: &Slot<'a>,
     want: Want,
     entropy: &mut dyn Entropy,
 ) -> Settled {

@@ -328,9 +328,9 @@ fn end(service_view: &ServiceView<'_>) -> Turn {
 
 /// The step that empties a slot whose task fits nowhere. It is filled like any empty slot, with
 /// what the service asks for now, and counts as in flight only when that has a node.
-pub(crate) fn empty(
-    service_view: &ServiceView<'_>,
-    slot: &Slot<'_>,
+pub(crate) fn empty<'a>(
+    service_view: &ServiceView<'a>,
+    slot: &Slot<'a>,
     entropy: &mut dyn Entropy,
 ) -> Step {
     let mut step = SlotStep::new(service_view, slot, entropy);
@@ -340,9 +340,9 @@ pub(crate) fn empty(
 }
 
 /// The step that gives a slot its new task.
-pub(crate) fn replace(
-    service_view: &ServiceView<'_>,
-    slot: &Slot<'_>,
+pub(crate) fn replace<'a>(
+    service_view: &ServiceView<'a>,
+    slot: &Slot<'a>,
     entropy: &mut dyn Entropy,
 ) -> Step {
     let mut step = SlotStep::new(service_view, slot, entropy);
