@@ -1,6 +1,7 @@
 //! Reports that are computed from the cluster state: progress, explanations, previews and problems.
 
 pub(crate) mod advice;
+mod census;
 pub mod counters;
 pub mod events;
 pub mod explain;

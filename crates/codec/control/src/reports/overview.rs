@@ -7,19 +7,25 @@ use std::sync::Arc;
 use store::State;
 use types::naming::STACK_LABEL;
 use types::service::UpdateState;
-use types::{Node, Service, ServiceSpec, SlotKey, Task, TaskSpec, TaskState};
+use types::{Node, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskSpec, TaskState};
 use wire::swarm::v1 as pb;
 
-use crate::rules::service::Counts;
+use super::census::{Census, NodeTasks, ServiceTasks};
 
 /// Most tasks in an answer.
 const TASKS_MAX: usize = 10_000;
 
 /// Answers `Overview.Get`.
 pub fn get(state: &State, request: &pb::GetOverviewRequest) -> pb::ClusterOverview {
-    let mut nodes: Vec<_> = state.nodes().iter().map(|n| node(state, n)).collect();
+    let census = Census::of(state);
+    let with_tasks = |one: &Arc<Node>| {
+        let tasks = census.nodes.get(&one.id).copied();
+        node(state, one, tasks.unwrap_or_default())
+    };
+    let mut nodes: Vec<_> = state.nodes().iter().map(with_tasks).collect();
     nodes.sort_by(|a, b| (&a.role, &a.name).cmp(&(&b.role, &b.name)));
-    let mut services: Vec<_> = state.services().iter().map(|s| service(state, s)).collect();
+    let services = census.services.values();
+    let mut services: Vec<_> = services.map(|tasks| service(state, tasks)).collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
     let mut selected = select(state, request);
     let limit = TASKS_MAX.min(request.tasks_max as usize);
@@ -34,13 +40,10 @@ pub fn get(state: &State, request: &pb::GetOverviewRequest) -> pb::ClusterOvervi
         let (name, age) = (&task.service_annotations().name, task.meta.created_at);
         (name, SlotKey::of(task), Reverse(age))
     });
-    let mut failures = BTreeMap::new();
+    let failures = failures(&census);
     let summary = |one: &Task| {
-        let restarts = one.service_id.map_or(0, |id| {
-            let of_slots = failures.entry(id).or_insert_with(|| failed(state, id));
-            of_slots.get(&SlotKey::of(one)).copied().unwrap_or(0)
-        });
-        task(state, one, restarts)
+        let restarts = failures.get(&(one.service_id, SlotKey::of(one)));
+        task(state, one, restarts.copied().unwrap_or(0))
     };
     pb::ClusterOverview {
         nodes,
@@ -50,11 +53,12 @@ pub fn get(state: &State, request: &pb::GetOverviewRequest) -> pb::ClusterOvervi
     }
 }
 
-fn failed(state: &State, id: types::ServiceId) -> BTreeMap<SlotKey, u32> {
+/// The number of failed tasks in each slot that has any.
+fn failures(census: &Census<'_>) -> BTreeMap<(Option<ServiceId>, SlotKey), u32> {
     let mut counts = BTreeMap::new();
-    let tasks = state.tasks().of_service(id);
-    for task in tasks.filter(|task| task.status.has_failed()) {
-        *counts.entry(SlotKey::of(task)).or_default() += 1;
+    for task in census.services.values().flat_map(|tasks| &tasks.failed) {
+        let slot = (task.service_id, SlotKey::of(task));
+        *counts.entry(slot).or_default() += 1;
     }
     counts
 }
@@ -107,7 +111,7 @@ pub(crate) fn task_name(state: &State, task: &Task) -> String {
     }
 }
 
-fn node(state: &State, node: &Node) -> pb::NodeSummary {
+fn node(state: &State, node: &Node, tasks: NodeTasks) -> pb::NodeSummary {
     let mut summary = pb::NodeSummary {
         id: node.id.to_string(),
         version: node.meta.version,
@@ -118,6 +122,9 @@ fn node(state: &State, node: &Node) -> pb::NodeSummary {
         message: node.status.message.clone(),
         address: node.status.addr.clone(),
         labels: node.spec.annotations.labels.clone(),
+        tasks: tasks.count,
+        reserved_nano_cpus: tasks.nano_cpus,
+        reserved_memory_bytes: tasks.memory_bytes,
         ..<_>::default()
     };
     if let Some(facts) = &node.description {
@@ -126,20 +133,12 @@ fn node(state: &State, node: &Node) -> pb::NodeSummary {
         summary.nano_cpus = facts.resources.nano_cpus.unsigned_abs();
         summary.memory_bytes = facts.resources.memory_bytes.unsigned_abs();
     }
-    let tasks = state.tasks().on_node(node.id);
-    for task in tasks.filter(|task| task.is_active() && !task.is_attachment()) {
-        summary.tasks += 1;
-        if let Some(reserved) = task.spec().reservations() {
-            let add = |sum: &mut u64, more: i64| *sum = sum.saturating_add(more.unsigned_abs());
-            add(&mut summary.reserved_nano_cpus, reserved.nano_cpus);
-            add(&mut summary.reserved_memory_bytes, reserved.memory_bytes);
-        }
-    }
     summary
 }
 
-fn service(state: &State, service: &Service) -> pb::ServiceSummary {
-    let (spec, counts) = (&service.spec, Counts::of(state, service));
+fn service(state: &State, tasks: &ServiceTasks<'_>) -> pb::ServiceSummary {
+    let (service, counts) = (tasks.service, tasks.counts);
+    let spec = &service.spec;
     let update = match service.update_status.as_ref().map(|status| status.state) {
         Some(UpdateState::Updating) => "updating",
         Some(UpdateState::RollbackStarted) => "rolling back",

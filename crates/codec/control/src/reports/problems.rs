@@ -7,6 +7,7 @@ use types::service::{CanaryPhase, UpdateState};
 use types::{NodeId, NodeRole, NodeState, Service, Timestamp};
 use wire::swarm::v1::{self as pb, Problem};
 
+use super::census::{Census, ServiceTasks};
 use crate::Member;
 use crate::rules::service::Counts;
 
@@ -64,8 +65,8 @@ fn problem(kind: &str, critical: bool, (object_kind, name): (&str, &str), text: 
 pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
     let mut all = of_managers(state, managers);
     all.extend(of_nodes(state));
-    for service in state.services().iter() {
-        all.extend(of_service(state, service, now));
+    for tasks in Census::of(state).services.values() {
+        all.extend(of_service(tasks, now));
     }
     all.extend(of_data(state, now));
     all.extend(of_ingress(state, now));
@@ -131,7 +132,8 @@ fn of_nodes(state: &State) -> Vec<Problem> {
     all
 }
 
-fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> {
+fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
+    let service = tasks.service;
     let (name, mut all) = (&service.spec.annotations.name, Vec::new());
     let mut add = |kind, critical, what: String| {
         let hint = format!("`swarmctl task explain {name}` shows the cause");
@@ -140,7 +142,7 @@ fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> 
     };
     let Counts {
         desired, running, ..
-    } = Counts::of(state, service);
+    } = tasks.counts;
     if !service.spec.mode.is_job() && running < desired {
         add(
             "replicas-missing",
@@ -148,10 +150,7 @@ fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Problem> 
             format!("runs {running} of {desired} tasks"),
         );
     }
-    let failed = state
-        .tasks()
-        .of_service(service.id)
-        .filter(|t| t.status.has_failed());
+    let failed = tasks.failed.iter();
     let crashes = failed
         .filter(|t| now.since(t.meta.updated_at) < CRASH_WINDOW)
         .count();

@@ -12,7 +12,7 @@ use types::level::{
 };
 use types::service::{JobStatus, UpdateState, UpdateStatus};
 use types::task::PlacementPreference::Spread;
-use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, TaskState, Timestamp};
+use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
 use wire::api;
 
 use crate::error::ControlError;
@@ -336,29 +336,38 @@ pub struct Counts {
 impl Counts {
     /// Counts the tasks of a service.
     pub fn of(state: &State, service: &Service) -> Self {
-        let mut counts = Self::default();
-        let mut wanted = 0;
-        let iteration = service.job_status.map(|j| j.iteration);
+        let mut counts = Self::without_tasks(service);
         for task in state.tasks().of_service(service.id) {
-            if service.spec.mode.is_job() && task.job_iteration != iteration {
-                continue;
-            }
-            let done = task.status.has_finished();
-            let is_done = service.spec.mode.is_job() && done;
-            wanted += u64::from(task.desired_state < TaskState::Shutdown && !is_done);
-            let running = task.status.state == TaskState::Running && !state.is_stranded(task);
-            counts.running += u64::from(running && task.desired_state < TaskState::Shutdown);
-            counts.completed += u64::from(done);
-        }
-        counts.desired = match service.spec.mode {
-            ServiceMode::Replicated { replicas } => replicas,
-            ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
-            ServiceMode::Global | ServiceMode::GlobalJob => wanted,
-        };
-        if !service.spec.mode.is_job() {
-            counts.completed = 0;
+            counts.add(state, service, task);
         }
         counts
+    }
+
+    /// The counts of a service before any task is added.
+    pub(crate) fn without_tasks(service: &Service) -> Self {
+        let desired = match service.spec.mode {
+            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
+            ServiceMode::Global | ServiceMode::GlobalJob => 0,
+        };
+        Self {
+            desired,
+            ..Self::default()
+        }
+    }
+
+    /// Counts one task of the service.
+    pub(crate) fn add(&mut self, state: &State, service: &Service, task: &Task) {
+        let mode = service.spec.mode;
+        if mode.is_job() && task.job_iteration != service.job_status.map(|j| j.iteration) {
+            return;
+        }
+        let is_wanted = task.desired_state < TaskState::Shutdown;
+        let is_done = mode.is_job() && task.status.has_finished();
+        let runs = task.status.state == TaskState::Running && !state.is_stranded(task);
+        self.desired += u64::from(mode.is_global() && is_wanted && !is_done);
+        self.running += u64::from(runs && is_wanted);
+        self.completed += u64::from(is_done);
     }
 }
 
