@@ -6,6 +6,7 @@ use types::{ServiceId, ServiceSpec};
 
 use crate::action::Object;
 use crate::state::{Revision, State};
+use crate::tasks::TaskTable;
 
 /// One item of an image. Revisions come before tasks, which refer to them.
 #[derive(Debug, Clone)]
@@ -40,6 +41,13 @@ pub struct Image {
 impl State {
     /// All items in an order that [`Image`] can load.
     pub fn image(&self) -> impl Iterator<Item = ImageItem> {
+        let tasks = self.tasks.iter().cloned().map(Object::Task);
+        self.image_without_tasks()
+            .chain(tasks.map(ImageItem::Object))
+    }
+
+    /// The same without the tasks, for [`Image::finish_as`].
+    pub fn image_without_tasks(&self) -> impl Iterator<Item = ImageItem> {
         let revisions = self
             .revisions
             .iter()
@@ -79,8 +87,7 @@ impl State {
             )
             .chain(self.stored_images.iter().cloned().map(Object::StoredImage))
             .chain(self.targets.iter().cloned().map(Object::Target))
-            .chain(self.operations.iter().cloned().map(Object::Operation))
-            .chain(self.tasks.iter().cloned().map(Object::Task));
+            .chain(self.operations.iter().cloned().map(Object::Operation));
         revisions.chain(objects.map(ImageItem::Object))
     }
 }
@@ -166,6 +173,24 @@ impl Image {
     pub fn finish(self, version: u64) -> State {
         State {
             version,
+            ..self.state
+        }
+    }
+
+    /// An edited copy of `source`, for reading: the items added, which include no task, and `tasks`,
+    /// which [`TaskTable::map`] has made of those of `source`. Its digest does not cover tasks.
+    pub fn finish_as(self, source: &State, tasks: TaskTable) -> State {
+        debug_assert!(self.state.tasks.is_empty(), "tasks are given as a table");
+        let counted = self.state.revisions.iter().map(|(key, revision)| {
+            let tasks = source.revisions.get(key).map_or(0, |r| r.tasks);
+            let spec = revision.spec.clone();
+            (*key, Revision { spec, tasks })
+        });
+        State {
+            version: source.version,
+            time: source.time,
+            revisions: counted.collect(),
+            tasks,
             ..self.state
         }
     }

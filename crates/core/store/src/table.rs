@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use smol_str::{SmolStr, StrExt};
 use types::Meta;
@@ -168,6 +169,35 @@ impl<T: Record> Table<T> {
         debug_assert!(!self.contains(row.id()), "an object is loaded once");
         self.index(&row);
         self.rows.insert(row.id(), row);
+    }
+
+    /// The table with what `edit` makes of each object, which must keep its id and its name.
+    ///
+    /// `earlier` is another version of this table, and what the same edit made of it. Only the
+    /// objects that differ from that version are edited.
+    pub(crate) fn map(
+        &self,
+        earlier: (&Self, &Self),
+        mut edit: impl FnMut(&Arc<T>) -> Arc<T>,
+    ) -> Self
+    where
+        T: PartialEq,
+    {
+        let (source, mapped) = earlier;
+        let mut rows = mapped.rows.clone();
+        for difference in source.rows.diff(&self.rows) {
+            match difference {
+                DiffItem::Remove(id, _) => rows.remove(id),
+                DiffItem::Add(id, row) | DiffItem::Update { new: (id, row), .. } => {
+                    let new = edit(row);
+                    assert!(new.id() == *id, "an object keeps its id");
+                    assert!(!index_differs(&**row, &*new), "an object keeps its name");
+                    rows.insert(*id, new)
+                }
+            };
+        }
+        let names = self.names.clone();
+        Self { rows, names }
     }
 
     /// The object of an id, or the error that says it is not there.

@@ -115,6 +115,39 @@ impl TaskTable {
         self.table.by_id_prefix(prefix)
     }
 
+    /// The table with what `edit` makes of each task. It must leave alone what tasks are found and
+    /// counted by: the id, name, service, spec version, slot, node and observed state.
+    ///
+    /// `earlier` is another version of this table, and what the same edit made of it; two empty
+    /// tables will do. The cost is that of the tasks that differ from that version.
+    #[must_use]
+    pub fn map(
+        &self,
+        earlier: (&Self, &Self),
+        mut edit: impl FnMut(&Arc<Task>) -> Arc<Task>,
+    ) -> Self {
+        let keys = |t: &Task| {
+            (
+                t.service_id,
+                t.spec_version,
+                t.slot,
+                t.node_id,
+                t.status.state,
+            )
+        };
+        let checked = |task: &Arc<Task>| {
+            let new = edit(task);
+            assert!(keys(task) == keys(&new), "the indexes remain right");
+            new
+        };
+        Self {
+            table: self
+                .table
+                .map((&earlier.0.table, &earlier.1.table), checked),
+            ..self.clone()
+        }
+    }
+
     fn slots(
         &self,
         from: (ServiceId, u64, TaskId),

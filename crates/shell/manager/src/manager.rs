@@ -455,12 +455,11 @@ impl Manager {
 
     fn monitoring_routes(&self) -> Routes {
         let usage = UsageApi(self.services.usage.clone(), self.ledger.clone());
-        let (events, overview) = (self.services.events.clone(), self.ledger.clone());
+        let overview = OverviewApi(self.ledger.clone(), self.services.control.masks.clone());
+        let events = self.services.events.clone();
         Routes::default()
             .with(pb::events_server::EventsServer::new(events))
-            .with(pb::overview_server::OverviewServer::new(OverviewApi::new(
-                overview,
-            )))
+            .with(pb::overview_server::OverviewServer::new(overview))
             .with(pb::usage_server::UsageServer::new(usage))
     }
 

@@ -28,7 +28,7 @@ use wire::swarm::v1::exec_input::Input;
 use wire::{api, swarm::v1 as pb};
 
 pub use self::attempt::{Outcome, Replay, attempt};
-pub use self::mask::{mask_event, masked, masked_commit};
+pub use self::mask::{Masked, mask_event, masked, masked_commit};
 pub use self::ownership::settle;
 use crate::error::ControlError;
 use crate::rules::{crud, task};

@@ -1,10 +1,12 @@
 //! Random transactions: what holds after any of them.
 
+use std::sync::Arc;
+
 use proptest::prelude::*;
-use types::{Entropy, TaskState, TaskStatus};
+use types::{Entropy, Task, TaskState, TaskStatus};
 
 use super::Fixture;
-use crate::{Action, Image, Key, State};
+use crate::{Action, Image, Key, State, TaskTable};
 
 /// Applies a random action; refused ones are part of the test.
 fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, dice: u64) {
@@ -68,6 +70,12 @@ fn check(state: &State) {
     }
 }
 
+fn marked(task: &Arc<Task>) -> Arc<Task> {
+    let mut task = Task::clone(task);
+    task.status.err = "marked".into();
+    Arc::new(task)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
@@ -87,5 +95,27 @@ proptest! {
         let back = image.finish(f.state.version());
         check(&back);
         prop_assert_eq!(back.tasks().len(), f.state.tasks().len());
+    }
+
+    #[test]
+    fn a_table_mapped_from_an_earlier_version_equals_one_mapped_afresh(
+        rounds in prop::collection::vec(prop::collection::vec(any::<u64>(), 0..150), 1..8),
+    ) {
+        let (mut f, mut services) = (Fixture::new(), Vec::new());
+        let empty = TaskTable::default();
+        let (mut source, mut mapped) = (empty.clone(), empty.clone());
+        for dice in rounds {
+            dice.into_iter().for_each(|d| random_step(&mut f, &mut services, d));
+            let (tasks, mut edits) = (f.state.tasks(), 0);
+            mapped = tasks.map((&source, &mapped), |task| {
+                edits += 1;
+                marked(task)
+            });
+            prop_assert!(mapped.iter().cloned().eq(tasks.iter().map(marked)));
+            prop_assert_eq!(&mapped, &tasks.map((&empty, &empty), marked));
+            let changed = tasks.iter().filter(|task| source.get(task.id) != Some(task));
+            prop_assert_eq!(edits, changed.count());
+            source = tasks.clone();
+        }
     }
 }

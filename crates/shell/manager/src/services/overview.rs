@@ -10,13 +10,7 @@ use wire::swarm::v1 as pb;
 use crate::services::control_api::access::{Masks, principal};
 
 /// Serves `swarm.v1.Overview`.
-pub(crate) struct OverviewApi(Arc<Ledger>, Masks);
-
-impl OverviewApi {
-    pub(crate) fn new(ledger: Arc<Ledger>) -> Self {
-        Self(ledger, Masks::default())
-    }
-}
+pub(crate) struct OverviewApi(pub(crate) Arc<Ledger>, pub(crate) Masks);
 
 #[tonic::async_trait]
 impl pb::overview_server::Overview for OverviewApi {

@@ -2,10 +2,10 @@
 //!
 //! Reads of viewers and deployers are answered from this copy, so no answer can hold what it lacks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::{Change, Commit, Diff, Image, ImageItem, Object, State};
+use store::{Change, Commit, Diff, Image, ImageItem, Object, State, TaskTable};
 use types::access::Owned;
 use types::{Config, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
 
@@ -17,30 +17,52 @@ const HIDDEN: &str = "<hidden>";
 /// What follows these words in a status is the output of the health check.
 const HEALTH_OUTPUT: &str = "its health check failed";
 
+/// Masked specs by the address of the original, which all tasks of one version share. The original
+/// is kept too, so that no other spec gets its address.
+type Specs = BTreeMap<usize, (Arc<ServiceSpec>, Arc<ServiceSpec>)>;
+
+/// A masked state, with what is needed to mask another version of the state at less cost.
+#[derive(Default)]
+pub struct Masked {
+    state: Arc<State>,
+    /// The tasks that it was made from.
+    source: TaskTable,
+    /// The services that were left unmasked.
+    own_services: BTreeSet<ServiceId>,
+    specs: Specs,
+}
+
+impl Masked {
+    /// The state as a principal may read it.
+    pub fn state(&self) -> &Arc<State> {
+        &self.state
+    }
+
+    /// Masks another version of the state. Only the tasks that differ are masked again, unless the
+    /// principal owns other services than this one was made for.
+    #[must_use]
+    pub fn follow(&self, state: &State, principal: &Principal) -> Self {
+        let mut mask = Mask::new(state, principal);
+        mask.earlier_specs = Some(&self.specs);
+        let image = mask.image_without_tasks(state);
+        let empty = TaskTable::default();
+        let earlier = match mask.own_services == self.own_services {
+            true => (&self.source, self.state.tasks()),
+            false => (&empty, &empty),
+        };
+        let tasks = state.tasks().map(earlier, |task| mask.task(task));
+        Self {
+            state: Arc::new(image.finish_as(state, tasks)),
+            source: state.tasks().clone(),
+            own_services: mask.own_services,
+            specs: mask.specs,
+        }
+    }
+}
+
 /// The state as a principal may read it. It costs a pass over all objects.
 pub fn masked(state: &State, principal: &Principal) -> State {
-    let mut mask = Mask::new(state, principal);
-    let mut image = Image::new();
-    for item in state.image() {
-        let item = match item {
-            ImageItem::Revision {
-                service,
-                version,
-                spec,
-            } => {
-                let spec = mask.spec(Some(service), &spec);
-                Some(ImageItem::Revision {
-                    service,
-                    version,
-                    spec,
-                })
-            }
-            ImageItem::Object(object) => mask.object(object).map(ImageItem::Object),
-        };
-        // A state holds no object twice.
-        let _added = item.map(|item| image.add(item));
-    }
-    image.finish(state.version())
+    Arc::unwrap_or_clone(Masked::default().follow(state, principal).state)
 }
 
 /// The changes of nodes, networks, services, secrets and configs as a principal may read them.
@@ -69,31 +91,71 @@ pub fn masked_commit(commit: &Commit, state: &State, principal: &Principal) -> C
 
 struct Mask<'a> {
     own: Vec<&'a Owned>,
-    /// By the address of the original, which all tasks of one version share.
-    specs: BTreeMap<*const ServiceSpec, Arc<ServiceSpec>>,
+    own_services: BTreeSet<ServiceId>,
+    specs: Specs,
+    /// Those of an earlier mask: tasks that are masked at different times still share their spec.
+    earlier_specs: Option<&'a Specs>,
 }
 
 impl<'a> Mask<'a> {
     fn new(state: &'a State, principal: &Principal) -> Self {
         let stacks = state.stacks().iter().filter(|stack| principal.has(stack));
+        let own: Vec<_> = stacks.map(|stack| &stack.owned).collect();
         Self {
-            own: stacks.map(|stack| &stack.owned).collect(),
-            specs: BTreeMap::new(),
+            own_services: own.iter().flat_map(|o| &o.services).copied().collect(),
+            own,
+            specs: Specs::new(),
+            earlier_specs: None,
         }
     }
 
     fn is_own(&self, service: Option<ServiceId>) -> bool {
-        service.is_some_and(|id| self.own.iter().any(|owned| owned.services.contains(&id)))
+        service.is_some_and(|id| self.own_services.contains(&id))
+    }
+
+    fn image_without_tasks(&mut self, state: &State) -> Image {
+        let mut image = Image::new();
+        for item in state.image_without_tasks() {
+            let item = match item {
+                ImageItem::Revision {
+                    service,
+                    version,
+                    spec,
+                } => Some(ImageItem::Revision {
+                    service,
+                    version,
+                    spec: self.spec(Some(service), &spec),
+                }),
+                ImageItem::Object(object) => self.object(object).map(ImageItem::Object),
+            };
+            // A state holds no object twice.
+            let _added = item.map(|item| image.add(item));
+        }
+        image
     }
 
     fn spec(&mut self, service: Option<ServiceId>, spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
         if self.is_own(service) {
             return spec.clone();
         }
-        let known = self.specs.entry(Arc::as_ptr(spec));
-        known
-            .or_insert_with(|| Arc::new(without_values(spec)))
-            .clone()
+        let address = Arc::as_ptr(spec).addr();
+        let (_, masked) = self.specs.entry(address).or_insert_with(|| {
+            let known = self.earlier_specs.and_then(|specs| specs.get(&address));
+            let fresh = || (spec.clone(), Arc::new(without_values(spec)));
+            known.cloned().unwrap_or_else(fresh)
+        });
+        masked.clone()
+    }
+
+    fn task(&mut self, row: &Arc<Task>) -> Arc<Task> {
+        if self.is_own(row.service_id) {
+            return row.clone();
+        }
+        let mut task = Task::clone(row);
+        (task.service_spec, task.log_driver) = (self.spec(None, &row.service_spec), None);
+        task.status.err = without_output(&row.status.err).into();
+        task.status.message = without_output(&row.status.message).to_owned().into();
+        Arc::new(task)
     }
 
     fn service(&mut self, row: &Arc<Service>) -> Arc<Service> {
@@ -131,13 +193,6 @@ impl<'a> Mask<'a> {
     fn object(&mut self, object: Object) -> Option<Object> {
         Some(match object {
             Object::Service(row) => Object::Service(self.service(&row)),
-            Object::Task(row) if !self.is_own(row.service_id) => {
-                let mut task = Task::clone(&row);
-                (task.service_spec, task.log_driver) = (self.spec(None, &row.service_spec), None);
-                task.status.err = without_output(&row.status.err).into();
-                task.status.message = without_output(&row.status.message).to_owned().into();
-                task.into()
-            }
             Object::Secret(row) => Object::Secret(self.secret(&row)),
             Object::Config(row) => Object::Config(self.config(&row)),
             Object::Operation(row) if !self.own.iter().any(|o| o.volumes.contains(&row.volume)) => {
@@ -166,8 +221,7 @@ impl<'a> Mask<'a> {
                 (ingress.account, ingress.local_ca_key) = <_>::default();
                 ingress.into()
             }
-            Object::Task(_)
-            | Object::Node(_)
+            Object::Node(_)
             | Object::Network(_)
             | Object::Claim(_)
             | Object::Inventory(_)

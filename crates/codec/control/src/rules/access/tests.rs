@@ -11,7 +11,7 @@ use types::image::{Blob, ImageKind, Sha256};
 use types::network::NetworkAttachmentConfig;
 use types::service::{EndpointSpec, PortConfig};
 use types::{
-    Annotations, ContainerSpec, Driver, NetworkSpec, SecretBytes, SecretSpec, ServiceSpec,
+    Annotations, ContainerSpec, Driver, NetworkSpec, SecretBytes, SecretSpec, ServiceSpec, TaskId,
 };
 
 use super::*;
@@ -495,6 +495,38 @@ fn a_masked_state_holds_only_the_readers_own_values() {
     let viewer = seen(Principal::Confined(BTreeSet::new()));
     assert!(viewer.contains("PASSWORD=<hidden>") && !viewer.contains("PASSWORD=of-"));
     assert!(!viewer.contains("BEGIN CERTIFICATE") && !viewer.contains("<1 secret bytes>"));
+}
+
+#[test]
+fn a_mask_that_follows_the_state_equals_a_fresh_one() {
+    let (mut world, admin) = (World::new(), Principal::Unrestricted);
+    let mut followed = Masked::default();
+    let mut seen_by = |who: &str, state: &State| {
+        followed = followed.follow(state, &deployer(who));
+        assert_eq!(**followed.state(), masked(state, &deployer(who)));
+        format!("{:?}", followed.state().tasks())
+    };
+    for (slot, name) in [(1, "shop_db"), (1, "blog_db"), (2, "blog_db")] {
+        let service = world.state.services().by_name(name).next().unwrap();
+        let task = Task {
+            service_id: Some(service.id),
+            spec_version: Some(service.spec_version),
+            slot,
+            ..Task::new(TaskId::random(&mut world.entropy), service.spec.clone())
+        };
+        let create = Action::Create(task.into());
+        world.edit(&admin, |d, _| crud::run(d, create)).unwrap();
+        let seen = seen_by("shop", &world.state);
+        assert!(seen.contains("of-shop_db") && !seen.contains("of-blog_db"));
+    }
+    let first = world.state.tasks().iter().next().unwrap().id;
+    let (before, remove) = (world.state.clone(), Action::Remove(store::Key::Task(first)));
+    world.edit(&admin, |d, _| crud::run(d, remove)).unwrap();
+    seen_by("shop", &world.state);
+    seen_by("shop", &before);
+    // No task has changed, but the reader's services have.
+    let seen = seen_by("blog", &before);
+    assert!(seen.contains("of-blog_db") && !seen.contains("of-shop_db"));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use control::ControlError;
-use control::access::{self, Outcome, Principal, Replay};
+use control::access::{self, Masked, Outcome, Principal, Replay};
 use manager_store::clock;
 use manager_store::load::aside;
 use store::{Draft, State};
@@ -36,12 +36,17 @@ pub(super) fn judged<R, F: FnOnce(&mut Draft) -> Result<R, ControlError> + Clone
     }
 }
 
-/// A masked state, with the state and the principal that it was made from.
-type Masked = (Weak<State>, Principal, Arc<State>);
+/// The latest masked state of a principal.
+struct Entry {
+    principal: Principal,
+    source: Weak<State>,
+    masked: Masked,
+}
 
-/// The last masked states: one command reads many times, and each mask costs a pass over all tasks.
+/// The latest masked states. One command reads many times, and a mask that follows an earlier one
+/// costs only the tasks that have changed since.
 #[derive(Clone, Default)]
-pub struct Masks(Arc<Mutex<Vec<Masked>>>);
+pub struct Masks(Arc<Mutex<Vec<Arc<Entry>>>>);
 
 impl Masks {
     /// The state as a principal may read it.
@@ -51,17 +56,25 @@ impl Masks {
         }
         let locked = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let source = Arc::downgrade(&state);
-        let is_it = |known: &&Masked| known.0.ptr_eq(&source) && known.1 == principal;
-        if let Some(known) = locked().iter().find(is_it) {
-            return known.2.clone();
+        let earlier = locked().iter().find(|e| e.principal == principal).cloned();
+        if let Some(entry) = earlier.as_ref().filter(|e| e.source.ptr_eq(&source)) {
+            return entry.masked.state().clone();
         }
-        let masked = Arc::new(aside(state.tasks().len(), || {
-            access::masked(&state, &principal)
-        }));
-        let mut kept = locked();
-        kept.retain(|known| known.0.ptr_eq(&source));
-        kept.truncate(MASKED_MAX - 1);
-        kept.insert(0, (source, principal, masked.clone()));
-        masked
+        aside(state.tasks().len(), || {
+            let nothing = Masked::default();
+            let base = earlier.as_ref().map_or(&nothing, |entry| &entry.masked);
+            let masked = base.follow(&state, &principal);
+            let visible = masked.state().clone();
+            let entry = Entry {
+                principal,
+                source,
+                masked,
+            };
+            let mut kept = locked();
+            kept.retain(|other| other.principal != entry.principal);
+            kept.truncate(MASKED_MAX - 1);
+            kept.insert(0, Arc::new(entry));
+            visible
+        })
     }
 }

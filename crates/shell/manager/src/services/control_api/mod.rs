@@ -50,7 +50,7 @@ fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
 pub struct ControlApi {
     ledger: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
-    masks: access::Masks,
+    pub(crate) masks: access::Masks,
     /// What external authorities are shown when they are tried.
     pub(crate) credentials: Option<Arc<transport::Credentials>>,
     /// Knows which managers have which images.
