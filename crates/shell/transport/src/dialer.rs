@@ -38,6 +38,9 @@ const KEEP_ALIVE_TIMEOUT_MS: u64 = 3_000;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Bytes in flight on one stream: a reader that stalls holds back this much and no more.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
+/// Largest frame that a peer may send. Each frame costs a system call, so HTTP/2's default of 16 KiB
+/// slows down the transfer of volumes and images.
+pub(crate) const FRAME_BYTES_MAX: u32 = 256 * 1024;
 /// Calls whose readers may stall that one connection is used for: together they cannot fill its
 /// window, so none holds up another.
 pub const STALLING_CALLS_MAX: u32 = CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES / 2;
@@ -264,6 +267,7 @@ fn with_settings(endpoint: Endpoint) -> Endpoint {
         .keep_alive_while_idle(true)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
 }
 
 /// Connects to the first of the addresses that answers. Each gets its share of the time that is

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tonic::transport::Server;
 
-use crate::dialer::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use crate::dialer::{CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, STREAM_WINDOW_BYTES};
 
 /// An idle client is probed this often; one that lost power is noticed and its streams end.
 const KEEP_ALIVE_MS: u64 = 5_000;
@@ -26,6 +26,7 @@ pub fn server_builder() -> Server {
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
 }
 
 /// The same for callers on this machine. They cannot lose power, and one that is stopped for a
