@@ -182,6 +182,8 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     let before = back_up_under_load(&cluster, 1)?;
     ctl(&cluster, 0, "cluster backup --target offsite")?.ok()?;
     ctl(&cluster, 0, "backup ls shop_data")?.ok()?;
+    let said = ctl(&cluster, 0, "backup ls shop_date")?.refused(1)?;
+    assert!(said.contains("no backup of volume \"shop_date\""), "{said}");
     ctl(&cluster, 0, "volume ls")?.ok()?;
     cluster.cut_power(0)?;
     let state = cluster.dir().join("state").display().to_string();

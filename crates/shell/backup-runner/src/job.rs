@@ -78,7 +78,8 @@ impl Job {
         match &self.operation.work {
             Work::Check => self.restic(journal)?.create(true).await?,
             Work::List => {
-                let mut all = self.restic(journal)?.snapshots().await?;
+                let restic = self.restic(journal)?;
+                let mut all = restic.snapshots(&self.operation.volume).await?;
                 outcome.snapshots = all.split_off(all.len().saturating_sub(SNAPSHOTS_MAX));
             }
             Work::Backup { method, retention } => {

@@ -111,10 +111,14 @@ impl Restic<'_> {
         ended.ok().map(drop).cannot("create the repository")
     }
 
-    /// All snapshots, oldest first.
-    pub(crate) async fn snapshots(&self) -> Result<Vec<Snapshot>> {
+    /// All snapshots of a volume, oldest first. An empty name stands for the cluster's state.
+    pub(crate) async fn snapshots(&self, volume: &str) -> Result<Vec<Snapshot>> {
         if !self.probe(false).await? {
-            return Err(format!("{} holds no backup of it", self.order.location));
+            let location = &self.order.location;
+            return Err(match volume {
+                "" => format!("{location} holds no backup of the cluster"),
+                _ => format!("{location} holds no backup of volume {volume:?}"),
+            });
         }
         let command = self.command(&["snapshots", "--json", "--no-lock"]);
         let listed = self.run(command, true).await?.ok();

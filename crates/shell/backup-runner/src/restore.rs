@@ -31,7 +31,7 @@ pub(crate) async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) ->
     let (engine, restic) = (&job.node.engine, job.restic(journal)?);
     // Refuses a volume that is not local.
     engine.volume(&job.operation.volume).await?;
-    let snapshot = choose(restic.snapshots().await?, &restore.snapshot)?;
+    let snapshot = choose(restic.snapshots(&restore.source).await?, &restore.snapshot)?;
     if snapshot.is_dump && restore.source == job.operation.volume {
         return Err(format!(
             "snapshot {:.8} holds the output of a command, not the files of the volume\nhint: \
