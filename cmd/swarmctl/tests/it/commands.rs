@@ -520,6 +520,32 @@ async fn scaling_a_service_that_does_not_exist_leaves_the_others_scaled() {
 }
 
 #[tokio::test]
+async fn a_wait_that_ends_early_gives_the_cause_of_a_paused_update() {
+    let watches = AtomicUsize::new(0);
+    let script = with_web(Script::default())
+        .unary(UPDATE, |request: UpdateServiceRequest| {
+            Ok(UpdateServiceResponse {
+                service: Some(service(request.spec)),
+            })
+        })
+        .stream(WATCH, move |_: WatchServiceRequest, _| {
+            let paused = ServiceProgress {
+                failure: "task x failed".into(),
+                ..progress(Phase::Paused, 1)
+            };
+            match watches.fetch_add(1, Ordering::SeqCst) {
+                0 => open(vec![paused]),
+                _ => open(vec![progress(Phase::Converging, 1)]),
+            }
+        });
+    let line = "service scale --timeout 3s web=5 web=6";
+    let outcome = run(script, &line.split(' ').collect::<Vec<_>>()).await;
+    let said = &outcome.stderr;
+    assert_eq!(said.matches("task x failed").count(), 1, "{said}");
+    assert!(said.contains("not converged within 3s"), "{said}");
+}
+
+#[tokio::test]
 async fn the_version_of_the_manager_is_shown() {
     let script = Script::default().unary(STATUS, |_: StatusRequest| {
         Ok(StatusResponse {
