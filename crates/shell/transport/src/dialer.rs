@@ -38,9 +38,10 @@ const KEEP_ALIVE_TIMEOUT_MS: u64 = 3_000;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Bytes in flight on one stream: a reader that stalls holds back this much and no more.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// Largest frame that a peer may send. Each frame costs a system call, so HTTP/2's default of 16 KiB
-/// slows down the transfer of volumes and images.
-pub(crate) const FRAME_BYTES_MAX: u32 = 256 * 1024;
+/// Largest frame that a peer may send. Each frame costs a system call, so HTTP/2's default of
+/// 16 KiB slows down the transfer of volumes and images. Probes wait behind a frame, so on a slow
+/// link one must take well under [`KEEP_ALIVE_TIMEOUT_MS`].
+pub(crate) const FRAME_BYTES_MAX: u32 = 64 * 1024;
 /// Calls whose readers may stall that one connection is used for: together they cannot fill its
 /// window, so none holds up another.
 pub const STALLING_CALLS_MAX: u32 = CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES / 2;
