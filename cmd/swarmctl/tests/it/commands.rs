@@ -521,7 +521,7 @@ async fn scaling_a_service_that_does_not_exist_leaves_the_others_scaled() {
 
 #[tokio::test]
 async fn a_wait_that_ends_early_gives_the_cause_of_a_paused_update() {
-    let watches = AtomicUsize::new(0);
+    let watches = Arc::new(AtomicUsize::new(0));
     let script = with_web(Script::default())
         .unary(UPDATE, |request: UpdateServiceRequest| {
             Ok(UpdateServiceResponse {

@@ -55,7 +55,7 @@ impl<'a> Census<'a> {
 }
 
 impl<'a> ServiceTasks<'a> {
-    fn new(service: &'a Service) -> Self {
+    pub(crate) fn new(service: &'a Service) -> Self {
         Self {
             service,
             counts: Counts::without_tasks(service),

@@ -283,7 +283,7 @@ mod tests {
                 canary,
                 ..UpdateStatus::default()
             });
-            let found = of_service(&State::default(), &service, minute(now));
+            let found = of_service(&ServiceTasks::new(&service), minute(now));
             found.iter().any(|problem| problem.kind == "update-stuck")
         };
         assert!(is_stuck(CanaryPhase::Starting, 101));
