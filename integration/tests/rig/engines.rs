@@ -144,3 +144,41 @@ fn an_engine_that_stays_away_costs_its_node_the_tasks_until_it_is_back() -> anyh
     // What its containers were doing is done elsewhere by now.
     wait_true(&cluster, "web", &tasks)
 }
+
+/// Makes the next start of a daemon take longer than a leader awaits a silent node: its first check
+/// of the machine hangs for 20 seconds.
+fn delay_next_start(cluster: &Cluster, host: usize) -> anyhow::Result<()> {
+    let script = "wg=$(command -v wg); cp $wg /run/wg.real; touch /run/slow
+        printf '%s\\n' '#!/bin/sh' 'rm /run/slow 2>/dev/null && sleep 20' \
+            'exec /run/wg.real \"$@\"' > /run/wg
+        chmod +x /run/wg; mount --bind /run/wg $wg";
+    cluster.rig()?.on(host, &["sh", "-ec", script]).map(drop)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_slow_start_without_a_keep_alive_process_replaces_no_task() -> anyhow::Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let ids = |tasks: Vec<TaskRow>| tasks.into_iter().map(|t| t.id).collect::<BTreeSet<_>>();
+    let before = ids(sleepers(&cluster, 0, "web", 4)?);
+    // The only manager leaves none when it stops, and a daemon that is killed cannot.
+    for node in [0, NODE] {
+        delay_next_start(&cluster, node + 1)?;
+        match node {
+            NODE => cluster.kill(node)?,
+            _ => _ = cluster.stop(node)?,
+        }
+        cluster.start(node, &["run"])?;
+        for status in ["Disconnected", "Ready"] {
+            cluster.wait(&format!("the node to be {status}"), SOON, |cluster| {
+                Ok((cluster.row(0, node)?.status == status).then_some(()))
+            })?;
+        }
+        let log = cluster.node(0).logged();
+        ensure!(!log.contains("a node is down"), "{log}");
+        assert_eq!(ids(cluster.wait_running(0, "web", 4, SOON)?), before);
+    }
+    Ok(())
+}

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use types::node::NodeDescription;
 
-use crate::limits::{DESCRIBE_PERIOD, EXECUTOR_ABSENCE_MAX};
+use crate::limits::{DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_ABSENCE_MAX};
 use crate::session::{amended, described};
 
 /// What is known of the node.
@@ -49,7 +49,7 @@ impl Known {
         executor: &dyn Executor,
         amend: &(dyn Fn(&mut NodeDescription) + Send + Sync),
     ) -> Result<(), String> {
-        match described(executor).await {
+        match described(executor, DESCRIBE_TIMEOUT).await {
             Ok(description) => {
                 (self.at, self.silent_since) = (Instant::now(), None);
                 let description = amended(description, amend);

@@ -17,8 +17,7 @@ use crate::connect::{ConnectError, SessionFacts};
 use crate::convert::{MessageError, SpecCache, unreadable, updates};
 use crate::known::Known;
 use crate::limits::{
-    ADOPT_TIMEOUT, CALL_TIMEOUT, DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_RETRY_PAUSE,
-    MESSAGE_BYTES_MAX,
+    ADOPT_TIMEOUT, CALL_TIMEOUT, DESCRIBE_PERIOD, EXECUTOR_RETRY_PAUSE, MESSAGE_BYTES_MAX,
 };
 use crate::owner::{Message, Outgoing};
 use crate::peers::Peer;
@@ -112,8 +111,11 @@ impl SessionError {
 ///
 /// # Errors
 /// Why it does not answer, in one sentence.
-pub(crate) async fn described(executor: &dyn Executor) -> Result<NodeDescription, String> {
-    in_time(executor.name(), DESCRIBE_TIMEOUT, executor.describe()).await
+pub(crate) async fn described(
+    executor: &dyn Executor,
+    limit: Duration,
+) -> Result<NodeDescription, String> {
+    in_time(executor.name(), limit, executor.describe()).await
 }
 
 /// Asks the executor what is on the node from before, but does not wait for ever.

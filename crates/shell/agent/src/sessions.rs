@@ -1,8 +1,10 @@
 //! One session after the other, with whichever manager answers.
 
 mod dial;
+mod starting;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use executor::{Executor, NodeFacts};
 use tokio::sync::{Notify, mpsc, watch};
@@ -16,7 +18,9 @@ use types::node::NodeDescription;
 use crate::backoff::Backoff;
 use crate::connect::{Connect, SessionFacts};
 use crate::known::Known;
-use crate::limits::{EXECUTOR_RETRY_PAUSE, KNOCK_PERIOD, SESSION_QUEUE_MAX};
+use crate::limits::{
+    DESCRIBE_TIMEOUT, EXECUTOR_ABSENCE_MAX, EXECUTOR_RETRY_PAUSE, KNOCK_PERIOD, SESSION_QUEUE_MAX,
+};
 use crate::owner::Message;
 use crate::peers::{OBSERVATION, Peer, Peers};
 use crate::session::{Opened, Session, SessionError, amended, described, knock, remains};
@@ -87,15 +91,14 @@ impl Sessions {
     }
 
     async fn keep(&mut self) {
-        self.look_for_remains().await;
+        let mut known = Some(Box::pin(self.start()).await);
         let mut backoff = Backoff::default();
         let mut link = 0;
         let mut avoid_local = false;
-        let mut known = None;
         loop {
             let mut present = match self.still(known.take()).await {
                 Some(known) => known,
-                None => Known::new(self.describe().await),
+                None => Known::new(self.describe(DESCRIBE_TIMEOUT).await),
             };
             self.note_facts(&present.description.borrow());
             link += 1;
@@ -139,6 +142,21 @@ impl Sessions {
         }
     }
 
+    /// Gets the executor's first answers, and has the leader await this node meanwhile.
+    async fn start(&mut self) -> Known {
+        let peers = self.peers.in_order(&mut self.entropy.clone());
+        let keep_alive = starting::keep_alive(self.connect.clone(), peers);
+        let answers = async {
+            self.look_for_remains().await;
+            Known::new(self.describe(EXECUTOR_ABSENCE_MAX).await)
+        };
+        tokio::select! {
+            biased;
+            known = answers => known,
+            never = keep_alive => match never {},
+        }
+    }
+
     /// Asks the executor once what is on this node from before.
     async fn look_for_remains(&mut self) {
         let mut trouble = Trouble::default();
@@ -167,11 +185,11 @@ impl Sessions {
         Some(known).filter(|k| !k.is_stale())
     }
 
-    /// What this node is and has, once the executor can say.
-    async fn describe(&mut self) -> NodeDescription {
+    /// What this node is and has, once the executor can say so within `limit`.
+    async fn describe(&mut self, limit: Duration) -> NodeDescription {
         let mut trouble = Trouble::default();
         loop {
-            match described(self.executor.as_ref()).await {
+            match described(self.executor.as_ref(), limit).await {
                 Ok(description) => {
                     return amended(description, self.amend.as_ref());
                 }

@@ -27,8 +27,9 @@ use wire::swarm::v1::NetworkNews;
 /// Pause between two calls to a manager: the shortest heartbeat period that a cluster may have.
 const CALL_PAUSE: Duration = types::defaults::HEARTBEAT_PERIOD_MIN;
 
-/// A dial or a call that takes longer is given up: the leader may be another one by now.
-const CALL_TIME_MAX: Duration = Duration::from_secs(2);
+/// A dial or a call that takes longer is given up. It is generous, because the machine is busiest
+/// while the next daemon starts, and a manager that hangs holds up no call to another.
+const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How long a node that leaves tries to reach a leader. It has this one try.
 const GOODBYE_TIME_MAX: Duration = Duration::from_secs(5);

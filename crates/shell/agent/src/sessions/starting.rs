@@ -1,0 +1,43 @@
+//! Asks the leader to await a node whose executor is slow to give its first answers. Otherwise a
+//! restart on a busy machine would have the node declared down, and its running tasks replaced.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use types::defaults::HEARTBEAT_PERIOD_MIN;
+use types::node::ABSENCE_TASKS_RUN;
+use wire::api::HeartbeatRequest;
+use wire::api::dispatcher_client::DispatcherClient;
+
+use super::dial;
+use crate::connect::Connect;
+use crate::limits::DIAL_TIMEOUT;
+use crate::peers::Peer;
+
+/// Sends the heartbeats of a keep-alive process until it is dropped. The leader refuses them for a
+/// node that is down, so they never hide that the executor has failed.
+pub(super) async fn keep_alive(connect: Arc<dyn Connect>, peers: Vec<Peer>) -> Infallible {
+    loop {
+        // An ordinary start is over before the first call.
+        sleep(HEARTBEAT_PERIOD_MIN).await;
+        let channel = match connect.local() {
+            Some(channel) => channel,
+            None => match dial::any(connect.as_ref(), peers.clone(), |_| {}).await {
+                Ok((_, channel)) => channel,
+                Err(_) => continue,
+            },
+        };
+        while is_awaited(channel.clone()).await {
+            sleep(HEARTBEAT_PERIOD_MIN).await;
+        }
+    }
+}
+
+async fn is_awaited(channel: Channel) -> bool {
+    let session_id = ABSENCE_TASKS_RUN.to_owned();
+    let mut client = DispatcherClient::new(channel);
+    let call = client.heartbeat(HeartbeatRequest { session_id });
+    matches!(timeout(DIAL_TIMEOUT, call).await, Ok(Ok(_)))
+}
