@@ -177,8 +177,8 @@ impl Image {
         }
     }
 
-    /// An edited copy of `source`, for reading: the items added, which include no task, and `tasks`,
-    /// which [`TaskTable::map`] has made of those of `source`. Its digest does not cover tasks.
+    /// An edited copy of `source`, for reading. It has the items added, which include no task, and
+    /// what [`TaskTable::map`] has made of the tasks of `source`. Its digest does not cover tasks.
     pub fn finish_as(self, source: &State, tasks: TaskTable) -> State {
         debug_assert!(self.state.tasks.is_empty(), "tasks are given as a table");
         let counted = self.state.revisions.iter().map(|(key, revision)| {
