@@ -144,6 +144,7 @@ impl Sessions {
 
     /// Gets the executor's first answers, and has the leader await this node meanwhile.
     async fn start(&mut self) -> Known {
+        // With the same draws, these calls go to the manager that the first session will try.
         let peers = self.peers.in_order(&mut self.entropy.clone());
         let keep_alive = starting::keep_alive(self.connect.clone(), peers);
         let answers = async {

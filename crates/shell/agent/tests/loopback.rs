@@ -599,6 +599,47 @@ async fn an_executor_that_went_away_while_no_manager_was_reached_is_noticed_befo
     agent.stop().await;
 }
 
+/// Counts the connections that are opened.
+#[derive(Default)]
+struct Counting(std::sync::atomic::AtomicU64);
+
+impl Connect for Counting {
+    fn connect<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
+        self.0.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+        Plain.connect(peer)
+    }
+
+    fn local(&self) -> Option<Channel> {
+        None
+    }
+
+    fn machine(&self) -> Option<u64> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_is_down_for_its_executor_does_not_reconnect_for_each_heartbeat() {
+    let (node, connect) = (Node::new().await, Arc::new(Counting::default()));
+    node.manager.with(|s| s.is_down = true);
+    let config = Config {
+        executor: Arc::new(Flaky {
+            inner: SimExecutor::attach(node.engine.clone()),
+            away: true.into(),
+        }),
+        connect: connect.clone(),
+        ..node.config()
+    };
+    let agent = Agent::start(config).unwrap();
+    let refused = |s: &fake::State| s.heartbeats >= 5;
+    node.manager.until("five are refused", refused).await;
+    agent.stop().await;
+    // Each report of the trouble has its own connection, and the last may not have arrived.
+    let reports = node.manager.with(|s| s.sessions);
+    let opened = connect.0.load(std::sync::atomic::Ordering::SeqCst);
+    assert!(opened <= reports + 2, "{opened} for {reports} reports");
+}
+
 fn trouble(state: &fake::State) -> Option<String> {
     let engine = state.description.clone()?.engine?;
     engine.labels.get(EXECUTOR_TROUBLE_LABEL).cloned()

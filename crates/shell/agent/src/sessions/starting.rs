@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::time::{sleep, timeout};
+use tonic::Code;
 use tonic::transport::Channel;
 use types::defaults::HEARTBEAT_PERIOD_MIN;
 use types::node::ABSENCE_TASKS_RUN;
@@ -29,15 +30,21 @@ pub(super) async fn keep_alive(connect: Arc<dyn Connect>, peers: Vec<Peer>) -> I
                 Err(_) => continue,
             },
         };
-        while is_awaited(channel.clone()).await {
+        while reaches_leader(channel.clone()).await {
             sleep(HEARTBEAT_PERIOD_MIN).await;
         }
     }
 }
 
-async fn is_awaited(channel: Channel) -> bool {
+/// Sends one heartbeat. A refusal for a node that is down also counts: the executor may be away for
+/// days, and the connection is kept meanwhile.
+async fn reaches_leader(channel: Channel) -> bool {
     let session_id = ABSENCE_TASKS_RUN.to_owned();
     let mut client = DispatcherClient::new(channel);
     let call = client.heartbeat(HeartbeatRequest { session_id });
-    matches!(timeout(DIAL_TIMEOUT, call).await, Ok(Ok(_)))
+    match timeout(DIAL_TIMEOUT, call).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(status)) => status.code() == Code::NotFound,
+        Err(_) => false,
+    }
 }

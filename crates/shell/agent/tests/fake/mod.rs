@@ -33,6 +33,8 @@ pub(crate) struct State {
     /// Assignments streams opened so far.
     pub assignment_streams: u64,
     pub heartbeats: u64,
+    /// Heartbeats are refused, as for a node that is down.
+    pub is_down: bool,
     pub description: Option<api::NodeDescription>,
     /// What the node has to run.
     pub tasks: BTreeMap<TaskId, Task>,
@@ -226,6 +228,9 @@ impl Dispatcher for Manager {
         _: Request<api::HeartbeatRequest>,
     ) -> Result<Response<api::HeartbeatResponse>, Status> {
         self.with(|s| s.heartbeats += 1);
+        if self.with(|s| s.is_down) {
+            return Err(Status::not_found("node not registered"));
+        }
         let period = Some(wire::convert::duration(Duration::from_millis(20)));
         Ok(Response::new(api::HeartbeatResponse { period }))
     }
