@@ -156,7 +156,7 @@ impl Queue {
         }
         if let (Some(task), Some(wait)) = (old, was) {
             self.remove(task, wait, classes);
-            if is.is_none() && !self.anchors.is_empty() {
+            if is.is_none() {
                 self.anchors.remove(&task.id);
             }
         }

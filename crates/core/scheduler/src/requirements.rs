@@ -212,10 +212,8 @@ fn plugins(task: &Task, is_in_mesh: bool) -> Vec<Plugin> {
     };
     container_plugins(task, &mut add);
     network_plugins(task, is_in_mesh, &mut add);
-    if all.len() > 1 {
-        all.sort_unstable();
-        all.dedup();
-    }
+    all.sort_unstable();
+    all.dedup();
     all
 }
 
