@@ -6,7 +6,7 @@
 #   cluster.sh PROGRAMS [STAGE]...    default: all stages, in order, and then `machines.sh down`
 #
 # PROGRAMS must be optimised. It needs a static busybox, and restic. Each stage continues where the previous one
-# ended.
+# ended. A failure prints the daemons' journals.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 programs=$(readlink -f "$1")
@@ -94,14 +94,16 @@ stage_deploy() {
     eventually encrypts_with kernel
 }
 
+containers() { { on 1 docker ps -q && on 2 docker ps -q; } | sort; }
+
 stage_upgrade() {
     local before
-    before=$(on 1 docker ps -q; on 2 docker ps -q)
+    before=$(containers)
     under_load "$m1 $m2" ctl machine upgrade --all --from "$dir"/second/swarmd_*.deb
     echo "upgrade: $failed of $sent requests failed"
     ((failed == 0)) || die "the upgrade lost requests"
     on 2 dpkg-query -W swarmd | grep -e '-2$'
-    [[ $(on 1 docker ps -q; on 2 docker ps -q) == "$before" ]] || die "the upgrade replaced tasks"
+    diff <(echo "$before") <(containers) || die "the upgrade replaced tasks"
 }
 
 has_booted_again() { [[ $(on 2 cat /proc/sys/kernel/random/boot_id 2>/dev/null || echo "$1") != "$1" ]]; }
@@ -158,8 +160,25 @@ stage_firewall() {
     eventually ctl doctor
 }
 
+# The machines are removed after a whole run, so a failure must bring its evidence with it.
+explain_failure() {
+    local i
+    ctl service ps --no-trunc web || true
+    for i in 1 2; do
+        echo "== journal of m$i"
+        on "$i" journalctl --no-pager -o short-precise -n 200 -u swarmd || true
+    done
+}
+
+finish() {
+    local status=$?
+    ((status == 0)) || explain_failure >&2
+    ((keeps_machines)) || "$here/machines.sh" down
+}
+
+keeps_machines=$#
+trap finish EXIT
 if [[ $# == 0 ]]; then
-    trap '"$here/machines.sh" down' EXIT
     set -- boot build provision deploy upgrade reboot mixed data firewall
 fi
 for stage; do
