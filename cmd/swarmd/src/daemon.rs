@@ -12,8 +12,8 @@ use storage::StateDir;
 
 use crate::{exit, report};
 
-/// The daemon promises to stop within ten seconds.
-const STOP_MAX: Duration = Duration::from_secs(15);
+/// The daemon stops within ten seconds, or within a minute on a slow machine under systemd.
+const STOP_MAX: Duration = Duration::from_secs(60);
 
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
 

@@ -18,6 +18,9 @@ use crate::{detach, launch};
 /// Everything must have ended by then; SIGTERM promises ten seconds.
 const STOP_MAX: Duration = Duration::from_secs(9);
 
+/// What the node still has to stop in when a slow machine under systemd has used up `STOP_MAX`.
+const STOP_MIN: Duration = Duration::from_secs(2);
+
 /// How often a node that has started is asked how it is.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
@@ -127,6 +130,7 @@ pub(crate) async fn attend_until(
     if let Some(absence) = absence {
         absence.begin(&node).await;
     }
+    let deadline = deadline.max(tokio::time::Instant::now() + STOP_MIN);
     match tokio::time::timeout_at(deadline, node.stop()).await {
         Ok(stopped) => stopped?,
         Err(_) => tracing::warn!("not everything ended in time"),

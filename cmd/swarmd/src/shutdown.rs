@@ -6,23 +6,32 @@ use std::time::Duration;
 use node::Node;
 use tokio::time::{sleep, timeout};
 
-/// How long the managers may take to confirm. The daemon has nine seconds to stop in all.
+/// How long the managers may take to confirm.
 const ANNOUNCE_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// One second for the other nodes to hear of it, and one for requests that are in progress.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// How long systemd may take to say what it is doing.
-const SYSTEMD_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long systemd may take to say what it is doing. It is busiest during a shutdown, when a slow
+/// machine needs several seconds. The engine stops after the daemon, so tasks answer meanwhile.
+const SYSTEMD_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Whether the daemon runs in a systemd unit, whose `TimeoutStopSec` allows it a minute to stop.
+pub(crate) fn is_under_systemd() -> bool {
+    std::env::var_os("INVOCATION_ID").is_some()
+}
 
 /// Whether systemd stops the daemon because it shuts the machine down. The engine comes next, and
 /// its containers may take their time to end.
 pub(crate) async fn is_under_way() -> bool {
-    if std::env::var_os("INVOCATION_ID").is_none() {
+    if !is_under_systemd() {
         return false;
     }
     let ask = || Command::new("systemctl").arg("is-system-running").output();
     let said = timeout(SYSTEMD_TIME_MAX, tokio::task::spawn_blocking(ask)).await;
+    if said.is_err() {
+        tracing::warn!("systemd did not say whether the machine is shutting down");
+    }
     matches!(said, Ok(Ok(Ok(said))) if said.stdout.trim_ascii() == b"stopping")
 }
 

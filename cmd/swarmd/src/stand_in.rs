@@ -31,6 +31,10 @@ const PROGRAM: &str = "/proc/self/exe";
 /// How long a daemon that stops waits for its stand-in to be ready.
 const LAUNCH_TIME_MAX: Duration = Duration::from_secs(4);
 
+/// The same in a systemd unit, which has more time to stop. A package upgrade keeps a small machine
+/// busy, and giving up would have its tasks replaced.
+const LAUNCH_TIME_MAX_UNDER_SYSTEMD: Duration = Duration::from_secs(20);
+
 /// How long the program may take to be copied. After that, its own file is used.
 const COPY_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -83,8 +87,12 @@ impl Absence {
 
     async fn start(self, node: &Node) -> anyhow::Result<u32> {
         let began = Instant::now();
-        let handover = timeout(LAUNCH_TIME_MAX, node.handover()).await??;
-        let left = LAUNCH_TIME_MAX.saturating_sub(began.elapsed());
+        let limit = match shutdown::is_under_systemd() {
+            true => LAUNCH_TIME_MAX_UNDER_SYSTEMD,
+            false => LAUNCH_TIME_MAX,
+        };
+        let handover = timeout(limit, node.handover()).await??;
+        let left = limit.saturating_sub(began.elapsed());
         // On a busy machine the copy alone could use up the time, so it has a limit of its own.
         let copy = timeout(COPY_TIME_MAX, spawn_blocking(program_copy)).await;
         let copy = copy.ok().and_then(|copied| copied.ok()?.ok());
