@@ -20,7 +20,8 @@ const CHECKED: [&str; 3] = [
     "--health-retries=30",
 ];
 
-const IDLE: &str = "exec sleep 900";
+/// Outlasts the 100,000 requests on a busy machine: a client that is replaced loses its answers.
+const IDLE: &str = "exec sleep 3600";
 
 fn start(cluster: &Cluster, name: &str, flags: &[&str], command: &str) -> anyhow::Result<()> {
     let common = [
