@@ -1,5 +1,6 @@
 //! What names mean on every host, and that no client notices when a task goes.
 
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -226,6 +227,56 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
     Ok(())
 }
 
+/// Restarts a node's daemon with an `nft` that takes a second for each script of the routing mesh.
+fn slow_down_mesh_rules(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
+    let (dir, path) = (cluster.dir().join("slow"), std::env::var("PATH")?);
+    let script = "#!/bin/sh\nPATH=${PATH#*:}:/usr/sbin\n\
+        [ \"$1\" = -f ] || exec nft \"$@\"\nrules=$(cat)\n\
+        case $rules in *swarmd_mesh*) sleep 1;; esac\n\
+        printf '%s\\n' \"$rules\" | nft \"$@\"\n";
+    std::fs::create_dir(&dir)?;
+    std::fs::write(dir.join("nft"), script)?;
+    std::fs::set_permissions(dir.join("nft"), PermissionsExt::from_mode(0o755))?;
+    cluster.stop(node)?;
+    let path = format!("{}:{path}", dir.display());
+    cluster.node_mut(node).environment = vec![("PATH".into(), path)];
+    cluster.resume(node)
+}
+
+/// Other nodes send connections to a task's node, whose own rules choose the task.
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_task_is_reported_and_stopped_only_after_the_rules_of_its_node_have_followed()
+-> anyhow::Result<()> {
+    let Some(mut cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    slow_down_mesh_rules(&mut cluster, 0)?;
+    cluster.ctl_ok(0, &["network", "create", "front"])?;
+    // Keeps the node in the mesh.
+    start(&cluster, "other", &["--publish=8081:80"], IDLE)?;
+    cluster.wait_running(0, "other", 1, SOON)?;
+    let rig = cluster.rig()?;
+    let is_led_to = || -> anyhow::Result<bool> {
+        let rules = rig.on(1, &["nft", "list", "table", "ip", "swarmd_mesh"])?;
+        Ok(rules.contains("chain client_tcp_8080"))
+    };
+
+    start(&cluster, "web", &["--publish=8080:80"], SLOW)?;
+    cluster.wait_running(0, "web", 1, SOON)?;
+    let rules = rig.on(1, &["nft", "list", "table", "ip", "swarmd_mesh"])?;
+    let was_known_first = rules.contains("chain peer_tcp_8080");
+    cluster.wait("the port", SOON, |_| Ok(is_led_to()?.then_some(())))?;
+
+    cluster.ctl_ok(0, &["service", "scale", "--detach", "web=0"])?;
+    cluster.wait("the task to stop", SOON, |_| {
+        Ok(rig.containers(1, "web")?.is_empty().then_some(()))
+    })?;
+    let was_left_first = !is_led_to()?;
+    assert_eq!((was_known_first, was_left_first), (true, true));
+    Ok(())
+}
+
 /// Runs a scenario on two hosts once all tasks of four services are known on both.
 fn with_services(scenario: fn(&Cluster) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
@@ -303,6 +354,24 @@ fn none_of_100_000_requests_fails_over_ipv6() -> anyhow::Result<()> {
     send_100_000_requests(&cluster, "--ipv6 front")
 }
 
+/// What may explain a failed request: the nodes' warnings, and when their containers stopped.
+fn evidence(cluster: &Cluster) -> anyhow::Result<String> {
+    let events = "events --since=10m --until=0s --filter=event=start --filter=event=kill";
+    let format = [
+        "--format",
+        "{{.Time}} {{.Action}} {{.Actor.Attributes.name}}",
+    ];
+    let events: Vec<_> = events.split(' ').chain(format).collect();
+    let mut lines = Vec::new();
+    for (index, node) in cluster.nodes().iter().enumerate() {
+        lines.push(format!("== {} at {}", node.name, node.address));
+        let log = node.logged();
+        lines.extend(log.lines().filter(|l| l.contains("WARN")).map(String::from));
+        lines.push(cluster.rig()?.docker(index + 1, &events)?.ok()?);
+    }
+    Ok(lines.join("\n"))
+}
+
 fn send_100_000_requests(cluster: &Cluster, network: &str) -> anyhow::Result<()> {
     let create = ["network", "create"].into_iter().chain(network.split(' '));
     cluster.ctl_ok(0, &create.collect::<Vec<_>>())?;
@@ -337,7 +406,7 @@ fn send_100_000_requests(cluster: &Cluster, network: &str) -> anyhow::Result<()>
         let lines = answers.iter().flat_map(|answers| answers.lines());
         let failed: Vec<_> = lines.filter(|line| *line != "served").collect();
         eprintln!("round {round}: served outside, on n1, on n2: {counts:?}");
-        ensure!(failed.is_empty(), "{failed:#?}");
+        ensure!(failed.is_empty(), "{failed:#?}\n{}", evidence(cluster)?);
         if counts.iter().sum::<usize>() >= 100_000 {
             break;
         }

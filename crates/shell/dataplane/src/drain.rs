@@ -35,10 +35,15 @@ pub(crate) async fn wait(mut told: watch::Receiver<Option<Attached>>, task: Task
         return;
     }
     sleep(DRAIN_TIME).await;
-    let is_in_mesh = |told: &Attached| told.mesh.iter().any(|m| m.backends.contains_key(&task));
-    if told.borrow().as_ref().is_some_and(is_in_mesh) {
+    if is_in_mesh(&told.borrow(), task) {
         mesh::forget_connections(pid).await;
     }
+}
+
+/// Whether a task has a port in the routing mesh.
+pub(crate) fn is_in_mesh(told: &Option<Attached>, task: TaskId) -> bool {
+    let mesh = told.as_ref().and_then(|told| told.mesh.as_ref());
+    mesh.is_some_and(|mesh| mesh.backends.contains_key(&task))
 }
 
 fn standings(told: &Option<Attached>, task: TaskId) -> impl Iterator<Item = Balancing> {

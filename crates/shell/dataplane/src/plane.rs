@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use overlay::{Attached, Directory, Entry, News, Underlay, VXLAN_PORT_DEFAULT};
 use tokio::sync::{OnceCell, watch};
-use tokio::time::{interval, sleep};
+use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use types::data_path::{self, TunnelReport};
@@ -40,6 +40,10 @@ const LOOK_PERIOD: Duration = Duration::from_secs(30);
 /// The first look after the mesh's device was made: udev applies the machine's `sysctl.d` to each
 /// new device, a moment after it appears.
 const FIRST_LOOK_DELAY: Duration = Duration::from_secs(2);
+
+/// How long a task waits for this node's own kernel to follow its stage. With all other waits
+/// before the stop signal, it must be less than `STOP_SLACK`.
+const FOLLOW_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// Pause between two rounds of probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(3);
@@ -80,6 +84,8 @@ pub struct Plane {
     applied: watch::Receiver<u64>,
     ports: Ports,
     running: watch::Sender<Running>,
+    /// The latest value of `running` that was given to the kernel.
+    followed: watch::Receiver<Running>,
     troubles: Troubles,
     wireguard: Arc<wireguard::Status>,
     /// Ends the tasks that change the kernel, each after its present step.
@@ -101,6 +107,7 @@ impl Plane {
         let (knows, known) = watch::channel(AppliedNetworks::new());
         let (applies, applied) = watch::channel(0);
         let (running, runs) = watch::channel(Running::new());
+        let (follows, followed) = watch::channel(Running::new());
         let (troubles, stop) = (Troubles::default(), CancellationToken::new());
         let blocked = on_own_thread(|| Ok(firewall::blocked_mesh())).await;
         troubles.set(Topic::BlockedMesh, blocked.ok().flatten());
@@ -118,7 +125,7 @@ impl Plane {
         ));
         let keeper = changers.spawn(keep(
             to_follow,
-            runs,
+            (runs, follows),
             (knows, applies),
             troubles.clone(),
             stop.clone(),
@@ -129,6 +136,7 @@ impl Plane {
             applied,
             ports: Ports::new(known),
             running,
+            followed,
             troubles,
             wireguard,
             stop,
@@ -209,6 +217,24 @@ impl Plane {
             self.running.send_modify(|running| {
                 running.entry(task).and_modify(|p| p.1 = Stage::Stopping);
             });
+            self.settle(task).await;
+        }
+    }
+
+    /// Waits until the routing mesh of this node has followed the stage of a task, for some seconds
+    /// at most. Other nodes send connections to this node, whose kernel chooses the task: it must
+    /// know a task before they hear that it serves, and avoid one before that gets its signal.
+    pub async fn settle(&self, task: TaskId) {
+        if !drain::is_in_mesh(&self.told.borrow(), task) {
+            return;
+        }
+        let is_current = |given: &Running| given.get(&task) == self.running.borrow().get(&task);
+        let mut followed = self.followed.clone();
+        let is_late = timeout(FOLLOW_TIME_MAX, followed.wait_for(is_current))
+            .await
+            .is_err();
+        if is_late {
+            tracing::warn!(%task, "the routing mesh of this node is slow to follow a task");
         }
     }
 
@@ -309,7 +335,7 @@ fn example() -> Attached {
 /// Follows what managers say for as long as it is wanted.
 async fn keep(
     mut told: watch::Receiver<Option<Attached>>,
-    mut runs: watch::Receiver<Running>,
+    (mut runs, follows): (watch::Receiver<Running>, watch::Sender<Running>),
     (knows, applies): (watch::Sender<AppliedNetworks>, watch::Sender<u64>),
     troubles: Troubles,
     stop: CancellationToken,
@@ -345,6 +371,7 @@ async fn keep(
             // Also after a refusal, which is reported: waiting for this node would not help.
             let version = attached.version;
             applies.send_if_modified(|last| std::mem::replace(last, version) != version);
+            follows.send_replace(running);
         }
         has_looked = false;
         let changed = tokio::select! {

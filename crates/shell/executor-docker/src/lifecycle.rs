@@ -324,6 +324,7 @@ impl Lifecycle {
                     self.note_process(&entry, &started.container);
                     let process = (started.container.pid, Stage::Listening);
                     self.networks.runs(run.id(), Some(process));
+                    self.networks.settle(run.id()).await;
                     return Ok(started);
                 }
                 // It was started just now and is done already: that it ended is for `wait` to say,

@@ -193,6 +193,13 @@ impl Networks {
         }
     }
 
+    /// Waits until the ports that every node opens can lead to a task that runs.
+    pub(crate) async fn settle(&self, task: TaskId) {
+        if let Ok(plane) = self.plane() {
+            plane.settle(task).await;
+        }
+    }
+
     /// Waits until nothing is sent to a task that is to stop.
     pub(crate) async fn drain(&self, task: TaskId) {
         if let Ok(plane) = self.plane() {
