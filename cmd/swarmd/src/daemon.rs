@@ -1,5 +1,6 @@
 //! `stop` and `status`: the daemon of a state directory, from outside.
 
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -22,10 +23,20 @@ fn holder(dir: &Path) -> anyhow::Result<Option<i32>> {
         .with_context(|| format!("cannot look into {} as this user", dir.display()))
 }
 
+/// A mistyped directory must not pass for a daemon that has stopped. Scripts read the standard
+/// output and the exit code, so the hint changes neither.
+fn hint_if_missing(dir: &Path) {
+    if !dir.exists() {
+        let hint = "if this machine is a node, check --state-dir";
+        let _unread = writeln!(io::stderr(), "hint: that directory does not exist; {hint}");
+    }
+}
+
 /// Stops the daemon and waits until another one can start.
 pub(crate) fn stop(dir: &Path) -> anyhow::Result<ExitCode> {
     let Some(pid) = holder(dir)? else {
         report::say(format_args!("swarmd is not running in {}", dir.display()));
+        hint_if_missing(dir);
         return Ok(exit::DONE);
     };
     match kill(Pid::from_raw(pid), Signal::SIGTERM) {
@@ -52,6 +63,7 @@ pub(crate) fn status(dir: &Path) -> anyhow::Result<ExitCode> {
         None => format!("State:     not running in {}", dir.display()),
     };
     report::say(page.trim_end());
+    hint_if_missing(dir);
     Ok(match page.starts_with(report::SERVES) {
         true => exit::DONE,
         false => ExitCode::from(exit::NOT_READY),

@@ -20,7 +20,7 @@ use node::Start;
 use storage::StateDir;
 
 use crate::cli::{CONTROL_SOCKET, NodeArgs, STATE_DIR};
-use crate::{detach, exit, report, token};
+use crate::{detach, exit, report, shutdown, token};
 
 /// While it exists, the unit starts on a machine that is not in a cluster.
 const SOCKET: &str = "/run/swarmd/launch.sock";
@@ -75,7 +75,7 @@ pub(crate) fn is_launched() -> bool {
 /// Whether the unit would run this very node. Another unit that runs `init` in the foreground
 /// expects to supervise it.
 pub(crate) fn applies(detach: bool, args: &NodeArgs) -> bool {
-    let is_supervised = std::env::var_os("INVOCATION_ID").is_some() && !io::stdin().is_terminal();
+    let is_supervised = shutdown::is_under_systemd() && !io::stdin().is_terminal();
     let is_enabled = || {
         let asked = Command::new("systemctl")
             .args(["is-enabled", "swarmd"])

@@ -16,7 +16,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(2);
 /// machine needs several seconds. The engine stops after the daemon, so tasks answer meanwhile.
 const SYSTEMD_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Whether the daemon runs in a systemd unit, whose `TimeoutStopSec` allows it a minute to stop.
+/// Whether this process runs in a systemd unit. The packaged one allows it a minute to stop.
 pub(crate) fn is_under_systemd() -> bool {
     std::env::var_os("INVOCATION_ID").is_some()
 }

@@ -20,6 +20,24 @@ impl Drop for Detached {
 }
 
 #[test]
+fn stop_and_status_point_out_a_state_directory_that_does_not_exist() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    let node = cluster.add(&[]);
+    let dir = cluster.dir().join("mistyped");
+    cluster.node_mut(node).state_dir.clone_from(&dir);
+    for is_missing in [true, false] {
+        for (verb, code) in [("stop", 0), ("status", 3)] {
+            let said = cluster.swarmd(node, &[verb])?;
+            assert_eq!(said.code, code, "{said:?}");
+            assert!(said.out.contains("not running in"), "{said:?}");
+            assert_eq!(said.err.contains("does not exist"), is_missing, "{said:?}");
+        }
+        fs::create_dir_all(&dir)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_pasted_join_leaves_a_daemon_to_ask_hang_up_on_and_stop() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;

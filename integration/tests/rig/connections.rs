@@ -257,15 +257,15 @@ fn a_task_is_reported_and_stopped_only_after_the_rules_of_its_node_have_followed
     start(&cluster, "other", &["--publish=8081:80"], IDLE)?;
     cluster.wait_running(0, "other", 1, SOON)?;
     let rig = cluster.rig()?;
-    let is_led_to = || -> anyhow::Result<bool> {
+    let has_chain = |name: &str| -> anyhow::Result<bool> {
         let rules = rig.on(1, &["nft", "list", "table", "ip", "swarmd_mesh"])?;
-        Ok(rules.contains("chain client_tcp_8080"))
+        Ok(rules.contains(&format!("chain {name}")))
     };
+    let is_led_to = || has_chain("client_tcp_8080");
 
     start(&cluster, "web", &["--publish=8080:80"], SLOW)?;
     cluster.wait_running(0, "web", 1, SOON)?;
-    let rules = rig.on(1, &["nft", "list", "table", "ip", "swarmd_mesh"])?;
-    let was_known_first = rules.contains("chain peer_tcp_8080");
+    let was_known_first = has_chain("peer_tcp_8080")?;
     cluster.wait("the port", SOON, |_| Ok(is_led_to()?.then_some(())))?;
 
     cluster.ctl_ok(0, &["service", "scale", "--detach", "web=0"])?;
@@ -406,7 +406,8 @@ fn send_100_000_requests(cluster: &Cluster, network: &str) -> anyhow::Result<()>
         let lines = answers.iter().flat_map(|answers| answers.lines());
         let failed: Vec<_> = lines.filter(|line| *line != "served").collect();
         eprintln!("round {round}: served outside, on n1, on n2: {counts:?}");
-        ensure!(failed.is_empty(), "{failed:#?}\n{}", evidence(cluster)?);
+        let explain = || evidence(cluster).unwrap_or_else(|why| format!("no evidence: {why:#}"));
+        ensure!(failed.is_empty(), "{failed:#?}\n{}", explain());
         if counts.iter().sum::<usize>() >= 100_000 {
             break;
         }

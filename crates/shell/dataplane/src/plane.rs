@@ -234,7 +234,8 @@ impl Plane {
             .await
             .is_err();
         if is_late {
-            tracing::warn!(%task, "the routing mesh of this node is slow to follow a task");
+            let waited = FOLLOW_TIME_MAX;
+            tracing::warn!(%task, ?waited, "the routing mesh rules were not updated in time");
         }
     }
 
