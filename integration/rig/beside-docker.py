@@ -6,6 +6,9 @@
 Four hosts of the rig: two are our cluster, two are in Docker's swarm mode. The machine's own
 iperf3 and Python run in the containers' network namespaces. Each figure is the median of its
 ratios to Docker's in the same turn; turns are short and many, since a shared machine's speed drifts.
+
+With BASELINE=DIRECTORY, two more hosts run the programs of an earlier release in the same turns,
+and a second table has the ratios to them.
 """
 import json
 import os
@@ -16,6 +19,7 @@ import sys
 import time
 
 HOSTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "hosts.sh")
+BASELINE = os.environ.get("BASELINE")
 SECONDS = 0.3
 IDLE = "busybox:latest sleep 3600"
 NODE = "--state-dir /run/swarmd/state --executor docker --detach --advertise-addr"
@@ -68,22 +72,22 @@ def serve(host):
     return run(*there, "ip", "-4", "-o", "addr", "show", "to", "10.0.0.0/8").split()[3].split("/")[0]
 
 
-def ours(programs):
-    first, second = run(HOSTS, "ip", "1"), run(HOSTS, "ip", "2")
-    on(1, f"{programs}/swarmd init {NODE} {first}")
-    token = on(1, f"{programs}/swarmctl join-token worker -q")
-    on(2, f"{programs}/swarmd join --token {token} {NODE} {second} {first}:2377")
-    on(1, f"{programs}/swarmctl network create front")
+def ours(programs, manager, worker):
+    first, second = run(HOSTS, "ip", str(manager)), run(HOSTS, "ip", str(worker))
+    on(manager, f"{programs}/swarmd init {NODE} {first}")
+    token = on(manager, f"{programs}/swarmctl join-token worker -q")
+    on(worker, f"{programs}/swarmd join --token {token} {NODE} {second} {first}:2377")
+    on(manager, f"{programs}/swarmctl network create front")
     create = f"{programs}/swarmctl service create -q --no-resolve-image --update-monitor 100ms"
     create += " --network front --constraint"
     # Two, since all that a client sends to a task is routed once it has met it by virtual address.
     for client in ("direct", "virtual"):
-        on(1, f"{create} node.role==manager --name {client} {IDLE}")
-    on(1, f"{create} node.role==worker --name server -p 5201:5201 -p 5202:5202 {IDLE}")
-    answer = on(1, f"docker exec {container(1, 'virtual')} nslookup -type=a server")
+        on(manager, f"{create} node.role==manager --name {client} {IDLE}")
+    on(manager, f"{create} node.role==worker --name server -p 5201:5201 -p 5202:5202 {IDLE}")
+    answer = on(manager, f"docker exec {container(manager, 'virtual')} nslookup -type=a server")
     return {
-        "to a task": (inside(1, "direct"), serve(2)),
-        "by virtual address": (inside(1, "virtual"), answer.split()[-1]),
+        "to a task": (inside(manager, "direct"), serve(worker)),
+        "by virtual address": (inside(manager, "virtual"), answer.split()[-1]),
         "by a published port": ([HOSTS, "client"], first),
     }
 
@@ -108,23 +112,33 @@ def measure(client, server):
 def turn(ways):
     """Measures each way once. Which comes first must not matter."""
     figures = {name: measure(*ways[name]) for name in random.sample(list(ways), len(ways))}
-    return [figures[name] for name in ways]
+    return figures
+
+
+def table(title, turns, references):
+    """Prints each way's figures, and their ratios to those of its reference."""
+    print(f"{title:20}{'Gb/s':>8}{'ratio':>7}{'connections/s':>15}{'ratio':>7}")
+    for name, reference in references.items():
+        figure = [statistics.median(turn[name][k] for turn in turns) for k in (0, 1)]
+        ratio = [statistics.median(turn[name][k] / turn[reference][k] for turn in turns) for k in (0, 1)]
+        print(f"{name:20}{figure[0]:8.1f}{ratio[0]:7.2f}{figure[1]:15.0f}{ratio[1]:7.2f}")
 
 
 def main(programs, turns="31"):
-    ways = {"Docker's overlay": dockers(), **ours(os.path.abspath(programs))}
+    docker = "Docker's overlay"
+    new = {docker: dockers(), **ours(os.path.abspath(programs), 1, 2)}
+    old = ours(os.path.abspath(BASELINE), 5, 6) if BASELINE else {}
+    ways = {**new, **{f"old {name}": way for name, way in old.items()}}
     time.sleep(3)
     turns = [turn(ways) for _ in range(int(turns))]
-    print(f"{'':20}{'Gb/s':>8}{'ratio':>7}{'connections/s':>15}{'ratio':>7}")
-    for at, name in enumerate(ways):
-        figure = [statistics.median(turn[at][k] for turn in turns) for k in (0, 1)]
-        ratio = [statistics.median(turn[at][k] / turn[0][k] for turn in turns) for k in (0, 1)]
-        print(f"{name:20}{figure[0]:8.1f}{ratio[0]:7.2f}{figure[1]:15.0f}{ratio[1]:7.2f}")
+    table("beside Docker", turns, dict.fromkeys(new, docker))
+    if old:
+        table("beside the baseline", turns, {name: f"old {name}" for name in old})
 
 
 if len(sys.argv) not in (2, 3):
     sys.exit(__doc__)
 if "RIG_DIR" not in os.environ:
     os.environ.update(RIG="beside", QUIET="1")
-    os.execv(HOSTS, [HOSTS, "with", "4", sys.executable, *sys.argv])
+    os.execv(HOSTS, [HOSTS, "with", "6" if BASELINE else "4", sys.executable, *sys.argv])
 main(*sys.argv[1:])
