@@ -148,7 +148,9 @@ pub enum Command {
         /// Name of the context
         #[arg(value_parser = new_name)]
         name: String,
-        /// A manager of the cluster: ssh://[USER@]HOST[:PORT][/SOCKET]
+        /// A manager of the cluster.
+        // In the comment, rustdoc would read the brackets as links.
+        #[arg(help = "A manager of the cluster: ssh://[USER@]HOST[:PORT][/SOCKET]")]
         #[arg(value_parser = host)]
         url: String,
     },
