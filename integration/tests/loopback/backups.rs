@@ -9,7 +9,7 @@ use integration::{Binaries, Cluster, Role};
 
 use crate::advice::advice;
 use crate::managers::{configs, logged, write};
-use crate::support::{SOON, processes, sleepers};
+use crate::support::{SOON, allow_slow_restarts, processes, sleepers};
 
 fn backup(cluster: &mut Cluster, via: usize) -> anyhow::Result<String> {
     let file = cluster.dir().join("a backup").display().to_string();
@@ -32,6 +32,7 @@ fn refused(cluster: &mut Cluster, node: usize, file: &str, why: &str) -> anyhow:
 fn a_backup_is_restored_elsewhere_and_workers_go_on_with_their_tasks() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form_with(2, 1, &["--availability", "drain"])?;
+    allow_slow_restarts(&cluster)?;
     sleepers(&cluster, 0, "web", 2)?;
     let (before, file) = (processes(&cluster, "web"), backup(&mut cluster, 1)?);
     write(&cluster, 0, "later")?;

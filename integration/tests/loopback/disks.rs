@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use integration::{Cluster, Role};
 
 use crate::managers::configs;
-use crate::support::{SOON, processes, sleepers};
+use crate::support::{SOON, allow_slow_restarts, processes, sleepers};
 
 /// Room for a manager's log with its files of 64 MiB, and little more.
 pub(crate) const DISK_MIB: u32 = 160;
@@ -218,6 +218,7 @@ fn a_worker_without_room_keeps_its_tasks_and_takes_new_ones_when_there_is_some()
     let (token, seed) = (cluster.token(0, Role::Worker)?, cluster.node(0).endpoint());
     cluster.start(worker, &["join", "--token", &token, &seed])?;
     cluster.ready(worker)?;
+    allow_slow_restarts(&cluster)?;
     sleepers(&cluster, 0, "steady", 2)?;
     let before = processes(&cluster, "steady");
     disk.fill()?;

@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use integration::{Cluster, TaskProcess};
 
-use crate::support::{SOON, count_on, ids, none_doubled, processes, sleepers, wait_true};
+use crate::support::{
+    SOON, allow_slow_restarts, count_on, ids, none_doubled, processes, sleepers, wait_true,
+};
 
 const SERVICE: &str = "steady";
 
@@ -56,6 +58,7 @@ fn tasks_of_a_worker_without_power_run_elsewhere_in_seconds() -> anyhow::Result<
 fn an_agent_that_is_killed_and_started_again_finds_its_tasks() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
+    allow_slow_restarts(&cluster)?;
     sleepers(&cluster, 0, SERVICE, 6)?;
     let before = cluster.wait_running(0, SERVICE, 6, SOON)?;
     let running = pids(&processes(&cluster, SERVICE));
@@ -83,6 +86,7 @@ fn an_agent_that_is_killed_and_started_again_finds_its_tasks() -> anyhow::Result
 fn all_daemons_killed_and_started_again_keep_every_task() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;
+    allow_slow_restarts(&cluster)?;
     sleepers(&cluster, 0, SERVICE, 10)?;
     let before = cluster.wait_running(0, SERVICE, 10, SOON)?;
     let running = pids(&processes(&cluster, SERVICE));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use integration::{Cluster, Role};
 
-use crate::support::{SOON, processes, sleepers};
+use crate::support::{SOON, allow_slow_restarts, processes, sleepers};
 
 /// Gives a node, which does not run, another address of its network.
 fn readdress(cluster: &mut Cluster, node: usize) {
@@ -127,6 +127,7 @@ fn two_of_three_managers_that_move_at_once_find_the_third_and_are_found() -> any
 fn all_managers_that_move_at_once_are_named_and_no_task_ends() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 1)?;
+    allow_slow_restarts(&cluster)?;
     sleepers(&cluster, 0, "steady", 4)?;
     let before = processes(&cluster, "steady");
     for node in 0..4 {

@@ -24,6 +24,13 @@ pub(crate) fn mark(cluster: &Cluster, service: &str) -> String {
     format!("{}:{service}", cluster.dir().display())
 }
 
+/// For a test that kills a daemon and expects its tasks to stay. By default they are replaced after
+/// six seconds, and a restart can take longer on a busy machine.
+pub(crate) fn allow_slow_restarts(cluster: &Cluster) -> anyhow::Result<()> {
+    let update = ["cluster", "update", "--dispatcher-heartbeat=1m"];
+    cluster.ctl_ok(0, &update).map(drop)
+}
+
 /// Makes a service of sleeping processes and waits until it has converged.
 pub(crate) fn sleepers(
     cluster: &Cluster,
