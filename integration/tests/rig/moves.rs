@@ -54,10 +54,12 @@ const FILL: &str = r#"cd /files; mkdir a b; echo a > a/f; echo b > b/f; echo 0 >
 const LISTING: &str = "cd /files; stat -c '%n %a %u:%g %h %F %s' hard outside pipe holes
     stat -c '%a %u:%g' .; cat ./#a*; test $(stat -c %b holes) -lt 999";
 
-/// The receiver waits while `/run/hold` exists.
-const GATED_RSYNC: &str = r#"#!/bin/sh
-while [ "$1" = --daemon ] && [ -e /run/hold ]; do sleep 0.1; done
-exec /run/rsync.real "$@""#;
+/// The receiver waits outside its jail while `/run/hold` exists.
+const GATED_CHROOT: &str = r#"#!/bin/sh
+while [ "$3" = --server ] && [ -e /run/hold ]; do sleep 0.1; done
+exec /run/real/chroot "$@""#;
+
+const REAL_RSYNC: &str = "#!/bin/sh\nexec /run/real/rsync \"$@\"";
 
 const STATE: &str = "backup ps --format={{.State}}";
 
@@ -80,10 +82,12 @@ fn deployed(compose: &str) -> Result<Option<Cluster>> {
         ctl(&cluster, 0, line)?.ok()?;
     }
     for host in [2, 3] {
-        let gate = "cp /usr/bin/rsync /run/rsync.real; install /dev/null /run/rsync
-                    mount --bind /run/rsync /usr/bin/rsync";
-        sh(&cluster, host, gate)?;
-        set_rsync(&cluster, host, GATED_RSYNC)?;
+        let wrap = "mkdir /run/real; for name in rsync chroot; do
+            path=$(command -v $name); cp $path /run/real; install /dev/null /run/$name
+            mount --bind /run/$name $path; done";
+        sh(&cluster, host, wrap)?;
+        set_program(&cluster, host, "chroot", GATED_CHROOT)?;
+        set_program(&cluster, host, "rsync", REAL_RSYNC)?;
     }
     Ok(Some(cluster))
 }
@@ -92,8 +96,8 @@ fn sh(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
     cluster.rig()?.on(host, &["sh", "-ec", script])
 }
 
-fn set_rsync(cluster: &Cluster, host: usize, script: &str) -> Result<()> {
-    let line = ["sh", "-c", r#"printf '%s\n' "$0" > /run/rsync"#, script];
+fn set_program(cluster: &Cluster, host: usize, name: &str, script: &str) -> Result<()> {
+    let line = ["sh", "-c", r#"printf '%s\n' "$0" > /run/$1"#, script, name];
     cluster.rig()?.on(host, &line).map(drop)
 }
 
@@ -276,12 +280,12 @@ fn what_stands_in_the_way_of_a_move_is_named_and_stops_no_task() -> Result<()> {
     refused("volume move shop_files n1", "is drain")?;
     refused("volume move -- -rf n3", "invalid volume name")?;
     refused("node drain --move-volumes n2 n3", "no node can take it")?;
-    set_rsync(cluster, 2, "#!/nowhere")?;
+    set_program(cluster, 2, "rsync", "#!/nowhere")?;
     refused(line, "node n2: rsync is not installed")?;
-    set_rsync(cluster, 2, GATED_RSYNC)?;
-    set_rsync(cluster, 3, "#!/bin/sh\necho rsync version 3.1.2")?;
+    set_program(cluster, 2, "rsync", REAL_RSYNC)?;
+    set_program(cluster, 3, "rsync", "#!/bin/sh\necho rsync version 3.1.2")?;
     refused(line, "node n3: rsync has version")?;
-    set_rsync(cluster, 3, GATED_RSYNC)?;
+    set_program(cluster, 3, "rsync", REAL_RSYNC)?;
 
     let other = [
         "run",

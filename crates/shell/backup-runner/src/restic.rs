@@ -5,12 +5,13 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use sandbox::Writable;
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
@@ -64,7 +65,7 @@ pub(crate) struct Tags {
     pub(crate) is_dump: bool,
 }
 
-struct Ended {
+struct Exit {
     /// `None` if it was stopped.
     code: Option<i32>,
     output: Vec<u8>,
@@ -72,7 +73,7 @@ struct Ended {
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct ListedSnapshot {
     id: String,
     time: String,
     #[serde(default)]
@@ -97,8 +98,8 @@ impl Restic<'_> {
         check_directory(Path::new(&self.order.location), is_check)?;
         let command = self.command(&["cat", "config", "--no-lock"]);
         match self.run(command, true).await? {
-            ended if ended.code == Some(NO_REPOSITORY) => Ok(false),
-            ended => ended.ok().map(|_| true).cannot("open the repository"),
+            exit if exit.code == Some(NO_REPOSITORY) => Ok(false),
+            exit => exit.ok().map(|_| true).cannot("open the repository"),
         }
     }
 
@@ -107,8 +108,8 @@ impl Restic<'_> {
         if self.probe(is_check).await? {
             return Ok(());
         }
-        let ended = self.run(self.command(&["init"]), true).await?;
-        ended.ok().map(drop).cannot("create the repository")
+        let exit = self.run(self.command(&["init"]), true).await?;
+        exit.ok().map(drop).cannot("create the repository")
     }
 
     /// All snapshots of a volume, oldest first. An empty name stands for the cluster's state.
@@ -143,23 +144,23 @@ impl Restic<'_> {
             command.args(is_copy.then_some("--force")).current_dir(dir);
             command
         };
-        let ended = self.run_locking(command).await?;
-        let lines = ended.output.split(|byte| *byte == b'\n');
+        let exit = self.run_locking(command).await?;
+        let lines = exit.output.split(|byte| *byte == b'\n');
         let mut summaries = lines.filter_map(|line| serde_json::from_slice::<Summary>(line).ok());
         let summary = summaries.rfind(|summary| !summary.snapshot_id.is_empty());
         // restic skips files that vanish, as all do if somebody removes the volume.
         let is_gone = !dir.join(DATA).is_dir();
         if let Some(summary) = &summary
-            && (is_gone || ended.code == Some(INCOMPLETE))
+            && (is_gone || exit.code == Some(INCOMPLETE))
         {
             let forget = || self.command(&["forget", &summary.snapshot_id]);
-            let forgotten = self.run_locking(forget).await.and_then(Ended::ok);
+            let forgotten = self.run_locking(forget).await.and_then(Exit::ok);
             forgotten.cannot(&format!(
                 "remove the incomplete snapshot {}",
                 summary.snapshot_id
             ))?;
         }
-        ended.ok().cannot("upload")?;
+        exit.ok().cannot("upload")?;
         match summary.filter(|_| !is_gone) {
             Some(summary) => Ok((summary.snapshot_id, summary.total_bytes_processed)),
             None => Err("the files were removed during the upload".to_owned()),
@@ -187,8 +188,8 @@ impl Restic<'_> {
     pub(crate) async fn restore(&self, snapshot: &str, into: &Path) -> Result<()> {
         let mut command = self.command(&["restore", "--no-lock", "--verify", "--sparse"]);
         command.arg("--target").arg(into).args(["--", snapshot]);
-        let ended = self.run(command, false).await?;
-        ended.ok().map(drop).cannot("download")
+        let exit = self.run_with(command, false, vec![into.to_owned()]).await?;
+        exit.ok().map(drop).cannot("download")
     }
 
     fn origin(&self) -> String {
@@ -215,19 +216,39 @@ impl Restic<'_> {
     }
 
     /// Runs a command that locks the repository. `unlock` removes only stale locks.
-    async fn run_locking(&self, command: impl Fn() -> Command) -> Result<Ended> {
-        let ended = self.run(command(), false).await?;
-        if ended.code != Some(LOCKED) {
-            return Ok(ended);
+    async fn run_locking(&self, command: impl Fn() -> Command) -> Result<Exit> {
+        let exit = self.run(command(), false).await?;
+        if exit.code != Some(LOCKED) {
+            return Ok(exit);
         }
         self.run(self.command(&["unlock"]), true).await?.ok()?;
         self.run(command(), false).await
     }
 
-    async fn run(&self, mut command: Command, is_probe: bool) -> Result<Ended> {
+    /// Runs a command that may write to the repository.
+    async fn run(&self, command: Command, is_probe: bool) -> Result<Exit> {
+        // The repository may not exist yet, and any directory on its path may be a symbolic link.
+        let location = Path::new(&self.order.location);
+        let repository = self.order.repository.iter();
+        let directories = repository
+            .flat_map(|repository| Path::new(&repository.address).ancestors())
+            .filter(|directory| location.is_absolute() && directory.starts_with(location));
+        let writable = directories.map(Path::to_owned).collect();
+        self.run_with(command, is_probe, writable).await
+    }
+
+    async fn run_with(
+        &self,
+        mut command: Command,
+        is_probe: bool,
+        mut writable: Vec<PathBuf>,
+    ) -> Result<Exit> {
+        // restic assembles its packs there. Go treats an empty variable as unset.
+        let temporary = std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty());
+        writable.push(temporary.map_or_else(|| "/tmp".into(), PathBuf::from));
         command.stdin(self.lock.try_clone().cannot("start restic")?);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = match command.kill_on_drop(true).spawn() {
+        let (mut child, _group) = match sandbox::spawn(command, &Writable::Below(writable)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(install("is not installed"));
             }
@@ -246,7 +267,7 @@ impl Restic<'_> {
         };
         let work = async {
             let errors = read_errors(stderr, &mut errors, retries_max, &gives_up);
-            let _its_status_tells = tokio::join!(stdout.read_to_end(&mut output), errors);
+            let _reported_by_the_status = tokio::join!(stdout.read_to_end(&mut output), errors);
             child.wait().await
         };
         let status = tokio::select! {
@@ -261,7 +282,7 @@ impl Restic<'_> {
             return Err(CANCELED.to_owned());
         }
         let code = status.map(|status| status.code().unwrap_or(-1));
-        Ok(Ended {
+        Ok(Exit {
             code,
             output,
             errors,
@@ -269,7 +290,7 @@ impl Restic<'_> {
     }
 }
 
-impl Ended {
+impl Exit {
     /// The output, or why it failed.
     fn ok(mut self) -> Result<Vec<u8>> {
         match (self.code, self.errors.is_empty()) {
@@ -287,10 +308,10 @@ impl Ended {
 
 async fn interrupt(mut child: Child) {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
-        let _has_ended = kill(Pid::from_raw(pid), Signal::SIGINT);
+        let _may_have_exited = kill(Pid::from_raw(pid), Signal::SIGINT);
     }
     if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        let _has_ended = child.kill().await;
+        let _may_have_exited = child.kill().await;
     }
 }
 
@@ -323,9 +344,9 @@ async fn read_errors(
     }
 }
 
-fn install(trouble: &str) -> String {
+fn install(problem: &str) -> String {
     let (major, minor) = VERSION_MIN;
-    format!("restic {trouble}\nhint: install restic {major}.{minor} or later on this node")
+    format!("restic {problem}\nhint: install restic {major}.{minor} or later on this node")
 }
 
 fn check_version(output: &str) -> Result<()> {
@@ -356,7 +377,7 @@ fn check_directory(location: &Path, is_check: bool) -> Result<()> {
 }
 
 fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
-    let listed: Vec<Listed> = serde_json::from_slice(json).cannot("read the snapshots")?;
+    let listed: Vec<ListedSnapshot> = serde_json::from_slice(json).cannot("read the snapshots")?;
     let mut all = Vec::new();
     for one in listed {
         let time = one.time.parse::<prost_types::Timestamp>();
@@ -394,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_are_ordered_by_their_moment_whatever_their_time_zone() {
+    fn snapshots_are_ordered_by_time_whatever_their_time_zone() {
         let json = br#"[{"id": "b", "time": "2026-01-01T09:00:00.5Z", "tags": ["dump"]},
                         {"id": "a", "time": "2026-01-01T10:00:00+02:00", "tags": null}]"#;
         let all = read_snapshots(json).unwrap();

@@ -1,10 +1,11 @@
 //! Runs the two ends of rsync, each confined to one volume and connected to a socket.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::{ExitStatus, Output, Stdio};
 
+use sandbox::{ProcessGroup, Writable};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
@@ -12,7 +13,7 @@ use crate::error::{Context, Result};
 
 const VERSION_MIN: (u32, u32) = (3, 2);
 
-/// The sender sees only the system's programs, so rsync must be one of them.
+/// The jail has only the system's programs, so rsync must be one of them.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The exit code after files have vanished, as they do while tasks run.
@@ -25,10 +26,10 @@ const FLAGS: &str = "--archive --hard-links --acls --xattrs --sparse --numeric-i
                      --modify-window=-1 --timeout=600";
 
 /// As a daemon, rsync checks the sender's options and changes its root to the volume.
-const RECEIVER: &str = "log file = /dev/null
+const RECEIVER_CONFIG: &str = "log file = /dev/null
 reverse lookup = no
 [volume]
-path = %VOLUME%
+path = /volume
 use chroot = yes
 uid = 0
 gid = 0
@@ -37,6 +38,11 @@ munge symlinks = no
 read only = no
 write only = yes
 ";
+
+/// Connects rsync's remote shell to the socket, and its standard input to the list of files.
+const SENDER: &str = r#"exec 3<&0 </input >/dev/null
+bridge='exec 4<&0 2>&-; cat <&4 >&3 & exec cat <&3'
+exec rsync --rsh="sh -c '$bridge'" "$@" /volume/ peer::volume/"#;
 
 /// Which files a run copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,23 +55,50 @@ pub(super) enum Scope {
     Different,
 }
 
+/// A running program. Dropping it kills the program and its children.
+pub(super) struct Process {
+    child: Child,
+    _group: ProcessGroup,
+}
+
+impl Process {
+    fn spawn(command: Command, writable: &Writable) -> io::Result<Self> {
+        sandbox::spawn(command, writable).map(|(child, _group)| Self { child, _group })
+    }
+
+    pub(super) async fn wait(&mut self) -> io::Result<ExitStatus> {
+        self.child.wait().await
+    }
+
+    pub(super) async fn wait_with_output(self) -> io::Result<Output> {
+        self.child.wait_with_output().await
+    }
+}
+
 fn command(program: &str) -> Command {
     let mut command = Command::new(program);
-    command.env_clear().env("PATH", PATH).kill_on_drop(true);
+    command.env_clear().env("PATH", PATH);
+    command.stdin(Stdio::null()).stderr(Stdio::null());
     command
 }
 
 /// Fails unless a recent rsync is installed.
 pub(super) async fn check() -> Result<()> {
-    match command("rsync").arg("--version").output().await {
-        Err(error) if error.kind() == ErrorKind::NotFound => Err(install("is not installed")),
-        ran => check_version(&String::from_utf8_lossy(&ran.cannot("start rsync")?.stdout)),
-    }
+    let mut command = command("rsync");
+    command.arg("--version").stdout(Stdio::piped());
+    let process = match Process::spawn(command, &Writable::Below(Vec::new())) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return Err(install("is not installed"));
+        }
+        result => result.cannot("start rsync")?,
+    };
+    let output = process.wait_with_output().await.cannot("start rsync")?;
+    check_version(&String::from_utf8_lossy(&output.stdout))
 }
 
-fn install(trouble: &str) -> String {
+fn install(problem: &str) -> String {
     let (major, minor) = VERSION_MIN;
-    format!("rsync {trouble}\nhint: install rsync {major}.{minor} or later on this node")
+    format!("rsync {problem}\nhint: install rsync {major}.{minor} or later on this node")
 }
 
 fn check_version(output: &str) -> Result<()> {
@@ -78,12 +111,25 @@ fn check_version(output: &str) -> Result<()> {
     }
 }
 
-/// Starts a program whose standard input is the other end of the returned socket.
-fn connected(mut command: Command) -> Result<(Child, UnixStream)> {
+/// Returns a command that runs its arguments without a network, and with no files but the system's
+/// programs, `/volume` and `/input`. `mode` is the volume's mount option, `ro` or `rw`.
+fn jailed(work: &Path, (volume, mode): (&Path, &str), input: &Path) -> Result<Command> {
+    let jail = work.join("jail");
+    std::fs::create_dir_all(&jail).cannot_at("create", &jail)?;
+    let mut command = command("unshare");
+    command.args(["--mount", "--net", "--pid", "--fork", "--kill-child"]);
+    command.args(["sh", "-c", include_str!("jail.sh"), "jail"]);
+    command.arg(jail).arg(volume).arg(mode).arg(input);
+    Ok(command)
+}
+
+/// Starts a jailed command whose standard input and output are connected to the returned socket.
+fn connected(mut command: Command) -> Result<(Process, UnixStream)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair().cannot("start rsync")?;
     ours.set_nonblocking(true).cannot("start rsync")?;
-    command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null());
-    let child = command.spawn().cannot("start rsync")?;
+    command.stdout(OwnedFd::from(theirs.try_clone().cannot("start rsync")?));
+    command.stdin(OwnedFd::from(theirs));
+    let child = Process::spawn(command, &Writable::Anywhere).cannot("start rsync")?;
     Ok((child, UnixStream::from_std(ours).cannot("start rsync")?))
 }
 
@@ -92,11 +138,9 @@ pub(super) fn sender(
     (work, list): (&Path, &Path),
     volume: &Path,
     scope: Scope,
-) -> Result<(Child, UnixStream)> {
-    let mut command = command("unshare");
-    command.args(["--mount", "--net", "--pid", "--fork", "--kill-child"]);
-    command.args(["sh", "-c", include_str!("sender.sh"), "sender"]);
-    command.args([work, volume, list]);
+) -> Result<(Process, UnixStream)> {
+    let mut command = jailed(work, (volume, "ro"), list)?;
+    command.args(["sh", "-c", SENDER, "sender"]);
     command.args(FLAGS.split_whitespace());
     let flags = match scope {
         Scope::All => "--ignore-times --delete",
@@ -108,12 +152,12 @@ pub(super) fn sender(
 }
 
 /// Starts the receiver. It ends when its socket is closed.
-pub(super) fn receiver(work: &Path, volume: &Path) -> Result<(Child, UnixStream)> {
+pub(super) fn receiver(work: &Path, volume: &Path) -> Result<(Process, UnixStream)> {
     let config = work.join("rsyncd.conf");
-    std::fs::write(&config, RECEIVER).cannot_at("write", &config)?;
-    let mut command = command("rsync");
-    command.args(["--daemon", "--config"]).arg(config);
-    command.env("VOLUME", volume).stderr(Stdio::null());
+    std::fs::write(&config, RECEIVER_CONFIG).cannot_at("write", &config)?;
+    let mut command = jailed(work, (volume, "rw"), &config)?;
+    // Without `--server`, rsync 3.5.1 ignores the socket and tries to listen on port 873.
+    command.args(["rsync", "--server", "--daemon", "--config=/input", "."]);
     connected(command)
 }
 
@@ -129,7 +173,81 @@ pub(super) fn failure(ended: &Output) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::MetadataExt;
+
     use super::*;
+
+    /// A work directory with the empty file `list`, and the volumes `from` and `to`.
+    async fn work_directory() -> Option<tempfile::TempDir> {
+        let unshare = command("unshare").args(["--mount", "true"]).status().await;
+        let can_run = unshare.is_ok_and(|status| status.success()) && check().await.is_ok();
+        test_skip::require(can_run, "needs root and rsync").then(|| {
+            let work = tempfile::tempdir().unwrap();
+            fs::write(work.path().join("list"), "").unwrap();
+            fs::create_dir(work.path().join("from")).unwrap();
+            fs::create_dir(work.path().join("to")).unwrap();
+            work
+        })
+    }
+
+    async fn copy(work: &Path, scope: Scope) {
+        let (list, from) = (work.join("list"), work.join("from"));
+        let (sender, mut source) = sender((work, &list), &from, scope).unwrap();
+        let (mut receiver, mut destination) = receiver(work, &work.join("to")).unwrap();
+        let _may_be_reset = tokio::io::copy_bidirectional(&mut source, &mut destination).await;
+        drop((source, destination));
+        let output = sender.wait_with_output().await.unwrap();
+        assert!(output.status.success(), "{}", failure(&output));
+        receiver.wait().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_two_ends_copy_a_volume_and_its_later_changes() {
+        let Some(work) = work_directory().await else {
+            return;
+        };
+        let path = |name| work.path().join(name);
+        fs::write(path("from/a"), "old").unwrap();
+        fs::hard_link(path("from/a"), path("from/b")).unwrap();
+        std::os::unix::fs::chown(path("from/a"), Some(7), Some(8)).unwrap();
+        copy(work.path(), Scope::All).await;
+        let copied = path("to/b").metadata().unwrap();
+        assert_eq!((copied.uid(), copied.gid(), copied.nlink()), (7, 8, 2));
+
+        fs::write(path("from/a"), "new").unwrap();
+        fs::remove_file(path("from/b")).unwrap();
+        fs::write(path("list"), "a\0").unwrap();
+        copy(work.path(), Scope::Listed).await;
+        assert_eq!(fs::read(path("to/a")).unwrap(), b"new");
+        copy(work.path(), Scope::Different).await;
+        assert!(!path("to/b").exists());
+    }
+
+    #[tokio::test]
+    async fn the_receiver_has_neither_the_network_nor_the_files_of_the_node() {
+        use tokio::io::AsyncReadExt;
+
+        let Some(work) = work_directory().await else {
+            return;
+        };
+        let (process, mut socket) = receiver(work.path(), &work.path().join("to")).unwrap();
+        assert_eq!(socket.read_u8().await.unwrap(), b'@', "the greeting");
+        let own = Path::new("/proc/self");
+        let launcher = own.with_file_name(process.child.id().unwrap().to_string());
+        for namespace in ["ns/net", "ns/mnt", "ns/pid_for_children"] {
+            let id = |process: &Path| process.join(namespace).read_link().unwrap();
+            assert_ne!(id(own), id(&launcher), "{namespace}");
+        }
+        let mut shell =
+            jailed(work.path(), (work.path(), "ro"), &work.path().join("list")).unwrap();
+        shell.args([
+            "sh",
+            "-c",
+            "test -d /volume/to -a ! -w /volume -a ! -w /usr -a ! -e /etc",
+        ]);
+        assert!(shell.status().await.unwrap().success());
+    }
 
     #[test]
     fn an_old_rsync_is_refused_with_its_version() {
