@@ -3,15 +3,15 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::limits::{HEADER_TIMEOUT, IDLE_TIMEOUT, STALL_TIMEOUT};
+use crate::limits::{HEADER_TIMEOUT, IDLE_TIMEOUT, LINGER_TIMEOUT, STALL_TIMEOUT};
 use crate::lock;
 
 /// What a connection has done lately.
@@ -29,6 +29,8 @@ struct Times {
     offered: usize,
     /// When a byte was last offered or sent.
     sent_at: Instant,
+    /// Whether the client may still be sending the body of its last HTTP/1 request.
+    may_be_uploading: bool,
 }
 
 /// Why a connection is to be closed.
@@ -54,6 +56,7 @@ impl Activity {
             blocked_since: None,
             offered: 0,
             sent_at: now,
+            may_be_uploading: false,
         })))
     }
 
@@ -121,6 +124,11 @@ impl Activity {
 }
 
 impl Busy {
+    /// Makes the connection linger if it is closed after this request.
+    pub(crate) fn set_uploading(&self, may_be_uploading: bool) {
+        lock(&self.activity.0).may_be_uploading = may_be_uploading;
+    }
+
     /// Notes whether a part of the response waits for the client.
     pub(crate) fn set_offered(&mut self, is_offered: bool) {
         if std::mem::replace(&mut self.is_offered, is_offered) == is_offered {
@@ -148,6 +156,8 @@ pub(crate) struct Watched {
     pub(crate) stream: TcpStream,
     pub(crate) activity: Arc<Activity>,
     pub(crate) _counted: (OwnedSemaphorePermit, TaskTrackerToken),
+    /// The end of a lingering close that has begun.
+    pub(crate) linger: Option<Pin<Box<Sleep>>>,
 }
 
 impl AsyncRead for Watched {
@@ -192,8 +202,26 @@ impl AsyncWrite for Watched {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    /// Closing a socket with unread data resets the connection, and the client may then never read
+    /// the response (RFC 9112, section 9.6).
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.linger.is_none() {
+            ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
+            let may_be_uploading = lock(&this.activity.0).may_be_uploading;
+            this.linger = may_be_uploading.then(|| Box::pin(sleep(LINGER_TIMEOUT)));
+        }
+        let mut discarded = [0; 16 * 1024];
+        while let Some(linger) = &mut this.linger
+            && linger.as_mut().poll(cx).is_pending()
+        {
+            let mut buf = ReadBuf::new(&mut discarded);
+            ready!(Pin::new(&mut this.stream).poll_read(cx, &mut buf))?;
+            if buf.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

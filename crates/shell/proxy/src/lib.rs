@@ -25,6 +25,7 @@ pub mod process;
 mod server;
 mod state;
 mod supervisor;
+mod task_stream;
 #[cfg(test)]
 mod tests;
 mod tls;

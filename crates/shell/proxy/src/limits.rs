@@ -11,6 +11,9 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// Time that a client may send nothing of a body, or read nothing of a response.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Time for which the rest of an upload is discarded before its connection is closed.
+pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Size of the headers of a request.
 pub(crate) const HEADER_BYTES_MAX: u32 = 64 * 1024;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http::Response;
 use http::request::Parts;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
 use routes::retry::Failure;
 use tokio::time::Instant;
@@ -158,8 +158,14 @@ impl Admission {
         head: Parts,
         body: Body,
     ) -> Result<(Response<Incoming>, Lease), Failure> {
+        let has_body = !body.is_end_stream();
         let response = self.sender.send(head, body).await?;
-        if let Sender::Http1(sender) = self.sender {
+        // A server that rejects or redirects a request may leave its body unread, and then close
+        // the connection without notice.
+        let may_close = has_body && response.status().as_u16() >= 300;
+        if let Sender::Http1(sender) = self.sender
+            && !may_close
+        {
             tokio::spawn(self.lease.port.clone().keep(sender));
         }
         Ok((response, self.lease))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode, Version};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use routes::proxy_protocol::{self, Header};
@@ -69,6 +69,7 @@ pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener)
                 stream,
                 activity: Activity::new(),
                 _counted: (place, proxy.connections.token()),
+                linger: None,
             };
             let from = from.ip().to_canonical();
             tokio::spawn(connection(proxy.clone(), port, watched, from));
@@ -221,6 +222,7 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             self.caller.clone(),
         );
         let is_http1 = request.version() < Version::HTTP_2;
+        let has_body = !request.body().is_end_stream();
         let is_shared = matches!(caller, Caller::Proxy(_));
         Box::pin(async move {
             let mut response = match caller {
@@ -232,6 +234,7 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             if is_http1 && !is_tunnel && proxy.retired.is_cancelled() {
                 headers::set(response.headers_mut(), "connection", "close");
             }
+            busy.set_uploading(is_http1 && has_body && !is_tunnel);
             Ok(response.map(|body| match is_shared {
                 // The entry proxy watches the client that holds up a response.
                 true => body::holding(body, busy),

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use crate::body::{self, Body};
 use crate::headers;
 use crate::limits::{CONNECT_TIMEOUT, HEADER_BYTES_MAX, SHARED_WINDOW, STREAM_WINDOW};
+use crate::task_stream::TaskStream;
 
 /// A proxy that is silent for this long is pinged, and given up after twice as long again.
 const PING_PERIOD: Duration = Duration::from_secs(4);
@@ -41,7 +42,7 @@ pub(crate) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
 }
 
 pub(crate) async fn http1(io: impl Io) -> Result<Sender, Failure> {
-    let opened = http1::handshake(TokioIo::new(io)).await;
+    let opened = http1::handshake(TokioIo::new(TaskStream::new(io))).await;
     let (sender, connection) = opened.map_err(|_| Failure::Unsent)?;
     tokio::spawn(connection.with_upgrades());
     Ok(Sender::Http1(sender))

@@ -15,7 +15,7 @@ const EMPTY: &str = "Content-Length: 0\r\n";
 
 impl Pair {
     /// Makes both tasks send these bytes for each request, and close. Counts the requests.
-    async fn answer_with(&mut self, answer: &'static str) -> Arc<AtomicUsize> {
+    pub(super) async fn answer_with(&mut self, answer: &'static str) -> Arc<AtomicUsize> {
         let listener = TcpListener::bind((LOCALHOST, 0)).await.unwrap();
         let own = listener.local_addr().unwrap().port();
         let count = Arc::new(AtomicUsize::new(0));
@@ -28,6 +28,12 @@ impl Pair {
                 stream.write_all(answer.as_bytes()).await.unwrap();
             }
         });
+        self.route_to(own);
+        count
+    }
+
+    /// Sends the requests of the first route to this port of both tasks.
+    pub(super) fn route_to(&mut self, own: u16) {
         for task in self.worker.table.tasks.values_mut() {
             task.ports.insert(own);
         }
@@ -37,7 +43,6 @@ impl Pair {
                 *port = own;
             }
         });
-        count
     }
 }
 
