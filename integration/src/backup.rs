@@ -23,8 +23,7 @@ const S3_IDENTITIES: &str = r#"{"identities": [{"name": "test",
 pub fn program_or_skip(name: &str) -> anyhow::Result<Option<PathBuf>> {
     let found = find_program(name);
     if found.is_none() {
-        ensure!(std::env::var_os("CI").is_none(), "no program {name}");
-        eprintln!("skipped: needs the program {name}");
+        test_skip::skip(&format!("needs the program {name}"));
     }
     Ok(found)
 }

@@ -107,28 +107,48 @@ fn build() -> anyhow::Result<PathBuf> {
         Some("debug") | None => "dev",
         Some(name) => name,
     };
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let built = Command::new(cargo)
-        .args([
-            "build",
-            "--quiet",
-            "-p",
-            "swarmd",
-            "-p",
-            "swarmctl",
-            "--profile",
-            profile,
-        ])
+    // These arguments select the features that `cargo test --workspace` does, so that no crate is
+    // built a second time. The features of dev-dependencies count only if a test is named.
+    let mut build = cargo_build(&workspace(), target_dir);
+    build.args(["--workspace", "--test=skipped", "--profile", profile]);
+    run(&mut build).context("build swarmd and swarmctl")?;
+    Ok(profile_dir.to_owned())
+}
+
+/// Returns the root of the repository.
+pub(crate) fn workspace() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("")
+}
+
+/// Returns the command that builds both programs of a source tree.
+pub(crate) fn cargo_build(source: &Path, target_dir: &Path) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // Cargo sets these for the test. Build scripts that watch them would run again.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    command.args([
+        "build",
+        "--quiet",
+        "--locked",
+        "--bin=swarmd",
+        "--bin=swarmctl",
+    ]);
+    command
         .arg("--target-dir")
         .arg(target_dir)
-        .current_dir(workspace.context("find the workspace")?)
-        .output()
-        .context("run cargo")?;
-    let said = String::from_utf8_lossy(&built.stderr);
-    ensure!(
-        built.status.success(),
-        "building swarmd and swarmctl failed:\n{said}"
-    );
-    Ok(profile_dir.to_owned())
+        .current_dir(source);
+    command
+}
+
+/// Runs a command, and fails with its error output.
+pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
+    let program = command.get_program().display().to_string();
+    let output = command.output().with_context(|| format!("run {program}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{program} failed:\n{errors}");
+    Ok(())
 }

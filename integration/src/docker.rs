@@ -44,8 +44,7 @@ impl Docker {
     pub fn is_installed() -> anyhow::Result<bool> {
         let found = Command::new("docker").arg("--version").output().is_ok();
         if !found {
-            ensure!(std::env::var_os("CI").is_none(), "no docker command");
-            eprintln!("skipped: no docker command");
+            test_skip::skip("needs the docker command");
         }
         Ok(found)
     }

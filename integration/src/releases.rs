@@ -1,20 +1,19 @@
 //! The releases that users run, and their programs.
 //!
-//! The programs are too large for the repository. They are kept as `COMMIT/swarmd.xz` and
-//! `COMMIT/swarmctl.xz` in `../shared/released`, or in the directory that
-//! `SWARM_RELEASED_ARCHIVES` names, and are unpacked beside the running test at first use.
+//! At first use, the programs of a release are put into the user's cache directory. They are
+//! unpacked from archives if there are any, and built from the release's commit otherwise. See
+//! "Upgrades" in `design/testing.md`.
 
-use std::fs::{self, Permissions};
+use std::env::var_os;
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 
-use crate::binaries::Binaries;
+use crate::binaries::{Binaries, cargo_build, run, workspace};
 
-const ARCHIVES: &str = "SWARM_RELEASED_ARCHIVES";
 const PROGRAMS: [&str; 2] = ["swarmd", "swarmctl"];
 
 /// A release that this build must be able to replace.
@@ -50,72 +49,121 @@ impl Release {
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/level-{}", self.level))
     }
 
-    /// Its programs. If this machine does not have them, prints that and returns `None`.
+    /// Returns its programs. A build takes minutes, so it happens only if `CI` or
+    /// `SWARM_BUILD_RELEASES` is set. Otherwise, the test is skipped and the result is `None`.
     ///
     /// # Errors
-    /// If they cannot be unpacked, or are missing while `CI` is set.
+    /// If they cannot be unpacked or built.
     pub fn programs(self) -> anyhow::Result<Option<Binaries>> {
-        let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
-        let archives = std::env::var_os(ARCHIVES).map_or_else(default, PathBuf::from);
-        self.programs_from(&archives, std::env::var_os("CI").is_some())
-    }
-
-    fn programs_from(self, archives: &Path, is_ci: bool) -> anyhow::Result<Option<Binaries>> {
-        let archives = archives.join(self.commit);
-        if !archives.is_dir() {
-            let missing = format!(
-                "the programs of release {} are not in {}\nhint: set {ARCHIVES} to the directory \
-                 that contains {}",
-                self.version,
-                archives.display(),
-                self.commit
-            );
-            ensure!(!is_ci, missing);
-            eprintln!("skipped: {missing}");
+        let default = || workspace().join("../shared/released");
+        let archives = var_os("SWARM_RELEASED_ARCHIVES").map_or_else(default, PathBuf::from);
+        let (archives, dir) = (archives.join(self.commit), cache_dir()?.join(self.commit));
+        if archives.is_dir() {
+            create_once(&dir, |into| unpack(&archives, into))?;
+        } else if var_os("CI")
+            .or_else(|| var_os("SWARM_BUILD_RELEASES"))
+            .is_some()
+        {
+            create_once(&dir, |into| build(&workspace(), self.commit, into))?;
+        } else if !dir.is_dir() {
+            let version = self.version;
+            test_skip::skip(&format!(
+                "needs release {version}; SWARM_BUILD_RELEASES=1 builds it"
+            ));
             return Ok(None);
         }
-        let own = std::env::current_exe().context("find the running program")?;
-        let dir = own.with_file_name(format!("released-{}", self.commit));
-        unpack(&archives, &dir).with_context(|| format!("unpack {}", archives.display()))?;
         Binaries::in_dir(dir).map(Some)
     }
 }
 
+fn cache_dir() -> anyhow::Result<PathBuf> {
+    let in_home = || Some(std::env::home_dir()?.join(".cache"));
+    let cache = var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(in_home);
+    Ok(cache
+        .context("find the cache directory")?
+        .join("swarmd-tools/releases"))
+}
+
 /// Creates `dir` unless it exists. It appears complete or not at all.
-fn unpack(archives: &Path, dir: &Path) -> anyhow::Result<()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    if dir.is_dir() {
-        return Ok(());
+fn create_once(dir: &Path, fill: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let parent = dir.parent().context("find the parent directory")?;
+    fs::create_dir_all(parent)?;
+    let lock = File::create(parent.join("lock"))?;
+    lock.lock()?;
+    if !dir.is_dir() {
+        let partial = tempfile::tempdir_in(parent)?;
+        fill(partial.path()).with_context(|| format!("create {}", dir.display()))?;
+        fs::rename(partial.path(), dir)?;
     }
-    let partial = tempfile::tempdir_in(dir.parent().context("find the parent directory")?)?;
+    Ok(())
+}
+
+fn unpack(archives: &Path, into: &Path) -> anyhow::Result<()> {
     for name in PROGRAMS {
-        let program = partial.path().join(name);
+        let program = into.join(name);
         let archive = program.with_extension("xz");
         fs::copy(archives.join(name).with_extension("xz"), &archive)?;
         // Only xz opens the program for writing. A descriptor of this process could be inherited
         // by a child of another test, and the program could not be run until that closed it.
-        let status = Command::new("xz").arg("-d").arg(&archive).status();
-        ensure!(status.context("run xz")?.success(), "xz failed on {name}");
+        run(Command::new("xz").arg("-d").arg(&archive))?;
         fs::set_permissions(&program, Permissions::from_mode(0o755))?;
     }
-    match fs::rename(partial.path(), dir) {
-        // Another process was faster.
-        Err(_) if dir.is_dir() => Ok(()),
-        renamed => Ok(renamed?),
+    Ok(())
+}
+
+/// Makes a debug build of a commit.
+fn build(repository: &Path, commit: &str, into: &Path) -> anyhow::Result<()> {
+    let source = tempfile::tempdir_in(into)?;
+    let (archive, target) = (
+        source.path().join("source.tar"),
+        source.path().join("target"),
+    );
+    let mut git = Command::new("git");
+    git.args(["archive", commit, "--output"]).arg(&archive);
+    run(git.current_dir(repository))
+        .with_context(|| format!("read commit {commit}; try `git fetch --unshallow`"))?;
+    run(Command::new("tar")
+        .arg("-xf")
+        .arg(&archive)
+        .current_dir(&source))?;
+    let mut cargo = cargo_build(source.path(), &target);
+    // Today's lints do not apply to a release.
+    cargo.env_remove("RUSTC_WORKSPACE_WRAPPER");
+    run(cargo
+        .env("CARGO_INCREMENTAL", "0")
+        .env("CARGO_PROFILE_DEV_DEBUG", "false"))?;
+    for name in PROGRAMS {
+        fs::rename(target.join("debug").join(name), into.join(name))?;
     }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// A repository whose working tree no longer compiles.
+    const REPOSITORY: &str = r#"git init -q; mkdir -p src/bin
+        printf '[package]\nname = "old"\n[workspace]' >Cargo.toml
+        echo 'fn main() { print!("released") }' | tee src/bin/swarmd.rs >src/bin/swarmctl.rs
+        cargo generate-lockfile --offline; git add .; git tag v1 $(git write-tree)
+        echo broken >src/bin/swarmd.rs"#;
+
     #[test]
-    fn missing_programs_skip_a_test_but_fail_it_in_ci() {
-        let empty = tempfile::tempdir().unwrap();
-        let find = |is_ci| Release::LAST.programs_from(empty.path(), is_ci);
-        assert!(find(false).unwrap().is_none());
-        let error = find(true).unwrap_err().to_string();
-        assert!(error.contains(Release::LAST.version), "{error}");
+    fn a_release_is_built_once_from_its_commit_and_a_failure_is_not_cached() {
+        let repository = tempfile::tempdir().unwrap();
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-ec", REPOSITORY])
+            .env("GIT_CONFIG_GLOBAL", "/dev/null");
+        run(shell.current_dir(&repository)).unwrap();
+        let dir = repository.path().join("cache/v1");
+        let provide = |commit| create_once(&dir, |into| build(repository.path(), commit, into));
+        let error = format!("{:#}", provide("missing").unwrap_err());
+        assert!(error.contains("git fetch --unshallow"), "{error}");
+        provide("v1").unwrap();
+        provide("missing").unwrap();
+        let output = Command::new(Binaries::in_dir(dir).unwrap().swarmd()).output();
+        assert_eq!(output.unwrap().stdout, b"released");
     }
 }

@@ -411,9 +411,8 @@ pub fn rig_with_or_skip(engines: &[Engine]) -> anyhow::Result<Option<Rig>> {
 fn or_skip(up: impl FnOnce() -> anyhow::Result<Rig>) -> anyhow::Result<Option<Rig>> {
     match Rig::missing() {
         None => up().map(Some),
-        Some(why) if std::env::var_os("CI").is_some() => bail!("no hosts on this machine: {why}"),
         Some(why) => {
-            eprintln!("skipped: hosts on this machine: {why}");
+            test_skip::skip(&why);
             Ok(None)
         }
     }

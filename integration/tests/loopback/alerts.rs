@@ -20,8 +20,7 @@ const LATE: Duration = Duration::from_secs(90);
 fn has_prometheus() -> Result<bool> {
     let found = Command::new("promtool").arg("--version").output().is_ok();
     if !found {
-        ensure!(std::env::var_os("CI").is_none(), "no promtool");
-        eprintln!("skipped: no promtool");
+        test_skip::skip("needs promtool");
     }
     Ok(found)
 }

@@ -10,9 +10,7 @@ use crate::support::{SOON, processes, sleepers};
 fn faketime() -> anyhow::Result<Option<Faketime>> {
     let found = Faketime::find();
     if found.is_none() {
-        let lacking = "needs the Debian package faketime";
-        anyhow::ensure!(std::env::var_os("CI").is_none(), lacking);
-        eprintln!("skipped: {lacking}");
+        test_skip::skip("needs the Debian package faketime");
     }
     Ok(found)
 }

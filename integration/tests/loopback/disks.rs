@@ -22,8 +22,7 @@ impl Disk {
     /// Mounts one of this size, or says that it cannot and returns `None`.
     pub(crate) fn mount(path: &Path, mib: u32) -> anyhow::Result<Option<Self>> {
         if !nix::unistd::geteuid().is_root() {
-            ensure!(std::env::var_os("CI").is_none(), "needs root");
-            eprintln!("skipped: needs root");
+            test_skip::skip("needs root");
             return Ok(None);
         }
         fs::create_dir_all(path)?;

@@ -83,7 +83,7 @@ fn it_works_without_a_quorum_and_without_a_daemon() -> Result<()> {
 #[test]
 fn it_finds_a_wrong_clock() -> Result<()> {
     let Some(clock) = Faketime::find() else {
-        ensure!(std::env::var_os("CI").is_none(), "needs faketime");
+        test_skip::skip("needs faketime");
         return Ok(());
     };
     let cluster = &mut formed(1, 1)?;

@@ -146,9 +146,7 @@ fn with_roots() -> Result<Option<Cluster>> {
 fn beside_roots() -> Result<Option<Cluster>> {
     let is_there = |tool: &str| Command::new(tool).arg("version").output().is_ok();
     if !is_there("cfssl") || !is_there("openssl") {
-        let lacking = "needs the Debian packages golang-cfssl and openssl";
-        ensure!(std::env::var_os("CI").is_none(), lacking);
-        eprintln!("skipped: {lacking}");
+        test_skip::skip("needs the Debian packages golang-cfssl and openssl");
         return Ok(None);
     }
     let cluster = Cluster::loopback("sim")?;

@@ -14,8 +14,7 @@ struct Volume(PathBuf);
 impl Volume {
     fn mount(path: &Path) -> anyhow::Result<Option<Self>> {
         if !nix::unistd::geteuid().is_root() {
-            ensure!(std::env::var_os("CI").is_none(), "needs root");
-            eprintln!("skipped: needs root");
+            test_skip::skip("needs root");
             return Ok(None);
         }
         let image = path.with_extension("img");

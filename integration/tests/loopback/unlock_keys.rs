@@ -97,7 +97,7 @@ fn clients_and_managers_of_the_last_release_still_change_keys() -> Result<()> {
     };
     let version = Command::new(old.swarmd()).arg("--version").output()?;
     if String::from_utf8(version.stdout)?.contains(" 0.1.") {
-        eprintln!("skipped: 0.1.0 has no autolock");
+        test_skip::skip("0.1.0 has no autolock");
         return Ok(());
     }
     for (manager, client) in [(&old, &new), (&new, &old)] {

@@ -29,9 +29,7 @@ fn traefik() -> Result<Option<PathBuf>> {
     let found =
         std::env::split_paths(&path).find_map(|dir| dir.join("traefik").canonicalize().ok());
     if found.is_none() {
-        let lacking = "needs traefik; run .ci/tools";
-        ensure!(std::env::var_os("CI").is_none(), lacking);
-        eprintln!("skipped: {lacking}");
+        test_skip::skip("needs traefik; run .ci/tools");
     }
     Ok(found)
 }
