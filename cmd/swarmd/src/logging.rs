@@ -1,4 +1,6 @@
-//! Logs: to standard error, as text or JSON; the audit log, to a file of its own.
+//! Writes the log to standard error as text or JSON, and the audit log to its own file.
+
+mod filter;
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
@@ -16,16 +18,10 @@ use crate::cli::{Common, LogFormat};
 use crate::journal::{self, Prioritized};
 use crate::log_writer::LogWriter;
 
-/// What is left out of the log of a bare level: libraries whose lines say less than ours, or
-/// frighten for nothing. The log engine warns of every torn write, which storage judges and tells
-/// itself; raft tells of every step of an election, and warns at each start of a lone manager;
-/// sled warns of a settings file that a power cut left empty, and writes it again.
-const QUIET: &str = "raft=error,raft_engine=error,sled=error";
-
 /// Mode of log files.
 const LOG_MODE: u32 = 0o600;
 
-/// Like the subscriber that writes to it, it is the process's.
+/// It is global, like the subscriber that writes to it.
 static AUDIT_FILE: OnceLock<AuditFile> = OnceLock::new();
 
 struct AuditFile {
@@ -72,11 +68,11 @@ pub(crate) fn start(common: &Common) -> anyhow::Result<()> {
     let level = &common.log_level;
     let filter = EnvFilter::try_new(format!(
         "{},{AUDIT_TARGET}={audit_level}",
-        directives(level)
+        filter::directives(level)
     ))
     .with_context(|| format!("--log-level {level:?}: expected a level such as `info`"))?;
-    // It would say so on standard error, and panic when that fails as well: a full disk that takes
-    // no more of the log must not take the node down.
+    // The layer would report a write error on standard error, and panic if that failed too. A full
+    // disk must not stop the node.
     let layer = || {
         tracing_subscriber::fmt::layer()
             .log_internal_errors(false)
@@ -103,7 +99,7 @@ pub(crate) fn start(common: &Common) -> anyhow::Result<()> {
         .context("cannot start logging")
 }
 
-/// Goes on in the file that has the audit log's name now.
+/// Opens the audit log again after it was rotated.
 pub(crate) fn reopen_audit_log() -> io::Result<()> {
     if let Some(audit) = AUDIT_FILE.get() {
         *audit.file() = open_log(&audit.path)?;
@@ -111,8 +107,7 @@ pub(crate) fn reopen_audit_log() -> io::Result<()> {
     Ok(())
 }
 
-/// A log tells what runs here and where: it is for the node's owner, also if it was made by an
-/// earlier release.
+/// Opens a log that only its owner can read, even if an earlier release created it.
 pub(crate) fn open_log(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     let log = options
@@ -120,33 +115,9 @@ pub(crate) fn open_log(path: &Path) -> io::Result<File> {
         .append(true)
         .mode(LOG_MODE)
         .open(path)?;
-    // Not a device such as /dev/null, which is everybody's.
+    // A device such as /dev/null must keep its mode.
     if log.metadata()?.is_file() {
         log.set_permissions(Permissions::from_mode(LOG_MODE))?;
     }
     Ok(log)
-}
-
-/// The filter for what was given: a bare level up to `info` leaves the noisy libraries out; `debug`
-/// and a filter of its own mean what they say.
-fn directives(level: &str) -> String {
-    match level.to_ascii_lowercase().as_str() {
-        "info" | "warn" => format!("{level},{QUIET}"),
-        _ => level.to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bare_level_leaves_out_noisy_libraries_and_a_filter_means_what_it_says() {
-        assert_eq!(
-            directives("info"),
-            "info,raft=error,raft_engine=error,sled=error"
-        );
-        assert_eq!(directives("debug"), "debug");
-        assert_eq!(directives("info,raft=debug"), "info,raft=debug");
-    }
 }

@@ -1,0 +1,89 @@
+//! Turns `--log-level` into the directives of a log filter.
+
+use tracing::level_filters::LevelFilter;
+
+/// Libraries whose warnings are harmless or repeat ours. raft-engine warns of every torn write,
+/// raft of each start of a single manager, and sled of a settings file that it then writes again.
+const QUIET: &str = "raft=error,raft_engine=error,sled=error";
+
+/// The crates that log and had another name in 0.3.0, as that name and the current one.
+const RENAMED: [(&str, &str); 5] = [
+    ("backup_runner", "volume_runner"),
+    ("manager_store", "replicated_store"),
+    ("proxy", "ingress_proxy"),
+    ("replica", "raft_node"),
+    ("storage", "raft_storage"),
+];
+
+/// Returns the directives for a level or a filter. `info` and `warn` omit the noisy libraries.
+pub(super) fn directives(level: &str) -> String {
+    let filter = match level.to_ascii_lowercase().as_str() {
+        "info" | "warn" => format!("{level},{QUIET}"),
+        _ => level.to_owned(),
+    };
+    let mut all = Vec::new();
+    for (old, new) in RENAMED {
+        all.push(format!("{new}={}", level_of(old, &filter)));
+        let rests = filter
+            .split(',')
+            .filter_map(|one| one.trim().strip_prefix(old));
+        let narrower = rests.filter(|rest| rest.starts_with([':', '[']));
+        all.extend(narrower.map(|rest| format!("{new}{rest}")));
+    }
+    // Of two directives for one target, the later one applies, so a current name takes precedence.
+    all.push(filter);
+    all.join(",")
+}
+
+/// Returns the level that a filter gives to a crate. A target matches every name that begins with
+/// it, so `manager` selected `manager_store`, and `raft` must not silence `raft_node`.
+fn level_of<'a>(name: &str, filter: &'a str) -> &'a str {
+    let directives = filter
+        .split(',')
+        .map(str::trim)
+        .filter(|one| !one.is_empty());
+    let directives = directives.map(|one| match one.split_once('=') {
+        Some(target_and_level) => target_and_level,
+        None if one.parse::<LevelFilter>().is_ok() => ("", one),
+        None => (one, "trace"),
+    });
+    let matching = directives.filter(|(target, _)| name.starts_with(target));
+    matching
+        .max_by_key(|(target, _)| target.len())
+        .map_or("off", |(_, level)| level)
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled};
+    use tracing_subscriber::EnvFilter;
+    use tracing_subscriber::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn filters_select_crates_by_their_released_and_current_names() {
+        for (filter, expected) in [
+            ("info", [false, true, true]),
+            ("debug", [true, true, true]),
+            ("warn", [false, false, false]),
+            ("warn,raft=debug", [true, false, false]),
+            ("replica", [false, true, false]),
+            ("replica::a=info", [false, true, false]),
+            ("info,replica=off", [true, false, true]),
+            ("manager=info", [false, false, true]),
+            ("manager_store=off,manager=info", [false, false, false]),
+            ("raft_node=info", [false, true, false]),
+        ] {
+            let layer = EnvFilter::try_new(directives(filter)).unwrap();
+            let _default =
+                tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+            let selected = [
+                enabled!(target: "raft", Level::INFO),
+                enabled!(target: "raft_node::a", Level::INFO),
+                enabled!(target: "replicated_store::a", Level::INFO),
+            ];
+            assert_eq!(selected, expected, "{filter}");
+        }
+    }
+}
