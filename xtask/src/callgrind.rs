@@ -106,9 +106,8 @@ fn build(program: &Program) -> Result<PathBuf, String> {
     let Program {
         package, example, ..
     } = program;
-    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
-    let built = Command::new(cargo)
-        .args(["build", "--quiet", "--release", "-p", package])
+    let built = crate::workspace::cargo()
+        .args(["build", "--quiet", "--profile=dist", "-p", package])
         .args(["--example", example])
         .status();
     if !built.is_ok_and(|status| status.success()) {
@@ -118,7 +117,7 @@ fn build(program: &Program) -> Result<PathBuf, String> {
     }
     let own = std::env::current_exe().map_err(|e| format!("find the target directory: {e}"))?;
     let target = own.ancestors().nth(2).map(PathBuf::from);
-    let examples = target.unwrap_or_default().join("release/examples");
+    let examples = target.unwrap_or_default().join("dist/examples");
     Ok(examples.join(example))
 }
 

@@ -17,6 +17,7 @@ mod soak;
 mod source;
 mod tidy;
 mod torture;
+mod workspace;
 
 use std::process::ExitCode;
 
@@ -47,7 +48,7 @@ fn main() -> ExitCode {
                 "usage: cargo xtask tidy | proto [--check] | measure [LOG OF .ci/run] | callgrind \
                  | sim [--seeds N] [--seed S] [--show] [--until SECS] [--bug NAME] [--keep-going] \
                  | package [--programs DIR] [--out DIR] [--format deb|rpm|tar] \
-                 | soak [--list] [--only AREA] \
+                 | soak [--list] [--changed] [--force] [--lanes N] [--only AREA] \
                  | torture [--minutes N] [--seed S] [--ground loopback|hosts] [--faults-secs N]"
             );
             ExitCode::from(2)

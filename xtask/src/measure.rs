@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use anyhow::Context;
 
 use crate::source::Source;
-use crate::tidy::{root, rust_files};
+use crate::tidy::rust_files;
+use crate::workspace::root;
 
 /// The crates in which a leader decides, and the one that carries that out.
 const LEADER: [&str; 7] = [

@@ -1,4 +1,4 @@
-//! `cargo xtask package`: builds the release programs and runs `packaging/build` on them.
+//! `cargo xtask package`: builds the programs with full LTO, and runs `packaging/build` on them.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,7 +10,7 @@ const USAGE: &str =
 
 /// Builds the packages. With `--programs`, it packages programs that are already built.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    let root = crate::tidy::root();
+    let root = crate::workspace::root();
     let target = std::env::var_os("CARGO_TARGET_DIR");
     let target = target.map_or_else(|| root.join("target"), PathBuf::from);
     let (mut programs, mut out, mut formats) = (None, target.join("packages"), Vec::new());
@@ -27,10 +27,10 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     finish(Command::new(&script).arg("--check").args(&formats))?;
     if programs.is_none() {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let build = "build --release --locked -p swarmd -p swarmctl --target-dir";
+        let build = "build --profile=dist --locked -p swarmd -p swarmctl --target-dir";
         finish(Command::new(cargo).args(build.split(' ')).arg(&target))?;
     }
-    let programs = programs.unwrap_or_else(|| target.join("release"));
+    let programs = programs.unwrap_or_else(|| target.join("dist"));
     finish(Command::new(&script).args([programs, out]).args(&formats))
 }
 

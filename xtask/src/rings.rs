@@ -1,86 +1,56 @@
-//! The rings: an inner crate never depends on an outer one, and the core depends on no runtime.
+//! Checks the dependency graph: no crate depends on an outer ring, and the core uses no runtime.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-use std::process::Command;
+use crate::workspace::Workspace;
 
-use serde_json::Value;
+/// The directories of the inner rings, from the inside out. All other crates are in the last ring.
+const RINGS: [&str; 4] = ["crates/core", "crates/codec", "crates/api", "crates/shell"];
 
-/// The folders of the inner rings, from the inside out. All other crates are tools: the last ring.
-const RINGS: [&str; 3] = ["crates/core", "crates/codec", "crates/shell"];
-
-/// What the core must not depend on outside of its tests.
+/// Crates that the core must not depend on outside its tests.
 const BANNED_IN_CORE: [&str; 4] = ["tokio", "tonic", "prost", "futures-util"];
 
-/// Findings about the dependencies of the workspace's crates.
-pub(crate) fn check(root: &Path) -> Vec<String> {
-    match metadata(root) {
-        Ok(packages) => {
-            let rings = rings(root, &packages);
-            packages
+/// Pairs in which the first crate must not reach the second, because builds would be slow.
+const BANNED_PATHS: [(&str, &str); 6] = [
+    ("wire", "tonic"),
+    ("control", "tonic"),
+    ("swarm-sim", "tonic"),
+    ("rpc", "scheduler"),
+    ("agent", "scheduler"),
+    ("swarmctl", "scheduler"),
+];
+
+/// Returns a finding for each forbidden dependency.
+pub(crate) fn check() -> Vec<String> {
+    Workspace::load().map_or_else(|error| vec![format!("{error:#}")], |all| findings(&all))
+}
+
+fn findings(workspace: &Workspace) -> Vec<String> {
+    let ring = |name: &str| {
+        let dir = &workspace.0.get(name)?.dir;
+        Some(
+            RINGS
                 .iter()
-                .flat_map(|package| check_package(package, &rings))
-                .collect()
-        }
-        Err(why) => vec![format!("cargo metadata: {why}")],
-    }
-}
-
-fn metadata(root: &Path) -> Result<Vec<Value>, String> {
-    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
-    let output = Command::new(cargo)
-        .args(["metadata", "--format-version", "1", "--no-deps", "--locked"])
-        .current_dir(root)
-        .output()
-        .map_err(|e| e.to_string())?;
-    let json: Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
-    json["packages"]
-        .as_array()
-        .cloned()
-        .ok_or_else(|| "no packages".to_owned())
-}
-
-/// The ring of each crate, by its name.
-fn rings<'a>(root: &Path, packages: &'a [Value]) -> BTreeMap<&'a str, usize> {
-    let placed = |package: &'a Value| {
-        let manifest = Path::new(package["manifest_path"].as_str()?);
-        let ring = RINGS
-            .iter()
-            .position(|folder| manifest.starts_with(root.join(folder)));
-        Some((package["name"].as_str()?, ring.unwrap_or(RINGS.len())))
+                .take_while(|ring| !dir.starts_with(ring))
+                .count(),
+        )
     };
-    packages.iter().filter_map(placed).collect()
-}
-
-fn check_package(package: &Value, rings: &BTreeMap<&str, usize>) -> Vec<String> {
-    let name = package["name"].as_str().unwrap_or_default();
-    let ring = rings.get(name).copied().unwrap_or(RINGS.len());
-    let dependencies = package["dependencies"]
-        .as_array()
-        .cloned()
-        .unwrap_or_default();
-    let shipped = dependencies
-        .iter()
-        .filter(|d| d["kind"].as_str() != Some("dev"));
-    let names = shipped.filter_map(|d| d["name"].as_str());
-    names
-        .filter_map(|dependency| finding(name, ring, dependency, rings))
-        .collect()
-}
-
-fn finding(
-    name: &str,
-    ring: usize,
-    dependency: &str,
-    rings: &BTreeMap<&str, usize>,
-) -> Option<String> {
-    if rings.get(dependency).is_some_and(|other| *other > ring) {
-        return Some(format!(
-            "{name}: ring {ring} depends on {dependency} of an outer ring"
-        ));
+    let mut findings = Vec::new();
+    for (name, package) in &workspace.0 {
+        for dependency in &package.dependencies {
+            if ring(dependency) > ring(name) {
+                findings.push(format!("{name}: depends on {dependency} of an outer ring"));
+            } else if ring(name) == Some(0) && BANNED_IN_CORE.contains(&dependency.as_str()) {
+                findings.push(format!("{name}: core crates do not depend on {dependency}"));
+            }
+        }
     }
-    let banned = ring == 0 && BANNED_IN_CORE.contains(&dependency);
-    banned.then(|| format!("{name}: core crates do not depend on {dependency}"))
+    for (from, to) in BANNED_PATHS {
+        if workspace.closure(vec![from]).contains(to) {
+            findings.push(format!(
+                "{from}: must not reach {to}; see `cargo tree -i {to}`"
+            ));
+        }
+    }
+    findings
 }
 
 #[cfg(test)]
@@ -88,17 +58,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_inner_ring_may_not_depend_on_an_outer_one() {
-        let root = crate::tidy::root();
-        let packages = metadata(&root).unwrap();
-        let rings = rings(&root, &packages);
-        assert_eq!(
-            ["store", "wire", "manager", "sim"].map(|name| rings[name]),
-            [0, 1, 2, 3]
-        );
-        assert!(finding("store", 0, "wire", &rings).is_some());
-        assert!(finding("store", 0, "tokio", &rings).is_some());
-        assert!(finding("manager", 2, "store", &rings).is_none());
-        assert!(finding("store", 0, "types", &rings).is_none());
+    fn reports_forbidden_dependencies() {
+        assert_eq!(check(), [""; 0]);
+        for (from, to, expected) in [
+            ("pki", "wire", "pki: depends on wire of an outer ring"),
+            ("manager", "sim", "manager: depends on sim of an outer ring"),
+            ("pki", "tokio", "pki: core crates do not depend on tokio"),
+            ("overlay", "scheduler", "rpc: must not reach scheduler"),
+        ] {
+            let mut workspace = Workspace::load().unwrap();
+            workspace
+                .0
+                .get_mut(from)
+                .unwrap()
+                .dependencies
+                .push(to.to_owned());
+            let findings = findings(&workspace).join("\n");
+            assert!(findings.contains(expected), "{findings}");
+        }
     }
 }

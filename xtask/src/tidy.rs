@@ -7,6 +7,7 @@ use crate::proto::GENERATED;
 use crate::rings;
 use crate::soak;
 use crate::source::Source;
+use crate::workspace::root;
 
 /// Longest line, in columns.
 const LINE_COLUMNS_MAX: usize = 100;
@@ -32,7 +33,7 @@ const EXCEPTIONS: [(&str, &str); 1] = [("xtask/src/tidy.rs", "banned words are n
 /// Checks the whole workspace.
 pub(crate) fn run() -> ExitCode {
     let root = root();
-    let mut findings = rings::check(&root);
+    let mut findings = rings::check();
     findings.extend(crate::manual::check(&root));
     for path in rust_files(&root) {
         let name = path
@@ -95,17 +96,11 @@ fn check_file(name: &str, source: &Source<'_>, findings: &mut Vec<String>) {
     }
 }
 
-/// The folder of the workspace.
-pub(crate) fn root() -> PathBuf {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
-    own.parent().unwrap_or(own).to_path_buf()
-}
-
 /// The source files of all crates that are written by hand.
 pub(crate) fn rust_files(root: &Path) -> Vec<PathBuf> {
     let dirs = ["crates", "cmd", "integration", "xtask"].map(|dir| root.join(dir));
     let mut files = files_below(&dirs, "rs");
-    files.retain(|file| !file.starts_with(root.join(GENERATED)));
+    files.retain(|file| !GENERATED.iter().any(|dir| file.starts_with(root.join(dir))));
     files
 }
 

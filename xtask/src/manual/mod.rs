@@ -24,6 +24,7 @@ pub(crate) fn check(root: &Path) -> Vec<String> {
     findings.extend(links::check(&pages, |name| root.join(name).exists()));
     findings.extend(facts::check(&pages, &sources));
     findings.extend(wording::check(&pages, &sources));
+    findings.extend(wording::check_internal(&pages, &sources));
     findings
 }
 

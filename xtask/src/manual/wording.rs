@@ -1,4 +1,4 @@
-//! Rejects the expressions that `design/style.md` replaces, in the manual and in messages.
+//! Rejects the expressions that `design/style.md` replaces, in pages, messages and comments.
 //!
 //! Help texts are checked through the command reference, which is generated from them.
 
@@ -40,6 +40,53 @@ const ALLOWED: &str = "there is no, there are no, is no longer, are no longer, i
                        is no larger, is no later, go on the, goes on the, \
                        swarmd sealed key";
 
+/// Terms that are standard among developers, so comments and design pages may use them.
+const DEVELOPER_TERMS: [&str; 8] = [
+    "reaper", "reaped", "seal", "seals", "sealed", "sealing", "unseal", "unsealed",
+];
+
+/// Returns a finding for each comment and each block of a design page with an old expression.
+pub(super) fn check_internal(pages: &[File], sources: &[File]) -> Vec<String> {
+    let is_design =
+        |page: &&File| page.name.starts_with("design/") && page.name != "design/style.md";
+    let pages = pages
+        .iter()
+        .filter(is_design)
+        .map(|page| (page, markdown::blocks(&page.text)));
+    let sources = sources
+        .iter()
+        .map(|source| (source, comments(&source.text)));
+    let mut findings = Vec::new();
+    for (File { name, .. }, texts) in pages.chain(sources) {
+        for (line, text) in texts {
+            let old = old_expression(&text, &DEVELOPER_TERMS);
+            findings.extend(
+                old.map(|(old, new)| format!("{name}:{line}: write \"{new}\", not \"{old}\"")),
+            );
+        }
+    }
+    findings
+}
+
+/// Joins consecutive comment lines, and numbers each comment by its first line.
+fn comments(source: &str) -> Vec<(usize, String)> {
+    let lines = source
+        .lines()
+        .map(|line| line.trim_start().strip_prefix("//"));
+    let lines: Vec<_> = (1..).zip(lines).collect();
+    let blocks = lines.split(|(_, comment)| comment.is_none());
+    let join = |block: &[(usize, Option<&str>)]| {
+        let texts = block.iter().filter_map(|(_, text)| *text);
+        Some((
+            block.first()?.0,
+            texts
+                .map(|text| text.trim_start_matches(['/', '!']))
+                .collect(),
+        ))
+    };
+    blocks.filter_map(join).collect()
+}
+
 /// Returns a finding for each text with an old expression.
 pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {
     let is_for_users = |page: &&File| USER_PAGES.iter().any(|start| page.name.starts_with(start));
@@ -50,7 +97,7 @@ pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {
     for (File { name, .. }, texts) in pages.chain(sources) {
         // A literal of one word is a name or a key, not a message.
         for (line, text) in texts.iter().filter(|(_, text)| text.contains(' ')) {
-            let old = old_expression(text).filter(|_| !RELEASED.contains(&text.as_str()));
+            let old = old_expression(text, &[]).filter(|_| !RELEASED.contains(&text.as_str()));
             findings.extend(old.map(|(old, new)| {
                 format!(
                     "{name}:{line}: write \"{new}\", not \"{old}\" (design/style.md), in: {text}"
@@ -62,10 +109,10 @@ pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {
 }
 
 /// The first old expression in a text, and its replacement.
-fn old_expression(text: &str) -> Option<(&'static str, &'static str)> {
+fn old_expression(text: &str, also_allowed: &[&str]) -> Option<(&'static str, &'static str)> {
     let prose = markdown::without_code(text).to_lowercase();
     let mut words = words(&prose);
-    for allowed in ALLOWED.split(", ") {
+    for allowed in ALLOWED.split(", ").chain(also_allowed.iter().copied()) {
         while let Some(at) = position(&words, allowed) {
             words[at..at + allowed.split(' ').count()].fill("");
         }
@@ -107,6 +154,17 @@ mod tests {
     use crate::manual::file;
 
     #[test]
+    fn comments_are_checked_across_lines() {
+        let source =
+            "/// The reaper. There\n/// is no other.\nfn a() {}\n// Reads the\n// tables.\n";
+        let findings = check_internal(&[], &[file("a.rs", source)]);
+        assert_eq!(
+            findings,
+            [r#"a.rs:4: write "cluster state", not "the tables""#]
+        );
+    }
+
+    #[test]
     fn old_expressions_are_found_in_any_case_and_markup() {
         for (text, old) in [
             ("Go on where this machine was", "go on"),
@@ -116,7 +174,7 @@ mod tests {
             ("there is no key, and {text:?} is no port", "is no"),
             ("it has another key than the leader", "another * than"),
         ] {
-            assert_eq!(old_expression(text).map(|(old, _)| old), Some(old));
+            assert_eq!(old_expression(text, &[]).map(|(old, _)| old), Some(old));
         }
     }
 
@@ -131,7 +189,7 @@ mod tests {
             "See [the cost](performance.md#sealing).",
             "Try another node, rather than waiting.",
         ] {
-            assert_eq!(old_expression(text), None, "{text}");
+            assert_eq!(old_expression(text, &[]), None, "{text}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! The areas of the soak, and the area that each test belongs to.
 
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
@@ -10,19 +11,40 @@ use super::suites::{Suite, Test, Tier};
 pub(super) struct Area {
     pub(super) name: &'static str,
     pub(super) about: &'static str,
+    /// The crates and paths that it is meant to test, separated by spaces.
+    pub(super) covers: &'static str,
+    /// The crates and paths that it runs. It also depends on the dependencies of those crates.
+    pub(super) runs: &'static str,
     pub(super) steps: &'static [Step],
 }
 
-/// One step of an area. The strings are arguments of cargo, except that of a script.
+impl Area {
+    /// Whether it needs an idle machine, or would take all processors from the other lanes.
+    pub(super) fn runs_alone(&self) -> bool {
+        [
+            "loopback",
+            "machines",
+            "requests",
+            "torture",
+            "sim",
+            "planted-bugs",
+        ]
+        .contains(&self.name)
+    }
+}
+
+/// One step of an area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A command that only builds, so its time is not counted.
+    /// A cargo command that runs before any area starts.
     Build(&'static str),
-    /// A command that must succeed.
+    /// A program in the target directory, with its arguments.
+    Program(&'static str),
+    /// A cargo command that must succeed.
     Cargo(&'static str),
     /// A run of the simulator, which gets a first seed that no earlier soak had.
     FreshSeeds(&'static str),
-    /// A script of the repository with its arguments, which must succeed.
+    /// A script of the repository, which gets the directory of the programs.
     Script(&'static str),
     /// The tests that [`of_test`] assigns to the area.
     Tests,
@@ -90,41 +112,87 @@ const REQUESTS_TEST: &str = "::none_of_100_000_requests_fails";
 
 const BUILD_SIMULATOR: Step = Step::Build("build --locked --profile=sim -p swarm-sim");
 
-const fn tests(name: &'static str, about: &'static str) -> Area {
-    Area {
-        name,
-        about,
-        steps: &[Step::Tests],
-    }
-}
+/// All real clusters run this build, which is the one that the README describes.
+const BUILD_PROGRAMS: Step = Step::Build("build --locked --release -p swarmd -p swarmctl");
 
-/// All areas, in the order in which they run.
+const CLUSTER_TESTS: &[Step] = &[BUILD_PROGRAMS, Step::Tests];
+const CLUSTERS: &str = "swarmd swarmctl integration packaging";
+const EVERYTHING: &str = "crates cmd integration xtask";
+
+/// All areas, in the order in which they start.
 pub(super) const AREAS: &[Area] = &[
-    tests("crates", "slow tests that belong to no other area"),
-    tests("loopback", "all tests of real processes on loopback"),
-    tests(
-        "upgrades",
-        "upgrades from each release, and its stored state",
-    ),
-    tests("rig", "tests on hosts with their own Docker Engines"),
-    tests("rig-networks", "those of them that concern networks"),
-    tests(
-        "rig-docker",
-        "those that concern the Engine API and stock engines",
-    ),
-    tests(
-        "rig-compose",
-        "those that concern compose projects, images and deploys",
-    ),
-    tests("rig-data", "those that concern volumes and their backups"),
-    tests(
-        "rig-machines",
-        "those that set up and upgrade machines over SSH",
-    ),
+    Area {
+        name: "crates",
+        about: "slow tests that belong to no other area",
+        covers: "crates cmd",
+        runs: EVERYTHING,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "loopback",
+        about: "all tests of real processes on loopback",
+        covers: "crates/core crates/api crates/client crates/shell swarmd swarmctl",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "upgrades",
+        about: "upgrades from each release, and its stored state",
+        covers: "wire rpc seal raft-storage cluster-state types integration/fixtures",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "rig",
+        about: "tests on hosts with their own Docker Engines",
+        covers: "agent executor executor-docker task-lifecycle integration/rig",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "rig-networks",
+        about: "networks and the ingress, on hosts",
+        covers: "dataplane overlay ingress-routes ingress-proxy ingress-acme executor-docker",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "rig-docker",
+        about: "the Engine API and stock engines, on hosts",
+        covers: "docker-server docker-api docker-json swarm-import",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "rig-compose",
+        about: "compose projects, images and users, on hosts",
+        covers: "compose deploy run-options executor-docker image-archive registry-auth policy \
+                 crates/api/control/src/access integration/apps",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "rig-data",
+        about: "volumes, backups and moves, on hosts",
+        covers: "volume-claims volume-operations volume-runner sandbox \
+                 crates/api/control/src/volumes",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "rig-machines",
+        about: "setting up machines over SSH, and the tutorial",
+        covers: "provision packaging docs/tutorial.md",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
     Area {
         name: "rig-engines",
-        about: "some of them again on the machine's older engine, and on mixed clusters",
+        about: "some tests on hosts again, with an older engine and mixed ones",
+        covers: "executor-docker docker-server",
+        runs: CLUSTERS,
         steps: &[
+            BUILD_PROGRAMS,
             Step::OnEngines("system", &OLD_ENGINE_MODULES),
             Step::OnEngines("28-containerd,system,28", &MIXED_ENGINE_MODULES),
         ],
@@ -132,49 +200,68 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "machines",
         about: "two emulated machines with systemd, through an upgrade and a reboot",
-        steps: &[
-            Step::Build("build --locked --release -p swarmd -p swarmctl"),
-            Step::Script("integration/rig/cluster.sh target/release"),
-        ],
+        covers: "packaging provision dataplane swarmd integration/rig",
+        runs: CLUSTERS,
+        steps: &[BUILD_PROGRAMS, Step::Script("integration/rig/cluster.sh")],
     },
-    tests("requests", "100,000 requests while tasks are replaced"),
-    tests(
-        "shell-sim",
-        "managers over a simulated network, with planted bugs",
-    ),
-    tests("torture", "random faults on real clusters"),
+    Area {
+        name: "requests",
+        about: "100,000 requests while tasks are replaced",
+        covers: "dataplane ingress-proxy",
+        runs: CLUSTERS,
+        steps: CLUSTER_TESTS,
+    },
+    Area {
+        name: "shell-sim",
+        about: "managers over a simulated network, with planted bugs",
+        covers: "shell-sim manager replicated-store transport agent",
+        runs: "shell-sim",
+        steps: &[Step::Tests],
+    },
+    Area {
+        name: "torture",
+        about: "random faults on real clusters",
+        covers: "torture raft-node raft-storage replicated-store manager",
+        runs: "torture swarmd swarmctl",
+        steps: CLUSTER_TESTS,
+    },
     Area {
         name: "sim",
         about: "500 fixed and 100 fresh seeds of the simulator, and its determinism",
+        covers: "crates/core control sim invariants swarm-sim",
+        runs: "swarm-sim",
         steps: &[
             BUILD_SIMULATOR,
-            Step::Cargo("run -q --profile=sim -p swarm-sim -- --twice --seed 1 --seeds 3"),
-            Step::Cargo("run -q --profile=sim -p swarm-sim -- --seeds 500 --ticks 10000"),
-            Step::FreshSeeds("run -q --profile=sim -p swarm-sim -- --seeds 100 --ticks 10000"),
+            Step::Program("sim/swarm-sim --twice --seed 1 --seeds 3"),
+            Step::Program("sim/swarm-sim --seeds 500 --ticks 10000"),
+            Step::FreshSeeds("sim/swarm-sim --seeds 100 --ticks 10000"),
         ],
     },
     Area {
         name: "planted-bugs",
         about: "the simulator must find the bugs that are planted in it",
-        steps: &[
-            BUILD_SIMULATOR,
-            Step::Cargo("run -q --profile=sim -p swarm-sim -- --bugs"),
-        ],
+        covers: "sim invariants leadership swarm-sim",
+        runs: "swarm-sim",
+        steps: &[BUILD_SIMULATOR, Step::Program("sim/swarm-sim --bugs")],
     },
     Area {
         name: "instructions",
         about: "instruction counts of the leader's work and of hot paths",
+        covers: "scheduler orchestrator cluster-state growth",
+        runs: "growth scheduler orchestrator xtask",
         steps: &[
             Step::Build("build --locked --profile=sim -p growth"),
-            Step::Cargo("run -q --profile=sim -p growth"),
-            Step::Build("build --locked --release -p scheduler --example hot_paths"),
-            Step::Build("build --locked --release -p orchestrator --example slot_paths"),
+            Step::Build("build --locked --profile=dist -p scheduler --example hot_paths"),
+            Step::Build("build --locked --profile=dist -p orchestrator --example slot_paths"),
+            Step::Program("sim/growth"),
             Step::Cargo("xtask callgrind"),
         ],
     },
     Area {
         name: "rustdoc",
         about: "the documentation of the crates builds without warnings",
+        covers: "crates",
+        runs: EVERYTHING,
         steps: &[Step::Cargo("doc --locked --workspace --no-deps --lib")],
     },
 ];
@@ -205,6 +292,27 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
         ("torture", _) => "torture",
         _ => "crates",
     })
+}
+
+/// The area of the tests in a file below `integration/tests`.
+pub(super) fn of_file(file: &Path) -> Option<&'static str> {
+    let (target, rest) = file
+        .to_str()?
+        .strip_prefix("integration/tests/")?
+        .split_once('/')?;
+    let suite = Suite {
+        package: "integration".to_owned(),
+        target: target.to_owned(),
+        ..Suite::default()
+    };
+    let name = rest.split(['/', '.']).next()?.to_owned();
+    of_test(
+        &suite,
+        &Test {
+            name,
+            tier: Tier::Soak,
+        },
+    )
 }
 
 /// Whether a test is one of the rig in one of these modules, and needs no input from outside.
@@ -261,7 +369,7 @@ mod tests {
     #[test]
     fn the_modules_that_run_on_other_engines_exist() {
         for module in OLD_ENGINE_MODULES.iter().chain(&MIXED_ENGINE_MODULES) {
-            let file = crate::tidy::root().join(format!("integration/tests/rig/{module}.rs"));
+            let file = crate::workspace::root().join(format!("integration/tests/rig/{module}.rs"));
             assert!(file.exists(), "{module}");
         }
     }

@@ -66,10 +66,6 @@ impl Suite {
         let mut command = Command::new(&self.program);
         command.current_dir(&self.dir);
         command.env("CARGO_MANIFEST_DIR", &self.dir);
-        // Without it, tests of real clusters would build the programs a second time.
-        if let Some(profile_dir) = self.program.ancestors().nth(2) {
-            command.env("SWARM_BIN_DIR", profile_dir);
-        }
         if self.target == "loopback" {
             command.arg(LOOPBACK_THREADS);
         }
@@ -106,7 +102,7 @@ impl Suite {
 
 /// Builds all programs and tests, and asks each test program for its tests.
 pub(super) fn build() -> anyhow::Result<Vec<Suite>> {
-    let built = super::cargo()
+    let built = crate::workspace::cargo()
         .args(["build", "--workspace", "--all-targets", "--locked"])
         .arg("--message-format=json-render-diagnostics")
         .stderr(Stdio::inherit())
