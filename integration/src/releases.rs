@@ -41,7 +41,14 @@ impl Release {
         commit: "9b0967a",
     };
 
-    /// The latest release.
+    /// The release that introduced feature level 3.
+    pub const V0_3_0: Self = Self {
+        version: "0.3.0",
+        level: 3,
+        commit: "39ddacac",
+    };
+
+    /// The latest release whose version is lower than this build's.
     pub const LAST: Self = Self::V0_2_0;
 
     /// The directory with the state that it stored, which is part of the repository.

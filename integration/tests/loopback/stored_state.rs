@@ -14,8 +14,12 @@ fn opens(release: Release, part: &str) -> Result<()> {
         .env("RAISE_TO", NEWEST.to_string())
         .env("TMPDIR", loopback_dir())
         .output()?;
-    let said = [done.stdout, done.stderr].concat();
-    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&said));
+    let output = [done.stdout, done.stderr].concat();
+    ensure!(
+        done.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output)
+    );
     Ok(())
 }
 
@@ -59,4 +63,44 @@ fn backups_of_0_2_0_are_restored() -> Result<()> {
 #[test]
 fn locked_managers_of_0_2_0_finish_the_rotation_of_their_root() -> Result<()> {
     opens(Release::V0_2_0, "locked")
+}
+
+#[test]
+fn a_manager_of_0_3_0_opens_before_and_after_the_level_rises() -> Result<()> {
+    opens(Release::V0_3_0, "alone")
+}
+
+#[test]
+#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
+fn a_cluster_of_0_3_0_restarts() -> Result<()> {
+    opens(Release::V0_3_0, "all")
+}
+
+#[test]
+fn an_agent_of_0_3_0_keeps_its_tasks_and_logs() -> Result<()> {
+    opens(Release::V0_3_0, "agent")
+}
+
+#[test]
+#[ignore = "soak: the gate restores the backup of the site"]
+fn backups_of_0_3_0_are_restored() -> Result<()> {
+    opens(Release::V0_3_0, "backup")
+}
+
+#[test]
+#[ignore = "soak: the gate unlocks the managers of 0.2.0"]
+fn locked_managers_of_0_3_0_finish_the_rotation_of_their_root() -> Result<()> {
+    opens(Release::V0_3_0, "locked")
+}
+
+#[test]
+fn a_site_of_0_3_0_keeps_its_volumes_routes_and_users() -> Result<()> {
+    let unshare = Command::new("unshare")
+        .args(["-rn", "ip", "link", "set", "lo", "up"])
+        .output();
+    let can_isolate = unshare.is_ok_and(|output| output.status.success());
+    if !test_skip::require(can_isolate, "needs user namespaces and iproute2") {
+        return Ok(());
+    }
+    opens(Release::V0_3_0, "site")
 }

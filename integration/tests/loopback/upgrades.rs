@@ -1,4 +1,4 @@
-//! Each release runs in one cluster with this build, is upgraded to it, and can be gone back to.
+//! Each release runs in one cluster with this build, is upgraded to it, and can be restored.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -125,14 +125,25 @@ fn managers_of_0_2_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result
     upgrade(Release::V0_2_0, LEADER_FIRST)
 }
 
+#[test]
+fn managers_of_0_3_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
+    upgrade(Release::V0_3_0, LEADER_LAST)
+}
+
+#[test]
+#[ignore = "soak: the gate tries one order for each release"]
+fn managers_of_0_3_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
+    upgrade(Release::V0_3_0, LEADER_FIRST)
+}
+
 /// Begins and ends with the feature level held at `level`.
 fn advice_about_holding_the_level_works(cluster: &mut Cluster, level: u32) -> anyhow::Result<()> {
-    let said = wait_status(cluster, 0, &format!("level {level}, held;"))?;
+    let output = wait_status(cluster, 0, &format!("level {level}, held;"))?;
     let rise = advice("`swarmctl cluster update --feature-level auto` lets it rise");
-    rise.heard(&said)?.run(cluster, 0)?;
-    let said = wait_status(cluster, 0, &format!("level {level}, rises when"))?;
+    rise.heard(&output)?.run(cluster, 0)?;
+    let output = wait_status(cluster, 0, &format!("level {level}, rises when"))?;
     let hold = advice("`swarmctl cluster update --feature-level hold` keeps");
-    hold.heard(&said)?.run(cluster, 0).map(drop)
+    hold.heard(&output)?.run(cluster, 0).map(drop)
 }
 
 fn advice_about_features_of_level_2_works(cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -146,8 +157,8 @@ fn advice_about_features_of_level_2_works(cluster: &mut Cluster) -> anyhow::Resu
             advice("level 2; upgrade all managers, and see `swarmctl cluster status`"),
         ),
     ] {
-        let said = ctl(cluster, line)?.refused(1)?;
-        has(look.heard(&said)?.run(cluster, 0)?, "level 1, held;");
+        let output = ctl(cluster, line)?.refused(1)?;
+        has(look.heard(&output)?.run(cluster, 0)?, "level 1, held;");
     }
     Ok(())
 }
@@ -183,8 +194,8 @@ fn downgrade_is_refused_after_the_rise(
     (old, new): (&Binaries, &Binaries),
 ) -> anyhow::Result<()> {
     raise_level(cluster, 0)?;
-    let said = ctl(cluster, &format!("cluster update --feature-level={known}"))?.err;
-    ensure!(said.contains("never falls"), "{said}");
+    let output = ctl(cluster, &format!("cluster update --feature-level={known}"))?.err;
+    ensure!(output.contains("never falls"), "{output}");
     cluster.install(old);
     ensure!(cluster.join(0, Role::Manager, &[]).is_err());
     let refusal = format!("at feature level {NEWEST} and this swarmd knows level {known}");
@@ -194,14 +205,14 @@ fn downgrade_is_refused_after_the_rise(
         cluster.stop(1)?;
     }
     cluster.install(new);
-    let said = cluster.node(1).logged();
+    let output = cluster.node(1).logged();
     let look = advice("the managers run (`swarmctl cluster status`)");
     has(
-        look.heard(&said)?.run(cluster, 0)?,
+        look.heard(&output)?.run(cluster, 0)?,
         env!("CARGO_PKG_VERSION"),
     );
     advice("), then `swarmd run`")
-        .heard(&said)?
+        .heard(&output)?
         .run(cluster, 1)?;
     cluster.wait_voters(0, 2)?;
 
@@ -244,6 +255,11 @@ fn a_downgrade_to_0_2_0_works_until_the_level_rises_and_is_refused_then() -> any
 }
 
 #[test]
+fn a_downgrade_to_0_3_0_works_until_the_level_rises() -> anyhow::Result<()> {
+    downgrade(Release::V0_3_0)
+}
+
+#[test]
 fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -> anyhow::Result<()>
 {
     let (Some(old), new) = (Release::V0_2_0.programs()?, Binaries::built()?) else {
@@ -257,8 +273,8 @@ fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -
     let before = cluster.wait_running(0, "db", 1, SOON)?;
     let shows = |cluster: &Cluster, line: &str, part: &str| {
         cluster.wait(part, SOON, |cluster| {
-            let said = ctl(cluster, line)?.ok()?;
-            ensure!(said.contains(part), "{said}");
+            let output = ctl(cluster, line)?.ok()?;
+            ensure!(output.contains(part), "{output}");
             Ok(Some(()))
         })
     };
@@ -295,11 +311,11 @@ fn a_manager_of_0_2_0_is_sent_nothing_that_it_would_ignore() -> anyhow::Result<(
     cluster.form(1, 0)?;
     cluster.install(&new);
     let create = "service create -d --no-resolve-image --name web";
-    let said = ctl(&cluster, &format!("{create} --route a.internal:80 busybox"))?.refused(1)?;
+    let output = ctl(&cluster, &format!("{create} --route a.internal:80 busybox"))?.refused(1)?;
     let look = advice(
         "route needs feature level 3; upgrade all managers, and see `swarmctl cluster status`",
     );
-    has(look.heard(&said)?.run(&mut cluster, 0)?, "level 2");
+    has(look.heard(&output)?.run(&mut cluster, 0)?, "level 2");
     for line in [
         format!("{create} --privileged busybox"),
         "route ls".to_owned(),
