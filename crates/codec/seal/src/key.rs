@@ -14,10 +14,10 @@ pub const KEY_BYTES: usize = 32;
 /// Length of a key's id.
 pub const KEY_ID_BYTES: usize = 8;
 
-/// What the text of an unlock key begins with, as in SwarmKit.
+/// The prefix of an unlock key's text, as in SwarmKit.
 const PREFIX: &str = "SWMKEY-1-";
 
-/// Names a key and tells nothing of it.
+/// Identifies a key without revealing it.
 pub type KeyId = [u8; KEY_ID_BYTES];
 
 /// A data key or an unlock key.
@@ -27,15 +27,15 @@ pub struct Key {
     id: KeyId,
 }
 
-/// A text is no unlock key. It is not repeated: it may be one with a slip.
+/// The text is not an unlock key. The error omits it, because it may be a key with a typo.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not an unlock key: expected {PREFIX} and 43 more characters")]
 pub struct NoUnlockKey;
 
-/// Randomness of the operating system.
+/// Returns random bytes from the operating system.
 ///
 /// # Panics
-/// If it has none: nothing can be sealed then.
+/// Panics if the system's random number generator fails.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
@@ -52,7 +52,7 @@ impl Key {
         Self { bytes, id }
     }
 
-    /// The same for bytes that may not be as many as a key has.
+    /// Creates a key from a slice, or returns `None` if its length is wrong.
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self::new)
     }
@@ -62,7 +62,7 @@ impl Key {
         Self::new(random())
     }
 
-    /// A new key for code that is given its randomness.
+    /// Generates a key from the caller's entropy.
     pub fn draw(entropy: &mut dyn Entropy) -> Self {
         let mut bytes = [0; KEY_BYTES];
         for part in bytes.chunks_exact_mut(8) {
@@ -71,7 +71,7 @@ impl Key {
         Self::new(bytes)
     }
 
-    /// What sealed records name it by.
+    /// Returns the ID by which sealed records refer to this key.
     pub fn id(&self) -> KeyId {
         self.id
     }
@@ -81,7 +81,7 @@ impl Key {
         &self.bytes
     }
 
-    /// The key as operators keep it.
+    /// Returns the `SWMKEY-1-` text that operators keep.
     pub fn expose_text(&self) -> String {
         format!("{PREFIX}{}", STANDARD_NO_PAD.encode(self.bytes))
     }
@@ -90,7 +90,7 @@ impl Key {
 impl std::str::FromStr for Key {
     type Err = NoUnlockKey;
 
-    /// Reads an unlock key as it is pasted, or saved by an editor.
+    /// Parses an unlock key, ignoring surrounding whitespace and a byte order mark.
     fn from_str(text: &str) -> Result<Self, NoUnlockKey> {
         let text = text.trim_start_matches('\u{feff}').trim();
         let encoded = text.strip_prefix(PREFIX).ok_or(NoUnlockKey)?;

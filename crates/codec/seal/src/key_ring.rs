@@ -1,12 +1,11 @@
-//! A manager's data keys, and when they change.
+//! A manager's data keys: their file format and rotation rules.
 //!
 //! ```text
 //! format u8 | locked u8 | resealing u8 | version u64 | keys, the newest first
 //! ```
 //!
-//! In a locked file the keys are one record, sealed with the unlock key. Two rules make the keys of
-//! before and of after any change enough: a key is in the file before anything is sealed with it,
-//! and stays until nothing is.
+//! With autolock, the keys are one record, sealed with the unlock key. Two rules make every change
+//! crash-safe: a key is stored before it encrypts anything, and is kept until no data uses it.
 
 use crate::key::{KEY_BYTES, Key};
 use crate::protection::Protection;
@@ -15,17 +14,17 @@ use crate::record::{Opener, Sealer};
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 11;
 
-/// What the file of keys says. There is no file for a ring without keys.
+/// The content of the key file. An empty ring has no file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ring {
     keys: Vec<Key>,
     protection: Protection,
-    /// Something may still be in clear, or sealed with another key than the first.
+    /// Some data may still be in plaintext, or encrypted with an old key.
     is_resealing: bool,
 }
 
 impl Ring {
-    /// Its file.
+    /// Encodes the key file.
     pub fn encode(&self) -> Vec<u8> {
         let unlock_key = self.protection.unlock_key.as_ref();
         let mut file = vec![
@@ -47,7 +46,7 @@ impl Ring {
         file.starts_with(&[FORMAT, 1])
     }
 
-    /// Reads a file, if it is whole and locked with this key, or with none.
+    /// Decodes a key file. Returns `None` if it is damaged or `unlock_key` does not match.
     pub fn decode(file: &[u8], unlock_key: Option<&Key>) -> Option<Self> {
         let (header, body) = file.split_first_chunk::<HEADER_BYTES>()?;
         let [FORMAT, locked, resealing, version @ ..] = *header else {
@@ -69,21 +68,21 @@ impl Ring {
         })
     }
 
-    /// Whether tables that ask for `wanted` are to be obeyed. Tables that catch up pass through
-    /// states that are older than the ring; those of a leader are right whatever their version,
-    /// which goes back where a cluster goes on with a shorter log.
+    /// Returns whether `wanted` overrides the stored configuration. A follower that is catching up
+    /// passes through outdated states. A leader's state always wins, because versions can decrease
+    /// when a cluster is recovered from a shorter log.
     fn yields_to(&self, wanted: &Protection, leads: bool) -> bool {
         let held = &self.protection;
         match wanted.unlock_key == held.unlock_key {
             _ if self.keys.is_empty() => true,
-            // A lock that came and went unseen must not come back when the log is replayed.
+            // Store the newer version, so that a log replay cannot re-enable an earlier autolock.
             true if held.unlock_key.is_none() && wanted.version > held.version => true,
             true => leads && wanted.version < held.version,
             false => leads || wanted.version > held.version,
         }
     }
 
-    /// The data keys, the one that seals first.
+    /// Returns the data keys. The first one encrypts new data.
     pub fn keys(&self) -> &[Key] {
         &self.keys
     }
@@ -93,8 +92,8 @@ impl Ring {
         self.protection.unlock_key.as_ref()
     }
 
-    /// The ring under a protection that is known to be the cluster's present one. A new unlock key
-    /// brings a `fresh` data key: the old one may be known to whoever has read the file before.
+    /// Applies a configuration that is known to be current. A new unlock key also adds a `fresh`
+    /// data key, because anyone who could read the file before may know the old one.
     #[must_use]
     pub fn adopt(
         mut self,
@@ -112,7 +111,7 @@ impl Ring {
         self
     }
 
-    /// The ring under what a manager's own tables ask for, unless it knows better.
+    /// Applies the configuration from this manager's cluster state, unless the stored one is newer.
     #[must_use]
     pub fn follow(
         self,
@@ -121,19 +120,19 @@ impl Ring {
         has_data: bool,
         fresh: impl FnOnce() -> Key,
     ) -> Self {
-        // A manager that was demoted this moment must not lock its worker.
+        // A manager that has just been demoted must not lock itself as a worker.
         match (has_data || !self.keys.is_empty()) && self.yields_to(wanted, leads) {
             true => self.adopt(wanted, has_data, fresh),
             false => self,
         }
     }
 
-    /// The key that everything has to be sealed with anew, while that is not done.
+    /// Returns the key that all data must be re-encrypted with, while that is pending.
     pub fn resealing(&self) -> Option<&Key> {
         self.keys.first().filter(|_| self.is_resealing)
     }
 
-    /// Everything is sealed with `key`: the others are given up, unless a newer one has come.
+    /// Records that all data uses `key`, and retires the older keys unless it has been superseded.
     #[must_use]
     pub fn resealed(mut self, key: &Key) -> Self {
         if self.keys.first() == Some(key) {

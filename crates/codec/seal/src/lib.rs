@@ -1,7 +1,6 @@
-//! Authenticated encryption of what a manager stores: keys, sealed records, what a cluster asks
-//! of its managers' disks, and how their keys follow that. See `design/encryption.md`.
+//! Encryption at rest for managers: keys, authenticated encryption of records, and key rotation.
 //!
-//! Never touches a file.
+//! This crate does no I/O. See `design/storage.md` and `docs/guides/encryption-at-rest.md`.
 
 mod key;
 mod key_ring;

@@ -1,4 +1,4 @@
-//! What a cluster asks of the disks of its managers.
+//! The cluster's configuration of encryption at rest and autolock.
 
 use types::cluster::EncryptionKey;
 use types::level::SEALED_STORAGE;
@@ -6,25 +6,25 @@ use types::{Cluster, SecretBytes};
 
 use crate::key::Key;
 
-/// Whose key the unlock key is among those of a cluster, as in SwarmKit.
+/// The subsystem name of the managers' unlock key, as in SwarmKit.
 const SUBSYSTEM: &str = "swarm-manager";
 
-/// Sealed storage, and whether its keys are locked.
+/// How managers must protect their data keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Protection {
-    /// What locks the data keys; without one they lie beside the data.
+    /// The key that encrypts the data keys. Without it, they are stored in plaintext.
     pub unlock_key: Option<Key>,
-    /// Version of a cluster object that asked for this.
+    /// The version of the cluster object that this was read from.
     pub version: u64,
 }
 
-/// The unlock key of a cluster that locks its managers.
+/// Returns the cluster's unlock key, if autolock is enabled.
 pub fn unlock_key(cluster: &Cluster) -> Option<Key> {
     let mut keys = cluster.unlock_keys.iter();
     Key::from_slice(keys.find(|key| key.subsystem == SUBSYSTEM)?.key.expose())
 }
 
-/// Makes a cluster lock its managers with this key, or not at all.
+/// Enables autolock with `key`, or disables it for `None`.
 pub fn set_unlock_key(cluster: &mut Cluster, key: Option<&Key>) {
     cluster.spec.auto_lock_managers = key.is_some();
     cluster.unlock_keys.retain(|key| key.subsystem != SUBSYSTEM);
@@ -36,7 +36,8 @@ pub fn set_unlock_key(cluster: &mut Cluster, key: Option<&Key>) {
 }
 
 impl Protection {
-    /// What a cluster asks for; nothing while older programs must be able to read the disks.
+    /// Returns the cluster's configuration, or `None` if its feature level predates encryption at
+    /// rest.
     pub fn of(cluster: &Cluster) -> Option<Self> {
         (cluster.feature_level >= SEALED_STORAGE).then(|| Self {
             unlock_key: unlock_key(cluster),
@@ -44,13 +45,13 @@ impl Protection {
         })
     }
 
-    /// The version, then the key if there is one: for a manager that joins.
+    /// Encodes the version and the optional key, for a joining manager.
     pub fn encode(&self) -> Vec<u8> {
         let key = self.unlock_key.iter().flat_map(|key| *key.expose());
         self.version.to_be_bytes().into_iter().chain(key).collect()
     }
 
-    /// Reads what [`Protection::encode`] wrote.
+    /// Decodes the result of [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (version, key) = bytes.split_first_chunk()?;
         Some(Self {

@@ -4,9 +4,9 @@
 //! key id 8 | salt 16 | number u64 | AES-256-GCM of the content | tag 16
 //! ```
 //!
-//! Each [`Sealer`] draws a salt and derives a cipher key of its own from it (HKDF-SHA-256); its
-//! nonces count from zero. So no nonce comes twice, with nothing to remember over a restart or in a
-//! copy of a disk, and a key does not wear out as it would with random nonces.
+//! Each [`Sealer`] derives its own cipher key from a random salt (HKDF-SHA-256), and counts nonces
+//! from zero. Nonces therefore never repeat, even after a restart or on a cloned disk, and the
+//! usage limit of random nonces does not apply.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
@@ -17,23 +17,23 @@ const SALT_BYTES: usize = 16;
 const NUMBER_BYTES: usize = 8;
 const TAG_BYTES: usize = 16;
 
-/// A sealed record is so much longer than its content.
+/// The number of bytes that sealing adds to a record.
 pub const OVERHEAD_BYTES: usize = ORIGIN_BYTES + NUMBER_BYTES + TAG_BYTES;
 
-/// Key id and salt: what a cipher key follows from.
+/// The key ID and the salt, which determine the cipher key.
 type Origin = [u8; ORIGIN_BYTES];
 const ORIGIN_BYTES: usize = KEY_ID_BYTES + SALT_BYTES;
 
-/// Content after which a sealer draws another salt: far below what AES-GCM bears under one key.
+/// The bytes after which a sealer changes its salt. This is far below AES-GCM's per-key limit.
 const SALT_LIFE_BYTES: u64 = 1 << 34;
 
-/// Why a record does not open.
+/// Why a record cannot be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// It names another key than those at hand.
+    /// The record's key is not available.
     #[error("it is encrypted with a different key")]
     NoKey,
-    /// It was changed, or belongs elsewhere.
+    /// Authentication failed: the record was modified, or the context is wrong.
     #[error("it is damaged and cannot be decrypted")]
     Broken,
 }
@@ -48,11 +48,11 @@ pub struct Sealer {
     bytes: u64,
 }
 
-/// Opens records that were sealed with any of some keys.
+/// Decrypts records that were sealed with any of its keys.
 #[derive(Debug)]
 pub struct Opener {
     keys: Vec<Key>,
-    /// Records of one sealer follow each other.
+    /// Caches the last cipher key, because consecutive records usually share it.
     last: Option<(Origin, LessSafeKey)>,
 }
 
@@ -87,11 +87,11 @@ impl Sealer {
         &self.key
     }
 
-    /// Appends the record of `content` to `out`. It opens only with the same `context`, which says
-    /// where it belongs and is not stored.
+    /// Encrypts `content` and appends the record to `out`. `context` is associated data: it is not
+    /// stored, but must be the same for decryption.
     ///
     /// # Panics
-    /// If the content has 64 GiB.
+    /// Panics if the content has 64 GiB or more.
     pub fn seal(&mut self, context: &[u8], content: &[u8], out: &mut Vec<u8>) {
         if self.bytes >= SALT_LIFE_BYTES {
             *self = Self::new(&self.key);
@@ -118,10 +118,10 @@ impl Opener {
         Self { keys, last: None }
     }
 
-    /// The content of a record.
+    /// Decrypts a record.
     ///
     /// # Errors
-    /// Unless it is as it was sealed, with one of the keys and in this context.
+    /// Fails if the key is not available, the record was modified, or `context` differs.
     pub fn open(&mut self, context: &[u8], record: &[u8]) -> Result<Vec<u8>, OpenError> {
         let (origin, rest) = record.split_first_chunk().ok_or(OpenError::Broken)?;
         let (number, sealed) = rest.split_first_chunk().ok_or(OpenError::Broken)?;
@@ -187,7 +187,7 @@ mod tests {
         assert!(records.iter().all(|r| opener.open(b"here", r).is_ok()));
     }
 
-    /// What is stored has to open for ever. Python's `cryptography` made this one.
+    /// Pins the stored format. Python's `cryptography` generated this record.
     #[test]
     fn a_record_of_another_implementation_opens() {
         let hex = [

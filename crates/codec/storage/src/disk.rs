@@ -1,6 +1,4 @@
-//! Small files that appear whole or not at all, directory syncs and free space.
-//!
-//! Never holds state: every function acts on the path it is given.
+//! File system helpers: atomic writes of small files, directory syncs and free space.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -14,12 +12,12 @@ const SMALL_FILE_VERSION: u8 = 1;
 /// Why a small file could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum SmallFileError {
-    /// The file system refused.
+    /// An I/O error occurred.
     #[error("cannot read {}", path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -87,7 +85,7 @@ pub(crate) fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_dir(dir)
 }
 
-/// Where the next content of `path` is written first.
+/// Returns the temporary file through which `path` is replaced.
 pub(crate) fn temporary(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     parent(path).join(format!(".{name}.new"))
@@ -110,10 +108,9 @@ pub fn available_bytes(path: &Path) -> io::Result<u64> {
     Ok((stat.blocks_available() as u64).saturating_mul(stat.fragment_size() as u64))
 }
 
-/// The first of `name`, `name.1`, `name.2`, … that does not exist yet.
+/// Returns the first of `PATH.LABEL-1`, `PATH.LABEL-2` and so on that does not exist.
 ///
-/// The suffix is a number and not a time, so that what is set aside is named the same way in every
-/// run.
+/// The suffix is a counter, not a timestamp, so that the names are reproducible.
 pub fn unused_name(path: &Path, label: &str) -> PathBuf {
     let name = path
         .file_name()

@@ -1,24 +1,24 @@
-//! The data keys as the log and the snapshots use them, shared between their threads.
+//! The data encryption keys, shared between the log and the snapshot threads.
 
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
 
 use seal::Key;
 
-/// Data keys. Clones see the same ones. Without any, data is written in clear.
+/// A shared handle to the data keys. Without a key, data is written in plaintext.
 #[derive(Debug, Clone, Default)]
 pub struct Keys(Arc<RwLock<Held>>);
 
 #[derive(Debug, Default)]
 struct Held {
-    /// The first one seals.
+    /// The first key encrypts new data.
     keys: Vec<Key>,
     /// Shared by the leases of the first key.
     leases: Arc<()>,
-    /// Those of the keys that were first before.
+    /// The leases of previous encryption keys.
     outdated: Vec<Weak<()>>,
 }
 
-/// Held by whoever writes a file over some time: its key must not be given up meanwhile.
+/// Keeps a key from being retired while a file is being written with it.
 #[derive(Debug)]
 pub(crate) struct Lease {
     pub(crate) key: Option<Key>,
@@ -26,7 +26,7 @@ pub(crate) struct Lease {
 }
 
 impl Keys {
-    /// From now on the first of these seals, and all of them open.
+    /// Replaces the keys. The first one encrypts, and all of them decrypt.
     pub fn set(&self, keys: Vec<Key>) {
         let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if held.keys.first() != keys.first() {
@@ -37,12 +37,12 @@ impl Keys {
         held.keys = keys;
     }
 
-    /// The key that seals.
+    /// Returns the key that encrypts new data.
     pub fn current(&self) -> Option<Key> {
         self.held().keys.first().cloned()
     }
 
-    /// The keys that open.
+    /// Returns all keys, for decryption.
     pub fn all(&self) -> Vec<Key> {
         self.held().keys.clone()
     }
@@ -55,7 +55,7 @@ impl Keys {
         }
     }
 
-    /// Whether a file is still being written with a former key, or in clear.
+    /// Returns whether a file is still being written with an old key, or in plaintext.
     pub(crate) fn has_outdated_lease(&self) -> bool {
         let held = self.held();
         held.outdated.iter().any(|leases| leases.strong_count() > 0)

@@ -1,11 +1,8 @@
-//! What a node keeps on disk: the raft log, snapshot files, the keys that seal both, the node-local
+//! A node's on-disk storage: the raft log, snapshot files, their encryption keys, the agent's local
 //! database and the layout of the state directory.
 //!
-//! Every write here is acknowledged only after it is on the device, and every record that is read
-//! back is checked. Damage is reported with a named error; it is never passed over.
-//!
-//! This crate never decides anything about the cluster, never talks to a network and never retries
-//! a failed sync.
+//! A write is acknowledged only once it is on the device, and every record is verified when it is
+//! read. Damage is always reported as an error, and a failed sync is never retried.
 
 mod disk;
 mod keys;

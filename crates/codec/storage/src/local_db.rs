@@ -1,11 +1,11 @@
-//! The node-local database: sled 0.34 under rules that make it safe for state that can be rebuilt.
+//! The node-local database: a wrapper around sled 0.34, for state that can be rebuilt.
 //!
-//! What sled does not do by itself is done here: its `flush` does not reach the device (we sync its
-//! files), its values carry no usable checksum (ours do, over tree, key and value), and it panics
-//! on damage (we catch that and set the database aside). Use it only for what can be rebuilt from
-//! elsewhere: damage to the newest records can lose them without a trace.
+//! The wrapper covers three gaps in sled:
+//! - Its `flush` does not reach the device, so the wrapper syncs the files.
+//! - Its values have no usable checksum, so the wrapper adds one over tree, key and value.
+//! - It panics on damage, so the wrapper catches the panic and sets the database aside.
 //!
-//! Never holds raft state, and never repairs a damaged database in place.
+//! Damage can still lose the newest records silently, so never store raft state here.
 
 use std::fs::{self, File};
 use std::io;
@@ -41,12 +41,12 @@ pub enum LocalDbError {
         /// The database directory.
         path: PathBuf,
     },
-    /// The file system refused.
+    /// An I/O error occurred.
     #[error("cannot use local database {}: {source}; check the disk", path.display())]
     Io {
         /// The database directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// A record does not match its checksum, or sled failed on its files. Reopen the database: the
@@ -56,10 +56,10 @@ pub enum LocalDbError {
     Damaged {
         /// The database directory.
         path: PathBuf,
-        /// Which record, or what sled said.
+        /// The damaged record, or sled's error.
         detail: String,
     },
-    /// The value is larger than this database takes.
+    /// The value exceeds the size limit.
     #[error("cannot store {bytes} bytes in the local database: the limit is {VALUE_BYTES_MAX}")]
     TooLarge {
         /// Size of the refused value.
@@ -78,9 +78,9 @@ pub enum LocalDbError {
 pub enum OpenOutcome {
     /// An intact database.
     Existing,
-    /// None; a new one was made.
+    /// No database existed, so a new one was created.
     Fresh,
-    /// A damaged one, now kept at `kept`; a new one was made and must be filled again.
+    /// The database was damaged and has been replaced with an empty one.
     Replaced {
         /// Where the damaged database is.
         kept: PathBuf,
@@ -117,7 +117,7 @@ pub struct Tree {
     tree: sled::Tree,
 }
 
-/// Changes to one tree that appear together.
+/// Changes to one tree that are applied atomically.
 #[derive(Debug, Clone, Default)]
 pub struct Batch {
     changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -164,12 +164,12 @@ impl LocalDb {
         }
     }
 
-    /// Whether it was there before it was opened.
+    /// Returns whether the database existed before it was opened.
     pub fn existed(&self) -> bool {
         self.shared.db.was_recovered()
     }
 
-    /// The tree of that name, made when it does not exist.
+    /// Opens a tree, creating it if needed.
     pub fn tree(&self, name: &str) -> Result<Tree, LocalDbError> {
         let tree = self.shared.guard(|| self.shared.db.open_tree(name))?;
         Ok(Tree {
@@ -184,11 +184,11 @@ impl LocalDb {
         self.shared.sync()
     }
 
-    /// Removes the database's files, because what they hold is out of date and cannot be brought up
-    /// to date: the next open makes a fresh one. Of no use are this handle and its clones then.
+    /// Deletes the database's files, for when they are outdated and cannot be updated. This handle
+    /// and its clones become unusable, and the next open creates an empty database.
     ///
     /// # Errors
-    /// If the file system refuses.
+    /// Fails if the files cannot be removed.
     pub fn discard(&self) -> Result<(), LocalDbError> {
         let path = &self.shared.path;
         let removed = fs::remove_dir_all(path);
@@ -199,8 +199,8 @@ impl LocalDb {
         })
     }
 
-    /// Writes the records into a fresh database beside this one, for [`LocalDb::switch_to_copy`].
-    /// sled's own files keep what was removed for an unknown time; those of a copy do not have it.
+    /// Copies the live records to a new database, for [`LocalDb::switch_to_copy`]. This purges
+    /// deleted records, which sled keeps in its files indefinitely.
     pub fn write_copy(&self) -> Result<(), LocalDbError> {
         let path = copy_path(&self.shared.path);
         if path.exists() {
@@ -209,7 +209,7 @@ impl LocalDb {
                 source,
             })?;
         }
-        // Half a copy would only take room, of which there is too little most likely.
+        // Remove a partial copy, because the likely cause is a full disk.
         self.copy_to(&path)
             .inspect_err(|_| drop(fs::remove_dir_all(&path)))
     }
@@ -226,8 +226,8 @@ impl LocalDb {
         copy.sync()
     }
 
-    /// Replaces this database, whose last handle this must be, by its copy. After an error or a
-    /// crash there may be no database, but none that falls out of date.
+    /// Replaces the database with its copy. This must be its last handle. An error or a crash may
+    /// leave no database, but never leaves a stale one.
     pub fn switch_to_copy(self) -> Result<Self, LocalDbError> {
         let path = self.shared.path.clone();
         self.discard()?;

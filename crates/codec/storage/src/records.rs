@@ -1,16 +1,14 @@
-//! Encoding of membership in snapshot trailers.
+//! Encodes the metadata in snapshot trailers.
 //!
-//! Protocol buffers behind a version byte: fields may be added, and a change that old releases must
-//! not misread raises the version.
-//!
-//! Never used for log entries, whose bytes are fixed by hand.
+//! The format is a version byte followed by protobuf. Fields may be added. A change that an older
+//! release could misread must increment the version.
 
 use consensus::{Member, Membership, RaftId, SnapshotMeta};
 use prost::Message;
 
 const META_VERSION: u8 = 1;
 
-/// Why a snapshot's description cannot be read.
+/// A snapshot's metadata cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DecodeMetaError {
     #[error("its description was written by a newer release")]

@@ -4,7 +4,7 @@
 //! <root>/VERSION        format of everything below
 //! <root>/lock           held by the running process; its content is the pid
 //! <root>/cluster        id of the cluster this directory belongs to
-//! <root>/keys           what a manager's log and snapshots are sealed with
+//! <root>/keys           encryption keys of a manager's log and snapshots
 //! <root>/certificates/  keys and certificates of the node
 //! <root>/raft/log/      raft log and hard state
 //! <root>/raft/snapshots/
@@ -12,8 +12,8 @@
 //! <root>/<name>         small files, written atomically
 //! ```
 //!
-//! Never reads what the small files mean and never removes anything that a person may still need:
-//! what is retired is renamed.
+//! The content of the small files is opaque here. Retired state is renamed, not deleted, because an
+//! operator may still need it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -36,13 +36,13 @@ const VERSION_FILE: &str = "VERSION";
 const LOCK_FILE: &str = "lock";
 const CLUSTER_FILE: &str = "cluster";
 
-/// How the names of logs that were set aside begin.
+/// The name prefix of retired raft directories.
 const RETIRED_LOG: &str = "raft.retired";
 
-/// How the names of the directories begin that hold what a restore has replaced.
+/// The name prefix of directories that hold the state replaced by a restore.
 const REPLACED_STATE: &str = "state.replaced";
 
-/// Why a state directory cannot be used. Each text says what, why and what to do.
+/// Why a state directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StateDirError {
     /// Another process holds the lock.
@@ -64,7 +64,7 @@ pub enum StateDirError {
     ReadOnly {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// A newer release wrote the directory.
@@ -91,7 +91,7 @@ pub enum StateDirError {
         /// Cluster id that was asked for.
         expected: String,
     },
-    /// A marker file is not readable as what it should be.
+    /// A marker file is malformed.
     #[error(
         "state directory {} has a damaged {file} file: restore it from a backup or start with an \
          empty directory", path.display()
@@ -108,7 +108,7 @@ pub enum StateDirError {
     Io {
         /// The directory or file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -143,8 +143,8 @@ impl StateDir {
         })
     }
 
-    /// The process that has the directory open. The lock is not tried: a node that starts in that
-    /// moment would find it taken.
+    /// Returns the PID of the process that holds the directory. This does not try the lock, which
+    /// would make a node that starts at the same time fail.
     pub fn holder(root: &Path) -> io::Result<Option<i32>> {
         let look = || {
             let path = root.join(LOCK_FILE);
@@ -152,7 +152,7 @@ impl StateDir {
                 return Ok(None);
             };
             let lock = fs::metadata(path)?;
-            // The number may be another process's by now.
+            // The PID may have been reused.
             let open = fs::read_dir(format!("/proc/{pid}/fd"))
                 .into_iter()
                 .flatten()
@@ -172,7 +172,7 @@ impl StateDir {
         &self.root
     }
 
-    /// The keys of its sealed data.
+    /// Returns the store of the data encryption keys.
     pub fn vault(&self) -> &Vault {
         &self.vault
     }
@@ -182,7 +182,7 @@ impl StateDir {
         self.root.join("certificates")
     }
 
-    /// Everything of the raft member.
+    /// The raft directory.
     pub fn raft(&self) -> PathBuf {
         self.root.join("raft")
     }
@@ -202,7 +202,7 @@ impl StateDir {
         self.root.join("worker")
     }
 
-    /// Whether this directory already belongs to a cluster.
+    /// Returns the ID of the cluster that this directory belongs to, if any.
     pub fn cluster_id(&self) -> Result<Option<String>, StateDirError> {
         let Some(bytes) = self.read_small(CLUSTER_FILE)? else {
             return Ok(None);
@@ -253,9 +253,8 @@ impl StateDir {
         }
     }
 
-    /// Sets the raft log and the snapshots aside (a removed or demoted manager) and leaves an empty
-    /// raft directory, or none where there is no room for one: opening the state makes it again.
-    /// Returns where the old one is.
+    /// Renames the raft directory of a removed or demoted manager, and returns its new path. An
+    /// empty one replaces it, unless the disk is full; the next open then creates it.
     pub fn retire_raft(&self) -> Result<PathBuf, StateDirError> {
         let raft = self.raft();
         let kept = disk::unused_name(&raft, "retired");
@@ -321,7 +320,7 @@ impl StateDir {
     }
 }
 
-/// The logs that were set aside in the state directory at `root`, also by a restore.
+/// Lists the retired logs under `root`, including state that a restore has replaced.
 pub fn retired_logs(root: &Path) -> io::Result<Vec<PathBuf>> {
     entries_named(root, &[RETIRED_LOG, REPLACED_STATE])
 }
@@ -338,8 +337,8 @@ fn entries_named(root: &Path, prefixes: &[&str]) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Whether the state directory at `root` has a log, in use or set aside. What a restore has
-/// replaced has its own keys, and does not count.
+/// Returns whether `root` has an active or retired log. State that a restore has replaced has its
+/// own keys, and does not count.
 pub(crate) fn has_logs(root: &Path) -> bool {
     let retired = entries_named(root, &[RETIRED_LOG]);
     root.join("raft/log").exists() || !retired.is_ok_and(|logs| logs.is_empty())
@@ -435,7 +434,7 @@ fn write_version(root: &Path, format: u32) -> Result<(), StateDirError> {
         .map_err(|source| write_error(root, source))
 }
 
-/// Keeps releases that do not know `format` out of the state directory at `root`.
+/// Raises the directory's format version, so that older releases refuse to open it.
 pub fn raise_format(root: &Path, format: u32) -> Result<(), StateDirError> {
     match check_version(root)? < format {
         true => write_version(root, format),

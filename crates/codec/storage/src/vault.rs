@@ -1,6 +1,7 @@
-//! The file with a manager's data keys. What is in it and when that changes is for [`Ring`] to say.
+//! The file that stores a manager's data keys. [`KeyRing`] defines its format and the rotation
+//! rules.
 //!
-//! Every change is one atomic replacement, so a crash leaves the keys of before or of after.
+//! Every change replaces the file atomically, so a crash leaves either the old or the new keys.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ pub const KEYS_FILE: &str = "keys";
 /// The first format of a state directory that may have sealed data.
 const SEALED_FORMAT: u32 = 2;
 
-/// The data keys of a state directory. Clones are the same vault.
+/// The data keys of a state directory. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Vault(Arc<Shared>);
 
@@ -26,19 +27,19 @@ pub struct Vault(Arc<Shared>);
 struct Shared {
     root: PathBuf,
     keys: Keys,
-    /// Never held while the disk is waited for.
+    /// This lock is never held during I/O.
     content: Mutex<Content>,
     turn: Mutex<()>,
 }
 
 #[derive(Debug, Clone)]
 enum Content {
-    /// The file, until the unlock key is given.
+    /// The encrypted file, which needs the unlock key.
     Locked(Vec<u8>),
     Open(Ring),
 }
 
-/// The unlock key is not the one that the vault was locked with.
+/// The unlock key does not match the key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this is not the unlock key of this manager; one that was off while the key was rotated needs \
@@ -53,8 +54,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 // === impl Vault ===
 
 impl Vault {
-    /// Reads the vault of the state directory at `root`. A damaged file counts as none: what was
-    /// sealed with its keys says so when it is opened.
+    /// Reads the key file in `root`. A damaged file is treated as missing, so the error appears
+    /// when encrypted data is opened.
     pub fn open(root: &Path) -> Result<Self, StateDirError> {
         let (content, keys) = (Self::read(&root.join(KEYS_FILE))?, Keys::default());
         if let Content::Open(ring) = &content {
@@ -86,7 +87,7 @@ impl Vault {
         &self.0.root
     }
 
-    /// The data keys, now and after every change; none while the vault is locked.
+    /// Returns a live handle to the data keys. It is empty while the store is locked.
     pub fn keys(&self) -> &Keys {
         &self.0.keys
     }
@@ -96,7 +97,7 @@ impl Vault {
         matches!(*lock(&self.0.content), Content::Locked(_))
     }
 
-    /// Opens a locked vault for this process; the file stays locked. An open one takes any key.
+    /// Decrypts the keys in memory; the file stays encrypted. If already unlocked, accepts any key.
     pub fn unlock(&self, key: &Key) -> Result<(), WrongKey> {
         let mut content = lock(&self.0.content);
         if let Content::Locked(file) = &*content {
@@ -107,19 +108,19 @@ impl Vault {
         Ok(())
     }
 
-    /// The key that the file of an open vault is locked with.
+    /// Returns the key that encrypts the file, once the store is unlocked.
     pub fn unlock_key(&self) -> Option<Key> {
         self.ring().ok()?.unlock_key().cloned()
     }
 
-    /// Takes on a protection that is known to be the cluster's present one.
+    /// Applies an encryption configuration that is known to be current.
     pub fn adopt(&self, wanted: &Protection) -> io::Result<()> {
         self.change(|ring| ring.adopt(wanted, state_dir::has_logs(self.root()), Key::generate))
             .map(drop)
     }
 
-    /// Takes on what this manager's tables ask for, unless it knows better. Returns whether that
-    /// changed anything.
+    /// Applies the configuration from this manager's cluster state, unless the stored one is newer.
+    /// Returns whether anything changed.
     pub fn follow(&self, wanted: &Protection, leads: bool) -> io::Result<bool> {
         self.change(|ring| {
             let has_data = state_dir::has_logs(self.root());
@@ -127,12 +128,12 @@ impl Vault {
         })
     }
 
-    /// The key that everything has to be sealed with anew, while that is not done.
+    /// Returns the key that all data must be re-encrypted with, while that is pending.
     pub fn resealing(&self) -> Option<Key> {
         self.ring().ok()?.resealing().cloned()
     }
 
-    /// Everything is sealed with `key`: the others are given up, unless a newer one has come.
+    /// Records that all data uses `key`, and retires the older keys unless it has been superseded.
     pub fn resealed(&self, key: &Key) -> io::Result<()> {
         self.change(|ring| ring.resealed(key)).map(drop)
     }
@@ -142,7 +143,7 @@ impl Vault {
         let _turn = self.turn();
         let path = self.root().join(KEYS_FILE);
         for path in [disk::temporary(&path), path] {
-            // A disk that cannot be written refuses to remove even what is not there.
+            // On a read-only file system, removing even a missing file fails.
             if path.exists() {
                 std::fs::remove_file(path)?;
                 disk::sync_dir(self.root())?;
@@ -152,8 +153,7 @@ impl Vault {
         Ok(())
     }
 
-    /// Keeps the keys as they are, and others from their turn, while a small file is sealed and
-    /// written.
+    /// Blocks key changes and other writers while the caller encrypts and writes a small file.
     pub fn turn(&self) -> MutexGuard<'_, ()> {
         lock(&self.0.turn)
     }
@@ -173,7 +173,7 @@ impl Vault {
             return Ok(false);
         }
         debug_assert!(after.resealing().is_some() || after.keys().len() == 1);
-        // An older program would take what is sealed for damage.
+        // An older release would mistake encrypted data for damage.
         state_dir::raise_format(self.root(), SEALED_FORMAT).map_err(io::Error::other)?;
         disk::write_atomic(&self.root().join(KEYS_FILE), &after.encode())?;
         self.publish(after);

@@ -20,8 +20,8 @@ use storage::{
 const CHILD_DIR: &str = "STORAGE_TEST_CHILD_DIR";
 const KILLS: u64 = 50;
 
-/// A child has all descriptors of its parent until it runs its program, and with them the lock of a
-/// log that another test has just closed. So tests that start programs take turns.
+/// Serializes the tests that spawn processes. Until it calls `exec`, a child holds its parent's
+/// descriptors, including the lock of a log that another test has just closed.
 fn turn() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
@@ -79,7 +79,7 @@ fn check(dir: &Path, acknowledged: u64) -> u64 {
     next - 1
 }
 
-/// The child: appends forever, says on its output what was acknowledged.
+/// The child process, which appends forever and prints each acknowledged index.
 #[test]
 fn child_appends_until_killed() {
     let Ok(dir) = std::env::var(CHILD_DIR) else {
@@ -191,7 +191,7 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
     let mut last = append(&mut log, 3).unwrap();
     let filler = mounted.point.join("filler");
     fs::write(&filler, vec![1; 6 << 20]).unwrap();
-    // No reserve: this goes on until the file system itself refuses in the middle of a batch.
+    // Without a reserve, this continues until the file system fails in the middle of a batch.
     loop {
         match append(&mut log, 16) {
             Ok(index) => last = index,

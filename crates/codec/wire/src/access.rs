@@ -1,4 +1,4 @@
-//! Users, stacks and webhooks, in the form that the log holds.
+//! The stored form of users, stacks and webhooks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,14 +1,14 @@
-//! A backup file: a snapshot of the tables with a first line and a checksum.
+//! The backup file of the cluster state: a header line, a snapshot and a checksum.
 //!
 //! ```text
 //! swarmd-backup 1 TIME_NS TERM PROGRAM_VERSION MANAGER_ADDRESS...\n
 //! the snapshot stream
-//! CRC-32C of all before, four bytes, most significant first
+//! CRC-32C of all preceding bytes (4 bytes, big-endian)
 //! ```
 //!
-//! That of a cluster that locks its managers has format 2. Each piece of its stream is a record
-//! sealed with the unlock key, behind its length in four bytes; the context is the first line and
-//! the number of the piece. The stream itself knows where it ends.
+//! A cluster with autolock writes format 2, in which each chunk of the stream is sealed with the
+//! unlock key and prefixed with its 4-byte length. The associated data is the header line and the
+//! chunk number. The stream has its own end marker, so truncation is detected.
 
 use bytes::Bytes;
 use seal::{Key, OVERHEAD_BYTES, OpenError, Opener, Sealer};
@@ -22,7 +22,7 @@ const FORMAT: &str = "1";
 const SEALED_FORMAT: &str = "2";
 const CHECKSUM_BYTES: usize = 4;
 
-/// What a backup says of itself.
+/// The metadata of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
     /// When it was taken.
@@ -31,14 +31,14 @@ pub struct Header {
     pub term: u64,
     /// Version of the program that took it.
     pub version: String,
-    /// Where the managers were.
+    /// The addresses of the managers at that time.
     pub managers: Vec<String>,
 }
 
 /// Why a file cannot be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It is some other file.
+    /// The file is not a backup.
     #[error("it is not a file of `swarmctl cluster backup`; unpack it first if it is compressed")]
     NoBackup,
     /// Its format or its feature level is unknown.
@@ -47,10 +47,10 @@ pub enum BackupError {
     /// Bytes are missing or wrong.
     #[error("it is cut short or damaged; take another copy of it")]
     Damaged,
-    /// It is sealed, and no key was given.
+    /// The backup is encrypted, and no key was given.
     #[error("it is encrypted; give the unlock key of its cluster with --unlock-key-file")]
     Sealed,
-    /// It is sealed with another key.
+    /// The backup is encrypted with a different key.
     #[error("this is not the unlock key that its cluster had when it was taken")]
     WrongKey,
     /// It cannot be read.
@@ -58,10 +58,10 @@ pub enum BackupError {
     Io(#[from] std::io::Error),
 }
 
-/// Writes a backup piece by piece, sealed if the tables have an unlock key.
+/// Writes a backup in chunks. It is encrypted if the cluster has an unlock key.
 ///
 /// # Errors
-/// The first one of `out`.
+/// Returns the first error of `out`.
 pub fn write<E>(
     header: &Header,
     state: &State,
@@ -105,7 +105,7 @@ pub fn write<E>(
 /// Reads a backup.
 ///
 /// # Errors
-/// Unless it is whole, of a version that this one knows, and in clear or sealed with `key`.
+/// Fails if the file is damaged, has an unknown format, or is encrypted and `key` does not match.
 pub fn read(
     mut file: impl std::io::Read,
     key: Option<&Key>,
@@ -120,7 +120,7 @@ pub fn read(
         return Err(BackupError::NoBackup);
     }
     file.read_to_end(&mut bytes)?;
-    // The checksum first, or damage would be taken for a newer version.
+    // Verify the checksum first, so that damage is not mistaken for a newer format.
     let content = checked(&bytes).ok_or(BackupError::Damaged)?;
     let line_end = content.iter().position(|byte| *byte == b'\n');
     let (line, stream) = content.split_at(line_end.ok_or(BackupError::Damaged)? + 1);
@@ -142,7 +142,7 @@ fn context(line: &[u8], number: u64) -> Vec<u8> {
     [line, &number.to_be_bytes()].concat()
 }
 
-/// The stream in these records.
+/// Decrypts the records and returns the snapshot stream.
 fn open(line: &[u8], mut records: &[u8], key: Option<&Key>) -> Result<Vec<u8>, BackupError> {
     let mut opener = Opener::new(vec![key.ok_or(BackupError::Sealed)?.clone()]);
     let (mut stream, mut number) = (Vec::with_capacity(records.len()), 0);
@@ -159,13 +159,13 @@ fn open(line: &[u8], mut records: &[u8], key: Option<&Key>) -> Result<Vec<u8>, B
     Ok(stream)
 }
 
-/// A file without its checksum, if that is right.
+/// Verifies the trailing checksum, and returns the file's content without it.
 pub fn checked(file: &[u8]) -> Option<&[u8]> {
     let (content, checksum) = file.split_last_chunk::<CHECKSUM_BYTES>()?;
     (crc32c::crc32c(content) == u32::from_be_bytes(*checksum)).then_some(content)
 }
 
-/// The header, and whether what follows is sealed.
+/// Parses the header line. Also returns whether the stream is encrypted.
 fn read_header(line: &[u8]) -> Option<(Header, bool)> {
     let words: Vec<_> = str::from_utf8(line).ok()?.split_whitespace().collect();
     let [

@@ -1,4 +1,4 @@
-//! Volume claims and inventories in the form that the log and snapshots hold.
+//! The stored form of volume claims and inventories.
 
 use types::claim::VolumePolicy;
 use types::{Claim, ClaimId, Inventory, Meta, NodeId, Timestamp};

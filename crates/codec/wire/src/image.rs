@@ -1,4 +1,4 @@
-//! Stored images in the form that calls, the log and snapshots hold.
+//! The messages and the stored form of the container images that managers keep.
 
 use types::image::{Blob, DigestError, ImageKind, Manifest};
 use types::node::Platform;

@@ -28,7 +28,7 @@ impl From<&Settings> for v1::IngressSettings {
     }
 }
 
-/// A number that is not a port becomes 0, which no ingress may have.
+/// An out-of-range port becomes 0, which validation rejects.
 impl From<v1::IngressSettings> for Settings {
     fn from(settings: v1::IngressSettings) -> Self {
         Self {

@@ -1,16 +1,16 @@
 //! Labels of other tools that begin with `swarm.`, such as `swarm.cronjob.enable`.
 //!
-//! In a stored service that prefix is for options, and a manager that meets an unknown key below it
-//! cannot read the entry. So such labels are stored under an escaped key; clients see their own.
+//! In a stored service, that prefix is reserved for options, and an unknown key makes the log entry
+//! unreadable. Such labels are therefore stored under an escaped key. Clients see the original key.
 
 use types::Labels;
 use types::options::PREFIX;
 use types::route::{self, Route};
 
-/// Stands in front of an escaped key.
+/// The prefix of an escaped key.
 const ESCAPE: &str = "escaped.";
 
-/// The first words of the keys of options.
+/// The first segment after `swarm.` of each option key.
 const OPTIONS: [&str; 9] = [
     "affinity",
     "depends-on",
@@ -23,9 +23,9 @@ const OPTIONS: [&str; 9] = [
     "update",
 ];
 
-/// Gives the labels of other tools the keys under which they are stored.
+/// Escapes the keys of other tools' labels for storage.
 pub fn escape(labels: &mut Labels) {
-    // `swarmctl` 0.2.0 takes a route for a label of another tool, and escapes it.
+    // `swarmctl` 0.2.0 mistakes a route for another tool's label, and escapes it.
     let is_escaped_route = |key: &String, value: &mut String| {
         key.strip_prefix(ESCAPE)
             .is_some_and(|key| is_route(key, value))
@@ -39,7 +39,7 @@ pub fn escape(labels: &mut Labels) {
     }
 }
 
-/// Gives them their own keys again.
+/// Restores the original keys of escaped labels.
 pub fn unescape(labels: &mut Labels) {
     let is_escaped = |key: &str| key.strip_prefix(ESCAPE).is_some_and(is_foreign);
     let escaped: Vec<_> = labels.extract_if(.., |key, _| is_escaped(key)).collect();
@@ -48,12 +48,13 @@ pub fn unescape(labels: &mut Labels) {
     }
 }
 
-/// A misspelt option is not foreign: it must be refused, not pass for a plain label.
+/// Returns whether a key belongs to another tool. A misspelt option does not, so that it is
+/// rejected.
 fn is_foreign(key: &str) -> bool {
     let word = key
         .strip_prefix(PREFIX)
         .and_then(|rest| rest.split('.').next());
-    // Other tools have words that are close to this one, so only itself is taken.
+    // Other tools use words that resemble `route`, so only the exact prefix is reserved.
     !key.starts_with(route::LABEL_PREFIX)
         && word.is_some_and(|word| !OPTIONS.iter().any(|option| is_typo_of(word, option)))
 }

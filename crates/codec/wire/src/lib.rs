@@ -3,7 +3,7 @@
 //! - [`api`] is SwarmKit's package `docker.swarmkit.v1`: what stock Docker Engines and tools speak.
 //! - [`swarm::v1`] is ours: the replicated log, snapshots, and services that SwarmKit lacks.
 //!
-//! Generated types stop here: nothing but this crate and the code at an RPC boundary uses them.
+//! Core crates never use the generated types. They work on the domain types of `types`.
 
 mod access;
 pub mod backup;

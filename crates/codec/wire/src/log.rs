@@ -1,7 +1,7 @@
-//! Transactions as log entries.
+//! Encodes transactions as raft log entries.
 //!
-//! Runs of equal actions share one message with columns of ids, so that ten thousand new tasks are
-//! some 170 KB and not megabytes. The order of actions is kept.
+//! Consecutive actions of the same kind (a *run*) share one message with packed columns of IDs, so
+//! 10,000 new tasks take about 170 KB instead of megabytes. The order of actions is preserved.
 
 use bytes::Bytes;
 use prost::Message;
@@ -12,10 +12,10 @@ use types::{NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 use crate::record::{self, RecordError, applied_by, column, id, id_bytes, ids};
 use crate::swarm::v1::{self, action, report};
 
-/// First byte of an entry. It rises when an older manager could misread an entry.
+/// The first byte of an entry. Increment it if an older manager could misread new entries.
 const FORMAT: u8 = 1;
 
-/// Why an entry cannot be read. The manager must stop: it cannot know what others did.
+/// An entry cannot be decoded. The manager must stop, because skipping it would cause divergence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
     /// The entry is empty.
@@ -27,7 +27,7 @@ pub enum LogError {
         /// Its format.
         found: u8,
     },
-    /// The entry is no transaction.
+    /// The entry is not a valid transaction.
     #[error("the log entry is corrupt: {0}")]
     Corrupt(String),
     /// The entry has a field that this version does not know.
@@ -36,15 +36,15 @@ pub enum LogError {
     /// An action is of a kind that this version does not know.
     #[error("action {index} of the log entry is of an unknown kind: upgrade this manager")]
     UnknownAction {
-        /// Place of the action in the entry.
+        /// The position of the action in the entry.
         index: usize,
     },
     /// An action cannot be read.
     #[error("action {index} of the log entry cannot be read: {source}")]
     Action {
-        /// Place of the action in the entry.
+        /// The position of the action in the entry.
         index: usize,
-        /// Why.
+        /// The cause.
         source: RecordError,
     },
 }
@@ -77,7 +77,7 @@ pub fn decode_transaction(entry: &Bytes) -> Result<Transaction, LogError> {
     let length = body.len();
     let message = v1::Transaction::decode(body).map_err(|e| LogError::Corrupt(e.to_string()))?;
     let mut actions = Vec::with_capacity(message.actions.len());
-    // Only what was decoded is counted: a difference is something that was skipped as unknown.
+    // prost skips unknown fields, so the message re-encodes to a shorter length if there were any.
     let known_length = message.encoded_len();
     for (index, action) in message.actions.into_iter().enumerate() {
         let action = action.action.ok_or(LogError::UnknownAction { index })?;
@@ -95,7 +95,7 @@ pub fn decode_transaction(entry: &Bytes) -> Result<Transaction, LogError> {
     })
 }
 
-/// Cuts actions into runs that share one message.
+/// Splits actions into runs that share one message.
 fn runs(actions: &[Action]) -> impl Iterator<Item = &[Action]> {
     actions.chunk_by(joins)
 }
@@ -119,7 +119,7 @@ fn joins(a: &Action, b: &Action) -> bool {
     }
 }
 
-/// Whether an assignment gives a node and nothing else.
+/// Returns whether the action assigns a node without generic resources or volumes.
 fn is_plain(action: &Action) -> bool {
     matches!(action, Action::Assign { generic, volumes, .. }
         if generic.is_empty() && volumes.is_empty())

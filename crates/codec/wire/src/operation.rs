@@ -1,4 +1,4 @@
-//! Backup targets and operations, in the form that the log holds and that nodes are told.
+//! Backup targets and volume operations, as they are stored and sent to nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

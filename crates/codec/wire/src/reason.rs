@@ -1,5 +1,5 @@
-//! Typed reasons on their way. SwarmKit's messages have no field for them, so they travel beside
-//! those, where stock engines and released programs do not look.
+//! Encodes task reasons and update origins. SwarmKit's messages have no fields for them, so they
+//! are carried in metadata and extra fields that stock engines and older releases ignore.
 
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -11,7 +11,7 @@ use crate::swarm::v1;
 /// Metadata of `UpdateTaskStatus`: one byte for each update, the number of its reason.
 const REASONS_KEY: &str = "swarm-reasons-bin";
 
-/// The number of a reason; 0 for none.
+/// Returns the protobuf number of a reason, or 0 for `None`.
 pub fn number(reason: Option<TaskReason>) -> i32 {
     let reason = reason.map_or(v1::TaskReason::Unspecified, |reason| match reason {
         TaskReason::Unallocated => v1::TaskReason::Unallocated,
@@ -30,13 +30,13 @@ pub fn number(reason: Option<TaskReason>) -> i32 {
     reason.into()
 }
 
-/// The reason of a number, if this version knows one.
+/// Returns the reason with this protobuf number, if it is known.
 pub(crate) fn of_number(wanted: i32) -> Option<TaskReason> {
     let mut all = TaskReason::ALL.into_iter();
     all.find(|reason| number(Some(*reason)) == wanted)
 }
 
-/// An origin as our messages have it.
+/// Converts an update origin to its protobuf enum.
 pub fn origin(origin: UpdateOrigin) -> v1::UpdateOrigin {
     match origin {
         UpdateOrigin::Asked => v1::UpdateOrigin::Asked,
@@ -54,7 +54,7 @@ pub(crate) fn origin_of_number(number: i32) -> Option<UpdateOrigin> {
     }
 }
 
-/// Adds to a report the reasons of its statuses, in their order.
+/// Adds the reason of each status, in order, to the metadata of a status report.
 pub fn attach<'a>(metadata: &mut MetadataMap, statuses: impl Iterator<Item = &'a TaskStatus>) {
     let byte = |status: &TaskStatus| u8::try_from(number(status.stated_reason)).unwrap_or_default();
     let bytes: Vec<u8> = statuses.map(byte).collect();
@@ -63,7 +63,7 @@ pub fn attach<'a>(metadata: &mut MetadataMap, statuses: impl Iterator<Item = &'a
     }
 }
 
-/// The reasons that came with a report of `count` statuses, one for each.
+/// Returns one reason for each of the `count` statuses in a report.
 pub fn attached(metadata: &MetadataMap, count: usize) -> Vec<Option<TaskReason>> {
     let bytes = metadata
         .get_bin(REASONS_KEY)
@@ -74,7 +74,7 @@ pub fn attached(metadata: &MetadataMap, count: usize) -> Vec<Option<TaskReason>>
     }
 }
 
-/// A status as an agent keeps it.
+/// Encodes a status for the agent's local storage.
 pub fn encode_status(status: &TaskStatus) -> Vec<u8> {
     let mut bytes = api::TaskStatus::from(status).encode_to_vec();
     let reason = number(status.stated_reason);

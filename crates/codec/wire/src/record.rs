@@ -1,7 +1,7 @@
-//! Objects and tasks in the form that log and snapshots hold.
+//! The stored form of objects, used in the raft log and in snapshots.
 //!
-//! Unlike the conversions of the API this form keeps everything, and reading it refuses whatever
-//! this version would not have written.
+//! Unlike the API conversions, this form is lossless, and decoding rejects anything that this
+//! version would not have written.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::operation;
 use crate::reason;
 use crate::swarm::v1::{self, ObjectKind, object_record};
 
-/// Bytes of an id.
+/// The length of a binary ID.
 pub(crate) const ID_BYTES: usize = 16;
 
 /// Why a record cannot be read.
@@ -27,7 +27,7 @@ pub enum RecordError {
     /// A field cannot be converted.
     #[error("{0}")]
     Convert(#[from] ConvertError),
-    /// An id is not 16 bytes, or zero, or a column is not whole.
+    /// An ID is zero or not 16 bytes long, or a column of IDs is truncated.
     #[error("{0} does not hold ids of {ID_BYTES} bytes")]
     Id(&'static str),
     /// Columns of a run differ in length.
@@ -36,14 +36,14 @@ pub enum RecordError {
     /// A kind, state or alternative that this version does not know.
     #[error("{0} holds something that this version does not know")]
     Unknown(&'static str),
-    /// A task names a revision that did not come before it.
+    /// A task refers to a revision that does not precede it in the snapshot.
     #[error("task {0} names a spec that is not there")]
     NoSpec(TaskId),
 }
 
 pub(crate) type Result<T> = std::result::Result<T, RecordError>;
 
-/// Reads ids written one after the other.
+/// Reads a column of concatenated IDs.
 pub(crate) fn ids<T>(
     field: &'static str,
     column: &[u8],
@@ -56,7 +56,7 @@ pub(crate) fn ids<T>(
     column.chunks_exact(ID_BYTES).map(read).collect()
 }
 
-/// Writes ids one after the other.
+/// Concatenates IDs into a column.
 pub(crate) fn column(ids: impl Iterator<Item = [u8; ID_BYTES]>) -> Bytes {
     ids.flatten().collect::<Vec<u8>>().into()
 }
@@ -92,12 +92,12 @@ pub(crate) fn task_state(field: &'static str, number: i32) -> Result<TaskState> 
     TaskState::from_number(number).ok_or(RecordError::Unknown(field))
 }
 
-/// Writes an object; a task with its whole spec.
+/// Encodes an object. A task includes its full spec.
 pub(crate) fn object(object: &Object) -> v1::ObjectRecord {
     object_with(object, |_| false)
 }
 
-/// Writes an object; a task of which `known` is true without its spec.
+/// Encodes an object. A task omits its spec if `known` returns true for it.
 pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1::ObjectRecord {
     use object_record::Object as Record;
 
@@ -142,12 +142,12 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
     }
 }
 
-/// Finds the shared parts of a task that its record only names or repeats.
+/// Resolves and deduplicates the data that tasks share in memory.
 pub(crate) trait Shared {
-    /// The spec that the record names and does not carry.
+    /// Returns the spec that the record refers to.
     fn spec(&self, record: &v1::TaskRecord) -> Option<Arc<ServiceSpec>>;
 
-    /// Makes a task share with others what is equal.
+    /// Replaces parts of the task with equal values that were decoded earlier.
     fn share(&mut self, task: &mut Task);
 }
 

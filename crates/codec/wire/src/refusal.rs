@@ -1,5 +1,7 @@
-//! Refusals that a caller acts on and that no code of gRPC tells apart. Their kind travels in the
-//! answer's metadata. The sentences stay as they are: released callers look for them.
+//! Error kinds that callers act on and that gRPC status codes do not distinguish.
+//!
+//! The kind is sent in the response metadata. The messages must not change, because released
+//! clients match on them.
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -9,19 +11,19 @@ const KEY: &str = "swarm-refusal";
 /// The kind of a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
-    /// The caller was removed from the cluster, for good.
+    /// The caller was permanently removed from the cluster.
     Removed,
-    /// The node that was asked, or that asks, is no manager.
+    /// The called node or the caller is not a manager.
     NoManager,
     /// The manager waits for the unlock key.
     Locked,
-    /// Too few managers reach each other to have a leader.
+    /// The managers have lost their quorum.
     NoQuorum,
-    /// Somebody else changed the object since it was read.
+    /// The object has changed since the caller read it.
     Outdated,
-    /// Only tasks that are ending use the object.
+    /// The object is in use, but only by tasks that are stopping.
     StillInUse,
-    /// The update would change what never changes.
+    /// The update would change an immutable field.
     Immutable,
     /// A stream of logs has ended with lines missing.
     IncompleteLogs,
@@ -52,14 +54,14 @@ impl Refusal {
         }
     }
 
-    /// The status, marked as of this kind.
+    /// Adds this kind to the metadata of `status`.
     pub fn mark(self, mut status: Status) -> Status {
         let name = MetadataValue::from_static(self.name());
         status.metadata_mut().insert(KEY, name);
         status
     }
 
-    /// The kind of a refusal, from a manager of any version.
+    /// Returns the kind of an error from a manager of any version.
     pub fn of(status: &Status) -> Option<Self> {
         match status.metadata().get(KEY) {
             Some(name) => Self::ALL.into_iter().find(|kind| name == kind.name()),
@@ -67,7 +69,7 @@ impl Refusal {
         }
     }
 
-    /// Managers of 0.1.0 say it in words only.
+    /// Infers the kind from the message, because managers of 0.1.0 send no metadata.
     fn of_old_form(code: Code, said: &str) -> Option<Self> {
         Some(match code {
             Code::PermissionDenied if said.contains("was removed from the cluster") => {

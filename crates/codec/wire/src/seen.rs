@@ -1,9 +1,8 @@
-//! What a reader of logs has seen of each task's output, so that a stream that broke is taken up
-//! again where it broke. Pure.
+//! Resumes an interrupted stream of service logs without gaps or duplicates.
 //!
-//! The only mark that a line carries is its time. A new stream is asked for from a moment that lies
-//! safely before the break, and what was seen already is left out: everything before the last time
-//! seen of that task, and as many pieces of exactly that time as were seen.
+//! A log message is identified only by its timestamp. The reader requests a new stream that starts
+//! safely before the interruption. For each task, it then skips the messages older than the last
+//! timestamp seen, and as many messages with exactly that timestamp as it has already seen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,33 +12,33 @@ use types::Timestamp;
 use crate::api::{LogMessage, LogStream};
 use crate::convert::moment;
 
-/// Output of one task may be behind that of another by this much when a stream breaks. More is read
-/// again after the break, none of it is shown again.
+/// How far one task's output may lag behind another's at an interruption. This limits how much is
+/// requested again.
 const BEHIND_MAX: Duration = Duration::from_secs(60);
 
 type Key = (String, bool);
 
-/// The newest time seen, and how many pieces had it.
+/// The latest timestamp seen, and the number of messages that had it.
 #[derive(Debug, Clone, Copy)]
 struct Mark {
     at: Timestamp,
     pieces: u64,
 }
 
-/// What was seen.
+/// A reader's position in the output of each task.
 #[derive(Debug, Clone)]
 pub struct Seen {
     began: Timestamp,
     wants_all: bool,
     count: u64,
     last: BTreeMap<Key, Mark>,
-    /// What is still to be left out after a break.
+    /// The positions up to which messages are skipped after an interruption.
     repeated: Option<BTreeMap<Key, Mark>>,
 }
 
 impl Seen {
-    /// Nothing was seen yet. Whoever does not want everything from the past wants nothing from
-    /// before `began` after a break either.
+    /// Creates a cursor for a stream that was opened at `began`. Unless `wants_all` is set, a
+    /// resumed stream skips the earlier output of tasks that have not been seen.
     pub fn new(began: Timestamp, wants_all: bool) -> Self {
         Self {
             began,
@@ -50,12 +49,12 @@ impl Seen {
         }
     }
 
-    /// How many pieces were seen.
+    /// Returns the number of distinct messages seen.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// Whether a piece was not seen yet; it counts as seen from now on.
+    /// Records a message, and returns whether it is new.
     pub fn is_new(&mut self, message: &LogMessage) -> bool {
         let at = moment(message.timestamp);
         let task = message.context.as_ref().map(|c| c.task_id.clone());
@@ -94,12 +93,12 @@ impl Seen {
         false
     }
 
-    /// The stream broke: the next one repeats some of it.
+    /// Records an interruption, so that duplicates in the next stream are skipped.
     pub fn interrupted(&mut self) {
         self.repeated = Some(self.last.clone());
     }
 
-    /// The moment from which the next stream has to begin.
+    /// Returns the time at which the next stream must start.
     pub fn resume_from(&self) -> Timestamp {
         let times = || self.last.values().map(|mark| mark.at);
         match (times().min(), times().max()) {

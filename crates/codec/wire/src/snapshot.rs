@@ -1,7 +1,7 @@
-//! A state of the store as a byte stream, in bounded frames, and back.
+//! Encodes the cluster state as a stream of bounded frames, and decodes it.
 //!
-//! The writer hands out one frame after the other and never holds more than one; the reader takes
-//! the stream in pieces of any size. Checksums, sealing and files are not its business.
+//! The writer holds one frame at a time, and the reader accepts chunks of any size. Checksums,
+//! encryption and files are the caller's responsibility.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,36 +17,35 @@ use types::{ClusterId, Driver, NetworkId, Service, ServiceId, Task};
 use crate::record::{self, RecordError, Shared};
 use crate::swarm::v1::{self, snapshot_frame::Frame, snapshot_item::Item};
 
-/// The newest format. The format of a snapshot is the feature level of its tables, so a program
-/// that does not know the level refuses it at the first bytes.
+/// The newest format. A snapshot's format is the cluster's feature level, so a version that does
+/// not support the level rejects the snapshot at its first bytes.
 const FORMAT: u8 = types::level::NEWEST as u8;
 
-/// What every stream begins with; the last byte is the format.
+/// The first bytes of every stream. The last of them is the format.
 const MAGIC: [u8; 8] = magic(FORMAT);
 
 const fn magic(format: u8) -> [u8; 8] {
     [b's', b'w', b'a', b'r', b'm', b's', b'n', format]
 }
 
-/// Bytes of a frame's length.
+/// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
 
 /// The keys of `SnapshotFrame.items` and `SnapshotItems.items`: number and wire type.
 const ITEMS_KEY: u8 = 2 << 3 | 2;
 const ITEM_KEY: u8 = 1 << 3 | 2;
 
-/// Bytes after which a frame is closed: small against a manager's memory, large against the cost
-/// of a message.
+/// The target size of a frame. It uses little memory and still amortizes the cost of a message.
 pub const FRAME_BYTES: usize = 256 * 1024;
 
 /// Largest frame that is read. A frame exceeds [`FRAME_BYTES`] by one object at most, and no
 /// object may be larger than a log entry; a service carries two specs.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// What a snapshot says about itself.
+/// The metadata of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// Version of the tables.
+    /// The version of the cluster state.
     pub version: u64,
     /// Feature level that all managers had agreed on.
     pub feature_level: u32,
@@ -54,7 +53,7 @@ pub struct Header {
     pub cluster: Option<ClusterId>,
 }
 
-/// Why a stream is no snapshot that this version can load.
+/// A snapshot cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The stream does not begin like a snapshot.
@@ -66,7 +65,7 @@ pub enum SnapshotError {
         /// Its format.
         found: u8,
     },
-    /// A frame is larger than any that is written.
+    /// A frame exceeds [`FRAME_BYTES_MAX`].
     #[error("the snapshot is corrupt: a frame of {0} bytes, {FRAME_BYTES_MAX} is the most")]
     FrameSize(usize),
     /// A frame cannot be decoded.
@@ -87,12 +86,12 @@ pub enum SnapshotError {
     /// An item cannot be read.
     #[error("item {index} of the snapshot cannot be read: {source}")]
     Item {
-        /// Place of the item in the stream.
+        /// The position of the item in the stream.
         index: u64,
-        /// Why.
+        /// The cause.
         source: RecordError,
     },
-    /// The items do not make a state.
+    /// The items do not form a valid state.
     #[error("the snapshot is corrupt: {0}")]
     Load(#[from] LoadError),
 }
@@ -103,7 +102,7 @@ pub struct Writer<'a> {
     revisions: BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>,
     next: Next,
     written: u64,
-    /// Items that are encoded and in no frame yet.
+    /// Encoded items that are not yet in a frame.
     pending: Vec<u8>,
 }
 
@@ -114,7 +113,7 @@ enum Next {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer of a state, which may be a clone made in O(1).
+    /// Creates a writer for `state`.
     pub fn new(state: &'a State) -> Self {
         let cluster = state.cluster();
         Self {
@@ -155,8 +154,8 @@ impl<'a> Writer<'a> {
         Some(v1::SnapshotItem { item: Some(item) })
     }
 
-    /// A frame of items; none when there are no more. Each is encoded as soon as it is made, while
-    /// its parts are in the processor's cache.
+    /// Returns the next frame of items, or `None` at the end. Each item is encoded right after its
+    /// conversion, while it is still in the CPU cache.
     fn next_items(&mut self) -> Option<Bytes> {
         let mut length = self.pending.len();
         while self.pending.len() <= FRAME_BYTES
@@ -182,7 +181,7 @@ impl<'a> Writer<'a> {
 }
 
 fn put_length(length: usize, out: &mut Vec<u8>) {
-    // A vector has room.
+    // Writing to a `Vec` cannot fail.
     let _written = prost::encode_length_delimiter(length, out);
 }
 
@@ -200,7 +199,7 @@ fn is_kept(revisions: &BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>, task: &Task
 impl Iterator for Writer<'_> {
     type Item = Bytes;
 
-    /// The next piece of the stream: one whole frame, the first one with what precedes it.
+    /// Returns the next frame. The first frame is preceded by the magic bytes.
     fn next(&mut self) -> Option<Bytes> {
         match std::mem::replace(&mut self.next, Next::Items) {
             Next::Header(header) => {
@@ -242,7 +241,7 @@ fn begin_frame(prefix: &[u8], length: usize) -> Vec<u8> {
     out
 }
 
-/// Reads a stream that is fed piece by piece.
+/// Decodes a snapshot incrementally.
 #[derive(Default)]
 pub struct Reader {
     buffer: BytesMut,
@@ -260,16 +259,15 @@ impl Reader {
         Self::default()
     }
 
-    /// What the snapshot says about itself, as soon as that has been read.
+    /// Returns the header, once it has been read.
     pub fn header(&self) -> Option<Header> {
         self.header
     }
 
-    /// Takes the next bytes of the stream.
+    /// Decodes the next chunk of the stream.
     ///
     /// # Errors
-    ///
-    /// When the stream is not what this version writes. The reader is of no use after that.
+    /// Fails if the stream is corrupt or has an unknown format. The reader must then be discarded.
     pub fn feed(&mut self, piece: &[u8]) -> Result<(), SnapshotError> {
         self.buffer.extend_from_slice(piece);
         if !self.begun {
@@ -286,7 +284,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The state, once the whole stream was fed.
+    /// Returns the state after the whole stream has been fed.
     ///
     /// # Errors
     ///
@@ -320,7 +318,8 @@ impl Reader {
         let length = bytes.len();
         let decoded = v1::SnapshotFrame::decode(bytes);
         let frame = decoded.map_err(|e| SnapshotError::Corrupt(e.to_string()))?;
-        // A difference is something that was skipped as unknown.
+        // prost skips unknown fields, so the frame re-encodes to a shorter length if there were
+        // any.
         if frame.encoded_len() != length {
             return Err(SnapshotError::Unknown);
         }
@@ -385,7 +384,7 @@ fn read_header(header: &v1::SnapshotHeader) -> Result<Header, SnapshotError> {
     })
 }
 
-/// What many records of one stream have in common, so that memory holds it once.
+/// The values that the records of a snapshot share, so that each is in memory only once.
 #[derive(Default)]
 struct SharedParts {
     revisions: BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>,
@@ -446,7 +445,7 @@ impl Shared for SharedParts {
     }
 
     fn share(&mut self, task: &mut Task) {
-        // Nobody shares what was just read.
+        // The task was just decoded, so `get_mut` succeeds.
         for attachment in Arc::get_mut(&mut task.networks).into_iter().flatten() {
             let network = &attachment.network;
             let key = (network.id, network.meta.version);

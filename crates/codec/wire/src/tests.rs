@@ -1,4 +1,4 @@
-//! What the wire promises: nothing is lost, nothing panics, the bytes are SwarmKit's.
+//! Checks that encoding is lossless and compatible with SwarmKit, and that decoding never panics.
 
 mod backup;
 mod conversions;

@@ -1,5 +1,5 @@
-//! Proposals that build on one another: once one of a chain is refused, so are all later ones,
-//! because what they stand on is missing from the log.
+//! Chains of dependent proposals. Once one proposal is rejected, all later ones in its chain are
+//! rejected too, because they depend on an entry that is not in the log.
 
 use bytes::Bytes;
 
@@ -8,22 +8,22 @@ use crate::{Consensus, Input, ProposalId};
 /// The chains of one member's proposals.
 #[derive(Debug, Default)]
 pub struct Chains {
-    /// Chains are used one after the other, so the latest broken one is all there is to know.
+    /// The latest broken chain. Chains never overlap, so earlier ones do not matter.
     broken: Option<u64>,
 }
 
 impl Chains {
-    /// Whether a proposal of this chain has to be refused. One without a chain stands alone.
+    /// Returns whether proposals of this chain must be rejected. `None` is an independent proposal.
     pub fn is_broken(&self, chain: Option<u64>) -> bool {
         chain.is_some() && chain == self.broken
     }
 
-    /// The caller has refused a proposal of this chain.
+    /// Marks a chain as broken because one of its proposals was rejected.
     pub fn refused(&mut self, chain: Option<u64>) {
         self.broken = chain.or(self.broken);
     }
 
-    /// Hands a proposal of `term` to the member, which may refuse it.
+    /// Submits a proposal to the member, and breaks the chain if it is rejected.
     pub fn propose(
         &mut self,
         member: &mut Consensus,

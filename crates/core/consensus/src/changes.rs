@@ -1,6 +1,6 @@
-//! What a leader accepts: proposals, membership changes, transfers of leadership.
+//! Validates and appends a leader's requests: proposals, membership changes and leader transfers.
 //!
-//! Everything is refused that would cost the quorum, before anything is logged.
+//! A request that would cause quorum loss is rejected before it reaches the log.
 
 use bytes::Bytes;
 use raft::eraftpb::{self, EntryType, MessageType};
@@ -12,7 +12,7 @@ use crate::member::Consensus;
 use crate::types::{ChangeRefused, Member, MemberChange, Progress, ProposalId, RaftId, Rejected};
 
 impl Consensus {
-    /// How far a member has come. Only a leader knows.
+    /// Returns a member's replication progress, or `None` if this member is not the leader.
     pub fn progress(&self, id: RaftId) -> Option<Progress> {
         self.lead.as_ref()?;
         let progress = self.raw.raft.prs().get(id.get())?;
@@ -24,7 +24,7 @@ impl Consensus {
         })
     }
 
-    /// The voter that should lead next: of those that answer, the one that has most of the log.
+    /// Returns the active voter with the longest log, other than this member.
     pub fn best_successor(&self) -> Option<RaftId> {
         let others = self
             .membership
@@ -131,7 +131,7 @@ impl Consensus {
         };
         message.set_msg_type(MessageType::MsgPropose);
         message.set_entries(vec![entry].into());
-        // A leader that is a member and gives nothing away drops a proposal for one reason only.
+        // After the checks above, raft-rs drops a proposal only if too much is uncommitted.
         self.raw.step(message).map_err(|_| Rejected::Busy)?;
         assert_eq!(
             self.last_index(),
@@ -185,7 +185,7 @@ impl Consensus {
             return Err(ChangeRefused::NotActive(id));
         }
         let behind = progress.last_index.saturating_sub(progress.matched);
-        // However short the log is: who has nothing of it may give up and go (`is_unheard`).
+        // Never promote a learner with an empty log, because it may leave (`join_timed_out`).
         let has_nothing = progress.matched == 0;
         if has_nothing || behind > PROMOTE_LAG_ENTRIES_MAX || progress.snapshot_pending {
             return Err(ChangeRefused::NotCaughtUp { id, behind });

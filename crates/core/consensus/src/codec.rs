@@ -1,5 +1,4 @@
-//! Bytes of a membership change in a log entry, and of a membership inside a snapshot that the raft
-//! library holds.
+//! Encodes membership changes for log entries, and memberships for the snapshots of raft-rs.
 //!
 //! ```text
 //! change      version u8 | tag u8 | member or id
@@ -9,8 +8,8 @@
 //! id          u64, not zero
 //! ```
 //!
-//! Integers are big-endian. An unknown version or tag is an error: a member that does not
-//! understand an entry must not go on.
+//! Integers are big-endian. An unknown version or tag is an error, because a member must not skip
+//! an entry that it does not understand.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -25,7 +24,7 @@ const REMOVE: u8 = 4;
 const VOTER: u8 = 1;
 const LEARNER: u8 = 2;
 
-/// Bytes that are not what they should be.
+/// The bytes are malformed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Unreadable;
 

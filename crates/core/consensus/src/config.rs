@@ -1,6 +1,4 @@
 //! Timing and limits of a raft member.
-//!
-//! Never holds anything about the cluster itself.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,67 +8,69 @@ use crate::types::RaftId;
 /// Milliseconds between two [`crate::Input::Tick`]s.
 pub const TICK_MS: u64 = 100;
 
-/// Ticks between two heartbeats of a leader. One is the finest there is: a leader's silence is
-/// noticed early, and ten small messages a second to each member cost nothing.
+/// Ticks between a leader's heartbeats. One is the minimum: it detects a failed leader early, and
+/// ten small messages per second to each member are cheap.
 pub const HEARTBEAT_TICKS: usize = 1;
 
-/// Ticks of silence after which a member may campaign, and after which a leader that hears no
-/// quorum steps down. Eight missed heartbeats are no scheduling hiccup or slow sync any more.
+/// Ticks of silence after which a member may campaign, or a leader without a quorum steps down.
+/// Eight missed heartbeats rule out a scheduling delay or a slow sync.
 ///
-/// Each member waits a time of its own between this and twice this, 0.8 to 1.5 s. The first of two
-/// followers is expected to wake after 1.0 s; with the election itself (two round trips and one
-/// sync) a cluster on a LAN has a new leader about one second after the old one died. Eight
-/// different values keep two members from waking together more often than every eighth time, and
-/// even then their ticks are rarely within one round trip of each other.
+/// Each member's timeout is randomized between this and twice this (0.8 to 1.5 s). The first of two
+/// followers times out after 1.0 s on average. The election takes two round trips and one sync, so
+/// a cluster on a LAN has a new leader after about one second. Two members draw the same timeout
+/// one time in eight, and even then their ticks are rarely within one round trip of each other.
 pub const ELECTION_TICKS: usize = 8;
 
-/// Ticks after which a commit index that no other write carried along is written on its own. Until
-/// then it rides for free; an idle cluster writes it once and then nothing.
+/// Ticks after which a new commit index is written by itself, if no other write has included it. An
+/// idle cluster writes it once and then stops writing.
 pub const COMMIT_WRITE_TICKS: u64 = 5;
 
-/// Ticks between two questions of a removed member whether it is still needed.
+/// Ticks between the probes with which a member asks the voters to confirm its removal.
 pub const FAREWELL_TICKS: u64 = ELECTION_TICKS as u64;
 
-/// Ticks without a leader after which a learner asks whether it was removed: some elections.
+/// Ticks without a leader after which a learner asks whether it was removed, and a stalled member
+/// campaigns after all. This allows for several elections.
 pub const FORGOTTEN_TICKS: u64 = 10 * ELECTION_TICKS as u64;
 
-/// Ticks without a leader after which a member that has nothing of the log gives up: it may have
-/// been removed before the first entry reached it, and knows nobody to ask. A minute: whoever lets
-/// a member in sends to it at once, also after a change of leaders.
+/// Ticks without a leader after which a member with an empty log gives up joining. It may have been
+/// removed before it received an entry, and it knows no peer to ask. A minute is ample, because
+/// every leader contacts a new member immediately.
 pub const UNHEARD_TICKS: u64 = 600;
 
-/// Entries that a learner may lack when it is promoted. With entries of a kilobyte that is a
-/// megabyte, milliseconds of catching up; none at all could never be reached under load.
+/// The maximum lag of a learner at its promotion. With 1 KB entries it catches up in milliseconds.
+/// A lag of zero would never be reached under load.
 pub const PROMOTE_LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// Bytes of a node id or an address. A host name has at most 253.
+/// The maximum length of a node ID or an address. A host name has at most 253 bytes.
 pub const MEMBER_TEXT_BYTES_MAX: usize = 512;
 
-/// Reads that may wait for a quorum. Each is a number; callers wait longer than this queue takes.
+/// The maximum number of reads that wait for a quorum. Each is only an ID, and a full queue drains
+/// before callers time out.
 pub const READS_WAITING_MAX: usize = 65_536;
 
-/// Largest term or index that a peer may name. Real ones never come near; sums stay in range.
+/// The largest term or index accepted from a peer. It is far above real values, and prevents
+/// overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
-/// Bounds of queues and messages, in bytes or messages.
+/// Limits on queues and messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Largest content of an entry.
+    /// The maximum size of an entry's data.
     pub entry_bytes_max: usize,
-    /// Entries beyond this go into the next message. A single larger entry travels alone.
+    /// The maximum size of the entries in one message. A single larger entry is sent alone.
     pub message_bytes_max: u64,
-    /// Append messages to one member that are not yet answered.
+    /// The maximum number of unacknowledged append messages per member.
     pub inflight_messages_max: usize,
-    /// Proposals that are not yet committed.
+    /// The maximum total size of uncommitted proposals.
     pub uncommitted_bytes_max: u64,
-    /// Committed entries handed out at once.
+    /// The maximum size of the committed entries in one batch to apply.
     pub apply_bytes_max: u64,
 }
 
 /// Receives the raft library's log lines.
 pub type LogSink = Arc<dyn Fn(LogLevel, &str) + Send + Sync>;
 
-/// Weight of a log line.
+/// The severity of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
     /// Something is wrong with this member.
@@ -81,15 +81,15 @@ pub enum LogLevel {
     Info,
 }
 
-/// What a member is told when it starts.
+/// The configuration of a raft member.
 #[derive(Clone)]
 pub struct Config {
     /// Its own id.
     pub raft_id: RaftId,
-    /// Drawn at random by the caller once per start; spreads election timeouts. The same seed,
-    /// id and inputs give the same effects.
+    /// Randomizes election timeouts. The caller draws it once per start. The same seed, ID and
+    /// inputs produce the same effects.
     pub seed: u64,
-    /// Bounds.
+    /// Limits on queues and messages.
     pub limits: Limits,
     /// Where log lines go; without it they are dropped.
     pub log: Option<LogSink>,
@@ -99,11 +99,11 @@ pub struct Config {
 
 impl Default for Limits {
     /// - 2 MiB for an entry: SwarmKit's transactions are at most 1.5 MiB.
-    /// - 512 KiB for a message: a megabit link still sends one within an election timeout's order,
-    ///   and it fits the 4 MiB that gRPC accepts, with an entry of full size on top.
-    /// - 128 messages: with the above at most 64 MiB on the way to one member.
-    /// - 32 MiB uncommitted: seconds of full load; beyond that waiting longer helps nobody.
-    /// - 4 MiB to apply at once: a batch that takes milliseconds.
+    /// - 512 KiB for a message: even a megabit link sends one in a few election timeouts, and it
+    ///   fits gRPC's 4 MiB together with a full-size entry.
+    /// - 128 messages: at most 64 MiB are in flight to one member.
+    /// - 32 MiB uncommitted: this is seconds of full load, so a longer queue would not help.
+    /// - 4 MiB to apply at once: such a batch takes milliseconds.
     fn default() -> Self {
         Self {
             entry_bytes_max: 2 << 20,
@@ -118,7 +118,7 @@ impl Default for Limits {
 // === impl Config ===
 
 impl Config {
-    /// A member with the default limits and without log lines.
+    /// Returns a configuration with the default limits and no logging.
     pub fn new(raft_id: RaftId, seed: u64) -> Self {
         Self {
             raft_id,

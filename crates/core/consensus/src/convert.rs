@@ -1,7 +1,7 @@
-//! Between our types and those of the raft library.
+//! Conversions between this crate's types and those of raft-rs.
 //!
-//! A membership change travels in the library's entries as context beside empty data, which the
-//! library takes for a valid change without reading ours: bytes of a peer never reach its parser.
+//! A membership change is stored in an entry's `context`, with empty `data`. raft-rs accepts that
+//! as a valid change, so a peer's bytes never reach its protobuf parser.
 
 use bytes::Bytes;
 use raft::eraftpb;
@@ -10,7 +10,7 @@ use raft::eraftpb::MessageType;
 use crate::codec;
 use crate::types::{Entry, EntryKind, HardState, Message, MessageKind, RaftId, SnapshotMeta};
 
-/// Cost of an entry beside its content: generous, so that a limit is never exceeded.
+/// The per-entry overhead. It is overestimated, so that limits are never exceeded.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
 
 pub(crate) fn entry_to_raft(entry: Entry) -> eraftpb::Entry {
@@ -78,7 +78,7 @@ pub(crate) fn snapshot_to_raft(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     raft
 }
 
-/// The snapshot that [`snapshot_to_raft`] made.
+/// The inverse of [`snapshot_to_raft`].
 pub(crate) fn snapshot_from_raft(raft: &eraftpb::Snapshot) -> SnapshotMeta {
     let membership = codec::decode_membership(&raft.data)
         .expect("every snapshot the library holds was encoded by snapshot_to_raft");
@@ -112,8 +112,8 @@ pub(crate) fn message_to_raft(message: Message) -> eraftpb::Message {
     raft
 }
 
-/// Our form of a message that the library wants to send, in parts of at most `bytes_max`, each
-/// handed to `post`.
+/// Converts an outgoing message, splits it into parts of at most `bytes_max`, and passes each part
+/// to `post`.
 pub(crate) fn message_from_raft(
     raft: &eraftpb::Message,
     bytes_max: u64,
@@ -140,7 +140,7 @@ pub(crate) fn message_from_raft(
     split(message, &raft.entries, bytes_max, post);
 }
 
-/// The library joins appends to one member without bound; a message must stay within one.
+/// Splits an append at the size limit, because raft-rs batches appends without one.
 fn split(head: Message, entries: &[eraftpb::Entry], bytes_max: u64, mut post: impl FnMut(Message)) {
     let mut part = head;
     let mut bytes = 0;

@@ -4,24 +4,23 @@
 //! [`Consensus::ready`] until there are none. Inputs that were pushed together share one log
 //! append.
 //!
-//! # Duties of the caller, in this order
+//! # Responsibilities of the caller
 //!
-//! For every [`Effects`] that `ready` returns:
+//! For every [`Effects`] that `ready` returns, in this order:
 //!
-//! 1. Give [`Effects::persist`] to the one writer of the log. Writes happen in order of their
-//!    numbers; those that wait may be joined with [`Persist::absorb`]. When a write is durable,
-//!    hand in [`Input::Persisted`]. A failed sync stops the process. There is no need to wait for
-//!    the write before the steps below: whatever depends on it comes in later effects.
-//! 2. Send [`Effects::send`], in order for each receiver. Losing, delaying or repeating a message
-//!    is harmless; a failure to send is reported with [`Input::Unreachable`]. For a message of kind
-//!    [`MessageKind::Snapshot`] send the file it names as well, keep that file until the transfer
-//!    ends, and then hand in [`Input::SnapshotSent`].
-//! 3. Apply [`Effects::apply`] in order and hand in [`Input::Applied`].
-//! 4. Answer [`Effects::reads`] and [`Effects::rejected`], answer [`Effects::tell_removed`], log
-//!    [`Effects::refused`], act on [`Effects::status`] and [`Effects::want_snapshot`].
+//! 1. Give [`Effects::persist`] to the single log writer. Writes are done in the order of their
+//!    numbers, and queued writes may be combined with [`Persist::merge`]. When a write is durable,
+//!    pass [`Input::Persisted`]. A failed sync must stop the process. The steps below need not wait
+//!    for the write: anything that depends on it comes in later effects.
+//! 2. Send [`Effects::send`], in order for each receiver. Messages may be lost, delayed or
+//!    duplicated. Report a failure to send with [`Input::Unreachable`]. For a
+//!    [`MessageKind::Snapshot`], also send the snapshot file, keep it until the transfer ends, and
+//!    then pass [`Input::SnapshotSent`].
+//! 3. Apply [`Effects::apply`] in order, and pass [`Input::Applied`].
+//! 4. Answer [`Effects::reads`], [`Effects::rejected`] and [`Effects::notify_removed`], log
+//!    [`Effects::refused`], and act on [`Effects::status`] and [`Effects::want_snapshot`].
 //!
-//! This crate never reads a clock, never draws a random number, never touches disk or network, and
-//! knows nothing of what the entries mean.
+//! This crate has no clock, randomness or I/O, and treats the data of entries as opaque.
 
 mod chains;
 mod changes;

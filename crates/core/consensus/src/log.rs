@@ -1,7 +1,7 @@
-//! The log as the raft library reads it: all entries since the last compaction, in memory.
+//! The in-memory log that raft-rs reads, with all entries since the last compaction.
 //!
-//! Entries appear here when they are given to the writer; whether they are durable is for
-//! `outbox` to know. Never reads a disk, so no call waits or fails.
+//! Entries are added when they are given to the log writer, and `outbox` tracks which are durable.
+//! No call reads the disk, so none blocks.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -13,15 +13,15 @@ use crate::convert;
 use crate::types::{HardState, Membership, RaftId, SnapshotMeta};
 
 pub(crate) struct MemLog {
-    /// What the library starts with.
+    /// The state that raft-rs starts with.
     initial: RaftState,
     /// Index and term of the entry before the first one.
     base: (u64, u64),
     entries: VecDeque<Entry>,
     /// The newest durable snapshot. It covers `base`.
     snapshot: Option<SnapshotMeta>,
-    /// Members that need a snapshot which does not exist. The library asks through a shared
-    /// reference.
+    /// Members for which no suitable snapshot exists. This is a `RefCell` because
+    /// `Storage::snapshot` takes `&self`.
     wanted_by: RefCell<BTreeSet<RaftId>>,
 }
 
@@ -57,7 +57,8 @@ impl MemLog {
         self.base.0 + self.entries.len() as u64
     }
 
-    /// The last entry that holds a proposal; changes of members travel as context, not as data.
+    /// Returns the position of the last proposal. Membership changes have no `data` and are
+    /// skipped.
     pub(crate) fn last_write(&self) -> Option<crate::LogPosition> {
         let &Entry { term, index, .. } =
             self.entries.iter().rfind(|entry| !entry.data.is_empty())?;
@@ -77,7 +78,7 @@ impl MemLog {
         self.snapshot.as_ref().map_or(0, |s| s.index)
     }
 
-    /// Appends contiguous entries, over a conflicting suffix if there is one.
+    /// Appends contiguous entries, replacing any conflicting suffix.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(
@@ -95,7 +96,7 @@ impl MemLog {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// Starts anew after a received snapshot.
+    /// Replaces the log with a received snapshot.
     pub(crate) fn install(&mut self, snapshot: SnapshotMeta) {
         assert!(
             snapshot.index >= self.snapshot_index(),
@@ -106,7 +107,7 @@ impl MemLog {
         self.snapshot = Some(snapshot);
     }
 
-    /// Forgets what `snapshot` covers, but keeps that many entries before its end.
+    /// Drops the entries that `snapshot` covers, except for the last `keep_entries`.
     pub(crate) fn compact(&mut self, snapshot: SnapshotMeta, keep_entries: u64) {
         if snapshot.index <= self.snapshot_index() {
             return;
@@ -127,7 +128,7 @@ impl MemLog {
         self.snapshot = Some(snapshot);
     }
 
-    /// Members that need a newer snapshot, since this was last asked.
+    /// Returns and clears the set of members that need a newer snapshot.
     pub(crate) fn take_wanted_by(&mut self) -> BTreeSet<RaftId> {
         std::mem::take(self.wanted_by.get_mut())
     }
@@ -197,7 +198,7 @@ impl Storage for MemLog {
     }
 
     fn snapshot(&self, _: u64, to: u64) -> raft::Result<Snapshot> {
-        // A receiver that is not in the snapshot's membership would refuse it for ever.
+        // A receiver always rejects a snapshot whose membership does not include it.
         let to = RaftId::new(to).expect("the library sends snapshots to members only");
         match &self.snapshot {
             Some(meta) if meta.membership.members.contains_key(&to) => {

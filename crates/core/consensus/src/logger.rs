@@ -1,6 +1,4 @@
 //! Passes the raft library's log lines to the caller.
-//!
-//! Never prints anything itself.
 
 use std::fmt::{self, Write};
 use std::panic::AssertUnwindSafe;

@@ -1,7 +1,7 @@
 //! The state machine of one member.
 //!
-//! Inputs go straight to the raft library; what it then wants done is collected, ordered and given
-//! out by [`Consensus::ready`]. Never does anything itself.
+//! Inputs are passed to raft-rs. [`Consensus::ready`] collects the resulting work and returns it in
+//! order, for the caller to perform.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -34,18 +34,18 @@ pub struct Consensus {
     pub(crate) raw: RawNode<MemLog>,
     pub(crate) requests: Requests,
     pub(crate) effects: Effects,
-    /// Membership as of the newest entry handed out.
+    /// The membership as of the last delivered entry.
     pub(crate) membership: Arc<Membership>,
     /// Set while this member leads.
     pub(crate) lead: Option<Lead>,
     /// Ticks since the start.
     pub(crate) ticks: u64,
     pub(crate) outbox: Outbox,
-    /// Memberships that begin after `applied`, and the one valid there in front.
+    /// The membership at `applied`, followed by later ones, each with its first index.
     memberships: VecDeque<(u64, Arc<Membership>)>,
-    /// What the caller's state contains.
+    /// The last index that the caller has applied.
     pub(crate) applied: u64,
-    /// What was given out for applying.
+    /// The last index delivered to the caller for applying.
     pub(crate) handed_out: u64,
     /// Hard state as given to the writer.
     written: HardState,
@@ -54,24 +54,24 @@ pub struct Consensus {
     pub(crate) removal: Removal,
     /// Index of the newest entry that removed a member.
     removed_until: u64,
-    /// When a leader was last heard, in ticks.
+    /// The tick of the last message from a leader.
     pub(crate) led_at: u64,
     status: Option<Status>,
     pub(crate) watchdog: Watchdog,
-    /// The newest committed entry that holds a proposal, or may: the end of a snapshot.
+    /// The last committed entry that may hold a proposal. The end of a snapshot counts as one.
     pub(crate) newest_write: LogPosition,
-    /// Whose word that this member was removed was not believed, and when.
+    /// The sender and the tick of the last removal notice that this member rejected.
     pub(crate) rival: Option<(RaftId, u64)>,
     diverged_at: Option<u64>,
-    /// Ticks of silence before a campaign, while the leader is known to be gone.
+    /// The shortened election timeout that applies after the leader's process has exited.
     hastened: Option<usize>,
 }
 
-/// One leadership.
+/// State that exists only while this member is the leader.
 #[derive(Debug)]
 pub(crate) struct Lead {
     pub(crate) term: u64,
-    /// Index of the empty entry that began it.
+    /// The index of the empty entry that began the term.
     pub(crate) start: u64,
     /// When each member last answered, in ticks.
     pub(crate) heard: BTreeMap<RaftId, u64>,
@@ -80,8 +80,8 @@ pub(crate) struct Lead {
 // === impl Consensus ===
 
 impl Consensus {
-    /// Starts a member from what its disk holds. The caller's state contains the snapshot of
-    /// `restored`, or nothing if there is none; [`Consensus::ready`] hands out the rest.
+    /// Starts a member from its stored state. The caller must have loaded the snapshot of
+    /// `restored`, if there is one. [`Consensus::ready`] delivers the entries after it.
     pub fn new(config: Config, restored: Restored) -> Result<Self, StartError> {
         let snapshot = restored.snapshot.clone();
         let written = restored.hard_state;
@@ -127,7 +127,7 @@ impl Consensus {
         Ok(member)
     }
 
-    /// Takes one input. Its effects come with the next [`Consensus::ready`].
+    /// Handles one input. The next [`Consensus::ready`] returns its effects.
     pub fn handle(&mut self, input: Input) {
         match input {
             Input::Tick => self.tick(),
@@ -179,7 +179,7 @@ impl Consensus {
         self.observe();
     }
 
-    /// What is to be done next, until there is nothing.
+    /// Returns the next batch of effects. Call it until it returns `None`.
     pub fn ready(&mut self) -> Option<Effects> {
         self.ask_for_reads();
         if self.raw.has_ready() || self.commit_unwritten_ticks >= COMMIT_WRITE_TICKS {
@@ -192,7 +192,7 @@ impl Consensus {
         (!self.effects.is_empty()).then(|| std::mem::take(&mut self.effects))
     }
 
-    /// What a snapshot of the caller's state contains now; none before anything was applied.
+    /// Returns the metadata for a snapshot of the applied state, or `None` if nothing is applied.
     pub fn snapshot_meta(&self) -> Option<SnapshotMeta> {
         let term = self
             .raw
@@ -209,9 +209,9 @@ impl Consensus {
         })
     }
 
-    /// First index that the log still has. After [`Input::Compact`], entries before it that the
-    /// snapshot covers may be dropped from disk; never any behind its end, because a newer
-    /// snapshot may have been received and not yet be durable.
+    /// Returns the first index in the log. After [`Input::Compact`], the caller may delete earlier
+    /// entries from disk, but only those that its snapshot covers: a newer, received snapshot may
+    /// not be durable yet.
     pub fn first_index(&self) -> u64 {
         self.raw.store().first()
     }
@@ -231,7 +231,7 @@ impl Consensus {
         self.raw.raft.raft_log.committed
     }
 
-    /// The status as of now.
+    /// Returns the current status.
     pub fn status(&self) -> Status {
         let raft = &self.raw.raft;
         let ready = self.lead.as_ref().filter(|lead| lead.start <= self.applied);
@@ -280,15 +280,16 @@ impl Consensus {
             return;
         }
         if self.wins_alone() {
-            // Refused only where there is nothing to win; the next tick tries again.
+            // If the campaign cannot start, the next tick retries.
             let _ = self.raw.campaign();
         } else {
             self.raw.tick();
         }
     }
 
-    /// A leader that is gone is not waited for: its followers vote at once and campaign one after
-    /// the other, two ticks apart. Should it live after all, the pre-vote fails.
+    /// Starts an election early if the leader's process has exited. Followers grant votes at once,
+    /// and campaign in ID order, two ticks apart. If the leader is in fact alive, the pre-vote
+    /// fails.
     fn gone(&mut self, member: RaftId) {
         if self.raw.raft.leader_id != member.get() || self.lead.is_some() || self.hastened.is_some()
         {
@@ -300,28 +301,28 @@ impl Consensus {
         self.raw.raft.election_elapsed = ELECTION_TICKS;
     }
 
-    /// Whether this member leaves an election to others, since it could not work. Not for ever:
-    /// it may be the only one with the whole log.
+    /// Returns whether this member is stalled and should let others win the election. It waits for
+    /// a limited time, because it may be the only one with the whole log.
     fn stands_back(&self) -> bool {
         self.stall().is_some() && self.ticks < self.led_at + FORGOTTEN_TICKS
     }
 
-    /// Whether this member may have been removed without hearing of it: a voter that hears of no
-    /// leader campaigns, and is told; a learner would wait for ever.
+    /// Returns whether this learner may have missed its removal. A removed voter finds out when it
+    /// campaigns, but a learner never campaigns.
     fn is_forgotten(&self) -> bool {
         let learns = self.membership.learners.contains(&self.config.raft_id);
         learns && self.ticks >= self.led_at + FORGOTTEN_TICKS
     }
 
-    /// Whether this member waits in vain for the log of those who let it in. One that has any of
-    /// it must never give up by itself, even if it does not know who the members are: it may have
-    /// been made a voter since, see [`Self::check_promote`].
+    /// Returns whether this member has waited too long for its first entry. A member with any entry
+    /// must never give up, even if it does not know the membership: it may have been promoted
+    /// since. See [`Self::check_promote`].
     fn is_unheard(&self) -> bool {
         self.last_index() == 0 && self.ticks >= self.led_at + UNHEARD_TICKS
     }
 
-    /// Whether this member is the only voter and does not lead: nobody else can, so there is
-    /// nothing to wait for.
+    /// Returns whether this follower is the only voter, and so need not wait for an election
+    /// timeout.
     fn wins_alone(&self) -> bool {
         let raft = &self.raw.raft;
         let voters = &self.membership.voters;
@@ -331,17 +332,17 @@ impl Consensus {
             && voters.contains(&self.config.raft_id)
     }
 
-    /// Whether this very proposal, handed in last, was refused at once.
+    /// Returns whether the proposal that was just submitted was rejected immediately.
     pub fn has_refused(&self, id: ProposalId) -> bool {
         let last = self.effects.rejected.last();
         last.is_some_and(|(refused, _)| *refused == RequestId::Proposal(id))
     }
 
-    /// Whether an election may begin now, as far as the disk is concerned. A leader always ticks.
+    /// Returns whether pending writes allow an election. A leader always ticks.
     ///
-    /// While a received snapshot is being written the library's log has no entries that it would
-    /// look at; and a sole voter wins at once, for which its log must be durable. In both cases
-    /// time stands still for as long as the disk takes.
+    /// While a received snapshot is being written, a campaign would read compacted entries. A sole
+    /// voter wins immediately, so its log must be durable first. In both cases, raft-rs gets no
+    /// ticks until the write completes.
     fn may_campaign(&self) -> bool {
         let raft = &self.raw.raft;
         let sole = raft.prs().is_singleton() && !self.outbox.is_durable();
@@ -379,24 +380,23 @@ impl Consensus {
             return;
         }
         if message.kind == MessageKind::Heartbeat && message.commit_term == 0 {
-            // The leader has compacted that entry: ours may be another. A snapshot will tell.
+            // The leader has compacted that entry, so ours cannot be verified. Wait for a snapshot.
             message.commit = 0;
         }
-        // The only error is an answer from somebody who is not a member; nothing depends on it.
+        // The only possible error is a response from a non-member, which can be ignored.
         let _ = self.raw.step(convert::message_to_raft(message));
     }
 
-    /// Whether a removed member may go as far as this one knows: it must have one voter that still
-    /// knows of the removal after a restart. Until then the old configuration may have to elect
-    /// once more, and two voters cannot do so when one of them is gone.
+    /// Returns whether this member may tell a removed member to stop. At least one voter must have
+    /// the removal durably committed. Until then, the old configuration may need another election,
+    /// which two voters cannot hold if one has stopped.
     fn may_tell_removed(&self) -> bool {
         let votes = self.membership.voters.contains(&self.config.raft_id);
         votes && self.outbox.durable_commit() >= self.removed_until
     }
 
-    /// Speaks to every voter, so that one of them answers that this member was removed. The message
-    /// itself says nothing: to those who do not know of the removal yet it is an answer to a
-    /// heartbeat.
+    /// Sends a heartbeat response to every voter, to prompt a removal notice. The message is
+    /// harmless to voters that do not know of a removal.
     fn ask_to_leave(&mut self) {
         let raft = &self.raw.raft;
         let (from, term, commit) = (self.config.raft_id, raft.term, raft.raft_log.committed);
@@ -431,8 +431,8 @@ impl Consensus {
         }
     }
 
-    /// Whether a message refuses an entry that the same member has since acknowledged. Taken at its
-    /// word it would make the library send from below what is matched.
+    /// Returns whether a message rejects an entry that its sender has since acknowledged. raft-rs
+    /// would move the next index below the matched index.
     fn is_late_reject(&self, message: &Message) -> bool {
         let progress = self.raw.raft.prs().get(message.from.get());
         message.kind == MessageKind::AppendResponse
@@ -472,7 +472,7 @@ impl Consensus {
         }
     }
 
-    /// After every contact with the library: it may have drawn a random timeout or changed role.
+    /// Runs after every call into raft-rs, which may have drawn a random timeout or changed role.
     fn observe(&mut self) {
         let raft = &mut self.raw.raft;
         self.hastened = self.hastened.filter(|_| raft.leader_id != 0);
@@ -498,14 +498,14 @@ impl Consensus {
 
     fn ask_for_reads(&mut self) {
         let raft = &self.raw.raft;
-        // Before that the library drops the question.
+        // raft-rs drops read requests until the leader has committed an entry of its term.
         let may_ask = raft.state == StateRole::Leader && raft.commit_to_current_term();
         if let Some(question) = may_ask.then(|| self.requests.next_question()).flatten() {
             self.raw.read_index(question.to_be_bytes().to_vec());
         }
     }
 
-    /// One round with the library.
+    /// Processes one `Ready` from raft-rs.
     fn collect(&mut self) {
         let mut ready = self.raw.ready();
         let number = ready.number();
@@ -542,7 +542,8 @@ impl Consensus {
         self.observe();
     }
 
-    /// Lets heartbeats say which entry is committed, so that no other one is taken for it.
+    /// Adds the term of the committed entry to heartbeats, so that a follower never commits a
+    /// different entry at that index.
     fn name_committed(&self, messages: &mut [raft::eraftpb::Message]) {
         let log = &self.raw.raft.raft_log;
         for message in messages {
@@ -552,8 +553,8 @@ impl Consensus {
         }
     }
 
-    /// Gives what must be durable to the writer. The commit index alone is worth a write only when
-    /// no other write has carried it along for a while.
+    /// Emits a write of whatever must be durable. A changed commit index causes a write only after
+    /// [`COMMIT_WRITE_TICKS`] without another write.
     fn write(
         &mut self,
         number: u64,
@@ -630,7 +631,7 @@ impl Consensus {
         self.set_membership(index, Arc::new(membership));
         if matches!(change, MemberChange::Remove(_)) {
             self.removed_until = index;
-            // Nobody may be told before this is on disk.
+            // Write the commit index now, because removal notices wait for it.
             self.commit_unwritten_ticks = COMMIT_WRITE_TICKS;
         }
         if let Some(conf_change) = raft_change.conf_change() {
@@ -650,15 +651,14 @@ impl Consensus {
 
     pub(crate) fn note_removal(&mut self, removal: Removal) {
         self.removal = self.removal.max(removal);
-        // The library lets a leader that is no member go on, and then looks for its progress.
+        // raft-rs keeps a removed leader in office, and then fails to find its progress.
         if self.raw.raft.state == StateRole::Leader {
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, 0);
         }
     }
 
-    /// Proposals of a leadership that is over. Those that were committed have been taken out
-    /// before.
+    /// Fails the uncommitted proposals of terms that this member no longer leads.
     fn give_up_on_lost(&mut self) {
         let leads = self.lead.as_ref().map(|lead| lead.term);
         let leader = RaftId::new(self.raw.raft.leader_id);

@@ -1,7 +1,7 @@
-//! How the membership changes.
+//! Applies membership changes.
 //!
-//! The same function decides on every member, from the committed log alone, so that all of them
-//! hold the same membership at the same index.
+//! The result depends only on the committed log, so all members have the same membership at the
+//! same index.
 
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 
@@ -17,8 +17,8 @@ pub(crate) enum RaftChange {
 }
 
 impl Membership {
-    /// Applies a committed change. One that does not fit (its member is gone, was removed, or is
-    /// the last voter) changes nothing.
+    /// Applies a committed change. It has no effect if the member is unknown or was removed, or if
+    /// it would remove the last voter.
     pub(crate) fn apply(&mut self, change: &MemberChange) -> RaftChange {
         match change {
             MemberChange::AddLearner(member) => {
@@ -27,7 +27,7 @@ impl Membership {
                     return RaftChange::None;
                 }
                 self.members.insert(id, member.clone());
-                // Nobody could promote the founder of a cluster: it is a voter at once.
+                // The first member starts as a voter, because no leader exists to promote it.
                 if self.voters.is_empty() {
                     self.voters.insert(id);
                     return RaftChange::Config(ConfChangeType::AddNode, id);
@@ -71,7 +71,7 @@ impl Membership {
         self.voters.len() == 1 && self.voters.contains(&id)
     }
 
-    /// Whether the parts fit together and there is somebody to vote.
+    /// Returns whether the sets agree with each other and there is at least one voter.
     pub(crate) fn is_consistent(&self) -> bool {
         let known = self.voters.iter().chain(&self.learners);
         !self.voters.is_empty()

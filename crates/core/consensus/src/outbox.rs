@@ -1,8 +1,7 @@
-//! Holds back what is not yet true on disk.
+//! Holds outgoing messages until the writes that they depend on are durable.
 //!
-//! A response promises what was written before it; it leaves when that is durable. A leader's
-//! messages promise only that it leads its term; they leave once its vote in that term is durable.
-//! Never sends anything: it only decides when the caller may.
+//! Append responses and election messages depend on all earlier writes. A leader's messages depend
+//! only on its term and vote.
 
 use std::collections::VecDeque;
 
@@ -27,7 +26,7 @@ pub(crate) struct Outbox {
 // === impl Outbox ===
 
 impl Outbox {
-    /// For a disk that holds this commit index.
+    /// Creates an outbox for a log whose stored commit index is `durable_commit`.
     pub(crate) fn new(durable_commit: u64) -> Self {
         Self {
             durable_commit,
@@ -35,7 +34,7 @@ impl Outbox {
         }
     }
 
-    /// A write was given to the writer.
+    /// Records a write that was given to the log writer.
     pub(crate) fn wrote(&mut self, number: u64, changes_vote: bool, commit: u64) {
         assert!(number > self.newest, "numbers of writes rise");
         self.newest = number;
@@ -49,7 +48,7 @@ impl Outbox {
         }
     }
 
-    /// The write of this number contained a received snapshot.
+    /// Records that a write includes a received snapshot.
     pub(crate) fn wrote_snapshot(&mut self, number: u64, snapshot: SnapshotMeta) {
         self.snapshots.push_back((number, snapshot));
     }
@@ -74,7 +73,8 @@ impl Outbox {
         !self.snapshots.is_empty()
     }
 
-    /// Passes on a message that may leave now, and holds any other.
+    /// Adds a message to `send` if the writes that it depends on are durable, and holds it
+    /// otherwise.
     pub(crate) fn post(&mut self, message: Message, send: &mut Vec<Message>) {
         let needs = if promises_log(message.kind) {
             self.newest
@@ -88,7 +88,8 @@ impl Outbox {
         }
     }
 
-    /// Writes up to `number` are durable. Gives back the newest snapshot among them.
+    /// Marks the writes up to `number` as durable and releases their messages. Returns the newest
+    /// snapshot among them.
     pub(crate) fn durable(&mut self, number: u64, send: &mut Vec<Message>) -> Option<SnapshotMeta> {
         assert!(
             number <= self.newest,
@@ -120,11 +121,11 @@ impl Outbox {
     }
 }
 
-/// Whether a message speaks of entries or a vote that its sender has just written.
+/// Returns whether a message depends on entries or a vote that its sender has just written.
 ///
-/// A leader's appends do not: it does not count itself before its own write is durable. Nor do
-/// heartbeats and their answers, which only say that the sender knows the term; so a slow disk does
-/// not look like a dead member.
+/// A leader's appends do not, because it counts itself only once its own write is durable.
+/// Heartbeats and their responses depend only on the term, so a slow disk does not look like a dead
+/// member.
 fn promises_log(kind: MessageKind) -> bool {
     match kind {
         MessageKind::Append

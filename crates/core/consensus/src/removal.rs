@@ -1,17 +1,18 @@
-//! Whether a member believes another that says that it was removed.
+//! Decides whether to accept a peer's notice that this member was removed.
 //!
-//! A member that believes it sets its log aside. One that was forced to go on alone says so to all
-//! others, so its word alone must not end a majority that lives, or writes that it never had.
+//! A member that accepts the notice stops and sets its log aside. A peer that forced a new cluster
+//! sends the notice to all others, so a notice alone must not destroy a live quorum or writes that
+//! the peer never had. The sender of a rejected notice is called a *rival*.
 
 use crate::config::ELECTION_TICKS;
 use crate::member::Consensus;
 use crate::types::{LogPosition, RaftId, Removal};
 
-/// Ticks after its last word for which a rival is remembered. It repeats it to every call.
+/// Ticks for which a rival is remembered. A running rival repeats its notice on every call.
 const RIVAL_TICKS: u64 = 100;
 
-/// Ticks without a leader after which a member gives up writes that it does not know to be
-/// committed: time for some elections.
+/// Ticks without a leader after which a member abandons writes that are not known to be committed.
+/// This allows for several elections.
 const DOUBT_TICKS: u64 = 6 * ELECTION_TICKS as u64;
 
 impl LogPosition {
@@ -30,7 +31,8 @@ impl Consensus {
             Some(fork) if self.may_yet_commit_past(fork) => return,
             Some(_) => true,
             None if self.raw.raft.leader_id == by.get() => true,
-            // Who was removed by the log soon hears no leader, asks for votes, and is told again.
+            // A member that really was removed soon loses its leader, campaigns, and is notified
+            // again.
             None => !self.hears_majority() && self.rival().is_none(),
         };
         if believes {
@@ -40,14 +42,14 @@ impl Consensus {
         }
     }
 
-    /// The member whose word was not believed of late.
+    /// Returns the member whose removal notice was recently rejected.
     pub(crate) fn rival(&self) -> Option<RaftId> {
         let (rival, at) = self.rival?;
         (self.ticks < at + RIVAL_TICKS).then_some(rival)
     }
 
-    /// The commit index reaches the disk late, so the last acknowledged write looks uncommitted
-    /// after a power cut. If a majority has it, an election will tell.
+    /// The commit index is written lazily, so the last acknowledged write looks uncommitted after a
+    /// power cut. If a quorum has the write, the next election commits it.
     fn may_yet_commit_past(&self, fork: LogPosition) -> bool {
         let waits = self.lead.is_some() || self.ticks < self.led_at + DOUBT_TICKS;
         waits

@@ -1,7 +1,7 @@
-//! Requests of the caller that are not answered yet.
+//! Pending proposals and reads.
 //!
-//! A proposal is found again by the index and term it was appended with, never by its content, so
-//! that an entry of another leader at the same index cannot pass for it.
+//! A proposal is identified by its index and term, so another leader's entry at the same index is
+//! never mistaken for it.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use crate::types::{ProposalId, ReadId, ReadReady, Rejected, RequestId};
 
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    /// By index: term and name.
+    /// The term and ID of each proposal, by log index.
     proposals: BTreeMap<u64, (u64, ProposalId)>,
-    /// The term that this member led when they were last looked through.
+    /// The term that this member led at the last check for lost proposals.
     led: Option<u64>,
-    /// Reads for which the quorum was not asked yet.
+    /// Reads that wait for the next read-index round.
     unasked: Vec<ReadId>,
-    /// The question that is out, and its reads.
+    /// The round in flight, and its reads.
     asked: Option<(u64, Vec<ReadId>)>,
-    /// Reads with an index, until the caller has applied it.
+    /// Confirmed reads, by the index that must be applied first.
     confirmed: BTreeMap<u64, Vec<ReadId>>,
-    /// Counts questions, so that a late answer is not taken for a newer one.
+    /// Numbers the rounds, so that a late response cannot confirm a newer round.
     questions: u64,
 }
 
@@ -35,7 +35,7 @@ impl Requests {
         );
     }
 
-    /// The proposal that an entry answers.
+    /// Removes and returns the proposal that a committed entry belongs to.
     pub(crate) fn committed(&mut self, index: u64, term: u64) -> Option<ProposalId> {
         let (proposed_term, id) = *self.proposals.get(&index)?;
         if proposed_term != term {
@@ -72,8 +72,8 @@ impl Requests {
         Ok(())
     }
 
-    /// Name of the next question to the quorum, if there are reads for one and none is out. Reads
-    /// that come while one is out share the next.
+    /// Starts a read-index round and returns its number, if reads are queued and no round is in
+    /// flight. Reads that arrive during a round share the next one.
     pub(crate) fn next_question(&mut self) -> Option<u64> {
         if self.unasked.is_empty() || self.asked.is_some() {
             return None;
@@ -83,7 +83,7 @@ impl Requests {
         Some(self.questions)
     }
 
-    /// The quorum has answered a question: its reads may be answered at `index`.
+    /// Records that the quorum confirmed a round, whose reads may be served at `index`.
     pub(crate) fn answered(&mut self, question: u64, index: u64) {
         assert!(
             self.asked
@@ -96,8 +96,7 @@ impl Requests {
         }
     }
 
-    /// Gives up on reads that no quorum has confirmed. Confirmed ones stay: their index is right
-    /// whoever leads now.
+    /// Removes the unconfirmed reads. Confirmed reads stay valid under any leader.
     pub(crate) fn forget_reads(&mut self) -> Vec<ReadId> {
         let mut reads = self.asked.take().map_or_else(Vec::new, |(_, reads)| reads);
         reads.append(&mut self.unasked);

@@ -1,7 +1,7 @@
-//! Who cannot work does not lead.
+//! Detects a stalled disk or state machine, and transfers leadership away from it.
 //!
-//! Heartbeats wait neither for the disk nor for the state machine, so followers cannot tell when
-//! one of them hangs in their leader. The leader watches its own progress instead.
+//! Heartbeats wait for neither, so followers cannot detect such a stall in their leader. The leader
+//! monitors its own progress instead.
 
 use crate::member::Consensus;
 use crate::types::{RaftId, Stall};
@@ -10,11 +10,11 @@ use crate::types::{RaftId, Stall};
 /// for a sync, and less than a client waits.
 pub const STALL_TICKS: u64 = 20;
 
-/// Ticks for which others must have had what the leader still waits for. Where all disks are
-/// equally slow an election only makes things worse.
+/// Ticks for which the other voters must be ahead of a stalled leader before it transfers
+/// leadership. If all disks are equally slow, an election does not help.
 const OUTRUN_TICKS: u64 = 10;
 
-/// For how long a counter has stood still while work was waiting.
+/// Counts the ticks for which pending work has made no progress.
 #[derive(Debug, Default)]
 struct Wait {
     done: u64,
@@ -44,7 +44,8 @@ pub(crate) struct Watchdog {
 }
 
 impl Consensus {
-    /// What hangs. Progress ends it at once: who is told of a write must not hear of a stall.
+    /// Returns the current stall. Progress clears it immediately, so a client whose write succeeded
+    /// does not see it.
     pub(crate) fn stall(&self) -> Option<Stall> {
         let dog = &self.watchdog;
         let waits = [
@@ -56,7 +57,8 @@ impl Consensus {
         })
     }
 
-    /// Once a tick: a stalled leader gives way if the others can do without it.
+    /// Runs on every tick. A stalled leader transfers leadership if the others form a working
+    /// quorum.
     pub(crate) fn watch_progress(&mut self) {
         let last_index = self.last_index();
         let dog = &mut self.watchdog;
@@ -73,7 +75,7 @@ impl Consensus {
         dog.outrun_ticks = if is_outrun { dog.outrun_ticks + 1 } else { 0 };
         if dog.outrun_ticks >= OUTRUN_TICKS && self.stall().is_some() {
             self.watchdog.outrun_ticks = 0;
-            // A transfer that does not come about is tried again after the same wait.
+            // A failed transfer is retried after the same delay.
             let _refused = self.transfer(None);
         }
     }

@@ -1,6 +1,7 @@
-//! How a member begins: a new cluster, a restart, or a cluster rebuilt from one survivor.
+//! Builds a member's initial state: for a new cluster, a restart, a restore or a forced new
+//! cluster.
 //!
-//! Never touches the disk: what must be written first is returned as a [`Persist`].
+//! Anything that must be written first is returned as a [`Persist`].
 
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -15,8 +16,8 @@ use crate::types::{
 };
 use crate::validate;
 
-/// Why a member cannot start from what its disk holds. It must not take part in any vote: set the
-/// log aside and let the node join again as a new member.
+/// The stored state is inconsistent. The member must not vote: set the log aside and rejoin the
+/// node as a new member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// The log has a hole.
@@ -35,7 +36,7 @@ pub enum StartError {
         /// Last index of the log.
         last: u64,
     },
-    /// An entry cannot be right.
+    /// An entry is invalid.
     #[error("cannot start the raft member: entry {index} of its log is {problem}")]
     BadEntry {
         /// Its index.
@@ -43,7 +44,7 @@ pub enum StartError {
         /// What is wrong.
         problem: &'static str,
     },
-    /// The snapshot cannot be right.
+    /// The snapshot is invalid.
     #[error("cannot start the raft member: its snapshot at {index} is {problem}")]
     BadSnapshot {
         /// Its index.
@@ -73,8 +74,8 @@ pub enum ForceError {
     },
 }
 
-/// The state of the very first member of a cluster. `Persist` is made durable before the member
-/// starts from `Restored`.
+/// Returns the state of a new cluster's first member. Write the [`Persist`] before starting from
+/// the [`Restored`].
 pub fn bootstrap(founder: &Member) -> (Restored, Persist) {
     let change = MemberChange::AddLearner(founder.clone());
     let entry = change_entry(1, 1, &change);
@@ -99,8 +100,8 @@ pub fn bootstrap(founder: &Member) -> (Restored, Persist) {
     )
 }
 
-/// The state of the first member of a cluster that begins in `term` with tables from elsewhere:
-/// those are its snapshot, and its log is empty.
+/// Returns the state of the first member of a cluster that starts in `term` from an imported
+/// snapshot, with an empty log.
 pub fn import(founder: &Member, term: u64) -> (SnapshotMeta, HardState) {
     let (founded, _) = bootstrap(founder);
     let snapshot = SnapshotMeta {
@@ -116,11 +117,11 @@ pub fn import(founder: &Member, term: u64) -> (SnapshotMeta, HardState) {
     (snapshot, hard_state)
 }
 
-/// Rebuilds a cluster from one member that lost all others for good: every other member is removed
-/// and everything in this member's log is kept, also what was not known to be committed (it may
-/// have been acknowledged). `Persist` is made durable before the member starts from `Restored`.
+/// Rebuilds a cluster from one surviving member by removing all others. The whole log is kept,
+/// because entries that are not known to be committed may have been acknowledged. Write the
+/// [`Persist`] before starting from the [`Restored`].
 ///
-/// Only an operator may decide this: if another member is still alive, both go on separately.
+/// Only an operator may decide this: if other members are still alive, the cluster splits.
 pub fn force_new_cluster(
     raft_id: RaftId,
     addr: &str,
@@ -185,7 +186,7 @@ impl Restored {
     /// The last entry, committed or not, and the members after it.
     ///
     /// # Errors
-    /// If the parts do not fit together.
+    /// Fails if the log, the snapshot and the hard state are inconsistent.
     pub fn end(&self) -> Result<(LogPosition, Membership), StartError> {
         checked_log(self.clone(), &Limits::default())?;
         let last = self.entries.last().map(|e| LogPosition {
@@ -223,7 +224,7 @@ fn last_membership(restored: &Restored) -> Membership {
     membership
 }
 
-/// The log of a restored member, if all of it fits together.
+/// Validates the stored state and builds the in-memory log.
 pub(crate) fn checked_log(restored: Restored, limits: &Limits) -> Result<MemLog, StartError> {
     let Restored {
         mut hard_state,
@@ -252,8 +253,8 @@ pub(crate) fn checked_log(restored: Restored, limits: &Limits) -> Result<MemLog,
         entries.clear();
     }
     let mut entries: VecDeque<_> = entries.into_iter().map(convert::entry_to_raft).collect();
-    // The library needs the term before the first entry. Unless that is where the snapshot ends,
-    // the first entry has to serve.
+    // raft-rs needs the term of the entry before the first one. If the log overlaps the snapshot,
+    // its first entry becomes that base.
     let base = match entries.front() {
         Some(first) if first.index <= mark.0 => {
             let base = (first.index, first.term);

@@ -1,4 +1,4 @@
-//! What consensus takes in and gives out: ids, log entries, membership, messages.
+//! The inputs and outputs of consensus: IDs, log entries, membership and messages.
 //!
 //! Plain data. No type of the raft library appears here, so that disk formats, wire formats and
 //! callers do not depend on it.
@@ -14,11 +14,11 @@ use bytes::Bytes;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RaftId(NonZeroU64);
 
-/// Caller's name for a proposal or a membership change, unique while it is in flight.
+/// The caller's ID for a proposal or a membership change, unique while it is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// Caller's name for a read, unique while it is in flight.
+/// The caller's ID for a read, unique while it is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
@@ -44,7 +44,7 @@ pub struct Entry {
     pub data: Bytes,
 }
 
-/// Names an entry of the log.
+/// Identifies a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogPosition {
     /// Its term.
@@ -75,7 +75,7 @@ pub struct Member {
     pub addr: String,
 }
 
-/// Who belongs to the cluster, as of one log index.
+/// The raft members as of one log index.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
     /// Members that count for quorum.
@@ -91,17 +91,17 @@ pub struct Membership {
 /// One change of the membership. One at a time is in flight.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberChange {
-    /// A new member starts to receive the log.
+    /// Adds a non-voting member.
     AddLearner(Member),
-    /// A learner that has caught up counts for quorum from now on.
+    /// Promotes a learner that has caught up to a voter.
     Promote(RaftId),
-    /// A member listens elsewhere.
+    /// Changes a member's address.
     UpdateAddr(Member),
-    /// A member leaves for good.
+    /// Removes a member permanently.
     Remove(RaftId),
 }
 
-/// What a snapshot contains: everything up to and including `index`.
+/// The metadata of a snapshot, which covers the log up to and including `index`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// Index of the last entry in it.
@@ -112,41 +112,41 @@ pub struct SnapshotMeta {
     pub membership: Membership,
 }
 
-/// What the disk held when the member started. All empty for a member that is about to join.
+/// The state that was loaded from disk. It is empty for a member that is about to join.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Restored {
     /// The hard state.
     pub hard_state: HardState,
-    /// The snapshot that the log continues. The caller's state must have been loaded from it: every
-    /// entry after it is handed out again.
+    /// The snapshot that precedes the log. The caller must have loaded its state from it, because
+    /// every later entry is delivered again.
     pub snapshot: Option<SnapshotMeta>,
     /// Contiguous entries. They may begin before the end of the snapshot.
     pub entries: Vec<Entry>,
 }
 
-/// Kinds of messages between members. Requests that only a member may make of itself (tick,
-/// propose, read) are not among them, so no peer can send one.
+/// The kinds of messages between members. Local requests (tick, propose, read) are excluded, so a
+/// peer cannot send them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MessageKind {
-    /// Leader to member: entries.
+    /// Replicates entries from the leader.
     Append,
-    /// Answer to it.
+    /// Acknowledges or rejects an append.
     AppendResponse,
-    /// Candidate to voter.
+    /// Requests a vote.
     RequestVote,
-    /// Answer to it.
+    /// Grants or denies a vote.
     RequestVoteResponse,
-    /// Would-be candidate to voter.
+    /// Asks whether a vote would be granted.
     RequestPreVote,
-    /// Answer to it.
+    /// Grants or denies a pre-vote.
     RequestPreVoteResponse,
-    /// Leader to member: still here.
+    /// Shows that the leader is alive.
     Heartbeat,
-    /// Answer to it.
+    /// Acknowledges a heartbeat.
     HeartbeatResponse,
-    /// Leader to a member that is too far behind. The file with the content travels beside it.
+    /// Announces a snapshot to a member that is too far behind. The file is sent separately.
     Snapshot,
-    /// Leader to voter: campaign at once.
+    /// Tells a voter to campaign immediately, for a leader transfer.
     TimeoutNow,
 }
 
@@ -163,7 +163,7 @@ pub struct Message {
     pub term: u64,
     /// Term of the entry at `index`.
     pub log_term: u64,
-    /// Index that the message speaks of.
+    /// The log index that the message refers to.
     pub index: u64,
     /// Entries after `index`.
     pub entries: Vec<Entry>,
@@ -171,23 +171,23 @@ pub struct Message {
     pub commit: u64,
     /// Term of the entry at `commit`; zero if the sender no longer has it.
     pub commit_term: u64,
-    /// What the snapshot beside this message contains; only in [`MessageKind::Snapshot`].
+    /// The metadata of the snapshot, for [`MessageKind::Snapshot`].
     pub snapshot: Option<SnapshotMeta>,
-    /// Whether a response refuses.
+    /// Whether the response is a rejection.
     pub reject: bool,
-    /// Where a refused leader should try next.
+    /// The index that the leader should try after a rejected append.
     pub reject_hint: u64,
     /// Opaque bytes that a response repeats.
     pub context: Bytes,
 }
 
-/// Everything that can happen to a member.
+/// An event or request for a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// [`crate::TICK_MS`] have passed.
     Tick,
-    /// A message from a member. One of kind [`MessageKind::Snapshot`] is handed in only once the
-    /// file beside it is durable and checked.
+    /// A message from a peer. Pass a [`MessageKind::Snapshot`] only once its file is durable and
+    /// verified.
     Step(Message),
     /// Append `data` to the log, if this member still leads `term`.
     Propose {
@@ -210,12 +210,11 @@ pub enum Input {
         /// The change.
         change: MemberChange,
     },
-    /// Give leadership to a voter; without a name to the most caught-up active one. Success shows
-    /// in [`Status`].
+    /// Transfer leadership to a voter. Success is visible in [`Status`].
     TransferLeader {
         /// Comes back with a rejection only.
         id: ProposalId,
-        /// Who shall lead.
+        /// The new leader, or `None` for the active voter with the longest log.
         to: Option<RaftId>,
     },
     /// Everything in the [`Persist`] with this number, and in all before it, is durable.
@@ -225,12 +224,12 @@ pub enum Input {
     },
     /// The caller's state contains every entry up to and including `index`.
     Applied {
-        /// An index that was handed out in [`Effects::apply`].
+        /// An index that was delivered in [`Effects::apply`].
         index: u64,
     },
     /// A message to this member could not be sent.
     Unreachable(RaftId),
-    /// A transfer that a message of kind [`MessageKind::Snapshot`] asked for is over.
+    /// The file transfer for a [`MessageKind::Snapshot`] has ended.
     SnapshotSent {
         /// The receiver.
         to: RaftId,
@@ -244,26 +243,25 @@ pub enum Input {
         /// Entries before the end of the snapshot that stay for slow followers.
         keep_entries: u64,
     },
-    /// A member answered that this one was removed. The caller has checked that it belongs to the
-    /// cluster.
+    /// A peer reports that this member was removed. The caller has authenticated the peer.
     ToldRemoved {
-        /// Who says so.
+        /// The peer.
         by: RaftId,
-        /// Where the removal was by force: the last entry that the forced member had before.
+        /// If the peer forced a new cluster, its last entry before it did so.
         fork: Option<LogPosition>,
     },
-    /// The process of a member has ended: its connection closed, and its port takes no new one.
+    /// A peer's process has exited: its connection closed, and its port refuses new ones.
     Gone(RaftId),
 }
 
-/// What the caller must do, in the order of [`crate`]'s list of duties.
+/// Work for the caller, to be done in the order that the [crate] documentation gives.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Effects {
-    /// Make this durable, then hand in [`Input::Persisted`].
+    /// Write this durably, then pass [`Input::Persisted`].
     pub persist: Option<Persist>,
-    /// Send these. None of them promises anything that is not yet durable.
+    /// Send these messages. The writes that they depend on are durable.
     pub send: Vec<Message>,
-    /// Apply these in order, then hand in [`Input::Applied`].
+    /// Apply these in order, then pass [`Input::Applied`].
     pub apply: Vec<Apply>,
     /// Reads that may be answered: the caller's applied state is new enough.
     pub reads: Vec<ReadReady>,
@@ -271,12 +269,11 @@ pub struct Effects {
     pub rejected: Vec<(RequestId, Rejected)>,
     /// Messages that broke the protocol and were ignored.
     pub refused: Vec<(RaftId, MessageRefused)>,
-    /// Removed members that still send: answer them that they were removed. Never do so on any
-    /// other ground: a member that stops too early may be missing from the last election of the
-    /// old configuration.
+    /// Removed members that are still sending. Notify them of their removal, and never notify any
+    /// others: a member that stops too early may be needed for the old configuration's last
+    /// election.
     pub tell_removed: BTreeSet<RaftId>,
-    /// A member needs a newer snapshot than there is: make one now, then hand in
-    /// [`Input::Compact`].
+    /// A peer needs a newer snapshot. Create one now, then pass [`Input::Compact`].
     pub want_snapshot: bool,
     /// The new status, when it changed.
     pub status: Option<Status>,
@@ -302,10 +299,10 @@ impl Effects {
     }
 }
 
-/// One write to the log, all or nothing. Writes are done in the order of their numbers.
+/// One atomic write to the log. Writes are done in the order of their numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Persist {
-    /// Rises with every write.
+    /// The sequence number of the write.
     pub number: u64,
     /// A received snapshot was accepted: the log is dropped and continues after it.
     pub snapshot: Option<SnapshotMeta>,
@@ -331,8 +328,7 @@ pub struct Committed {
     pub index: u64,
     /// Its term.
     pub term: u64,
-    /// The request of this member that it answers. Only set where index and term are those that
-    /// the request was appended with.
+    /// The local request that was appended with this index and term, if any.
     pub id: Option<ProposalId>,
     /// Its content.
     pub payload: Payload,
@@ -354,7 +350,7 @@ pub enum Payload {
 pub struct ReadReady {
     /// The read.
     pub id: ReadId,
-    /// Index that the state had to reach, and has.
+    /// The read index, which has been applied.
     pub index: u64,
 }
 
@@ -367,7 +363,7 @@ pub enum RequestId {
     Read(ReadId),
 }
 
-/// What a member does.
+/// The raft role of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// Follows a leader, or waits for one.
@@ -380,7 +376,7 @@ pub enum Role {
     Leader,
 }
 
-/// What a caller needs to know about a member.
+/// The status of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// Its id.
@@ -394,28 +390,28 @@ pub struct Status {
     /// Set to `term` once this leader has applied every entry committed before its term: only then
     /// may it build on its state and propose.
     pub ready_term: Option<u64>,
-    /// To whom leadership is being given.
+    /// The target of a leader transfer in progress.
     pub transferring_to: Option<RaftId>,
-    /// Members as of the newest entry handed out.
+    /// The membership as of the last delivered entry.
     pub membership: std::sync::Arc<Membership>,
     /// Whether this member was removed, and whether it may stop.
     pub removal: Removal,
-    /// What keeps it from its work.
+    /// Its current problems.
     pub health: Health,
 }
 
-/// What keeps a member from its work. States, not events: each lasts as long as its cause.
+/// The current problems of a member. Each is cleared when its cause ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Health {
     /// What has made no progress for [`crate::STALL_TICKS`].
     pub stall: Option<Stall>,
-    /// An entry that it has committed, and its leader has another in its place.
+    /// The index of a committed entry that differs from the leader's.
     pub diverged_at: Option<u64>,
-    /// A member that says that this one was removed, and is not believed.
+    /// A peer whose removal notice this member has rejected.
     pub rival: Option<RaftId>,
 }
 
-/// What hangs.
+/// The component that makes no progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stall {
     /// A write of the log.
@@ -424,19 +420,19 @@ pub enum Stall {
     Apply,
 }
 
-/// How far the removal of this very member has come.
+/// The progress of this member's own removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Removal {
-    /// It is a member, or not yet one.
+    /// It has not been removed.
     No,
-    /// It was removed, and still runs because the others may need its vote to learn of that.
+    /// It was removed, but keeps running because the others may need its vote to commit that.
     Lingering,
-    /// It was removed, and a voter has that on disk, or it never had anything of the log: stop it
-    /// and set its log aside. If it is to be a member it asks to be let in again, under another id.
+    /// A voter has the removal on disk, or the join timed out. Stop the member and set its log
+    /// aside. The node can rejoin under a new ID.
     Done,
 }
 
-/// How far a member has come, as its leader sees it.
+/// A member's replication progress, as its leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// Highest index known to be durable there.
@@ -445,7 +441,7 @@ pub struct Progress {
     pub last_index: u64,
     /// Whether it answered within an election timeout.
     pub active: bool,
-    /// Whether a snapshot is on its way to it.
+    /// Whether a snapshot is being sent to it.
     pub snapshot_pending: bool,
 }
 
@@ -470,10 +466,10 @@ pub enum Rejected {
     /// Too much is waiting to be committed; try again later.
     #[error("too many changes wait to be committed; try again later")]
     Busy,
-    /// Leadership is being given away; ask the next leader.
+    /// A leader transfer is in progress. Retry on the new leader.
     #[error("leadership is being transferred; try again")]
     Transferring {
-        /// To whom.
+        /// The target of the transfer.
         to: RaftId,
     },
     /// The content is empty or larger than an entry may be.
@@ -554,7 +550,7 @@ pub enum ChangeRefused {
     /// The cluster would have no voter.
     #[error("raft member {0} is the last voter")]
     LastVoter(RaftId),
-    /// The leader removes itself only after giving leadership away.
+    /// The leader must transfer leadership before it can be removed.
     #[error("raft member {0} leads the cluster; transfer leadership first")]
     IsLeader(RaftId),
     /// No other voter answers.
@@ -571,7 +567,7 @@ pub enum MessageRefused {
     /// It claims to come from this member.
     #[error("it claims to come from this member")]
     FromMyself,
-    /// A number in it cannot be.
+    /// A field has an impossible value.
     #[error("its {0} is impossible")]
     Impossible(&'static str),
     /// Its entries are not contiguous, too large, or unreadable.
@@ -585,7 +581,7 @@ pub enum MessageRefused {
     /// It would replace a committed entry: the logs of the two members have diverged.
     #[error("its entry {0} contradicts a committed one; the log of one of the members is damaged")]
     ContradictsCommitted(u64),
-    /// It says this member acknowledged an entry that is missing, or another one, in its log.
+    /// An entry that this member acknowledged is missing from its log, or differs.
     #[error("entry {0} was acknowledged by this member and is missing; its log is damaged")]
     LogLost(u64),
 }
@@ -636,8 +632,7 @@ impl Message {
 // === impl Persist ===
 
 impl Persist {
-    /// Joins the next write to this one, so that both take one sync. `later` has the next higher
-    /// number of those not yet written.
+    /// Merges the next write in sequence into this one, so that they share one sync.
     pub fn absorb(&mut self, later: Persist) {
         assert!(
             later.number > self.number,

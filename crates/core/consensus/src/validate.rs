@@ -1,7 +1,7 @@
-//! What a message of a peer must satisfy before the raft library sees it.
+//! Validates a peer's message before raft-rs sees it.
 //!
-//! The library panics when its own assumptions are broken, and a peer with a damaged log or of
-//! another make could break them. Everything that could is refused here.
+//! raft-rs panics when its assumptions are violated, which a peer with a damaged log or a different
+//! implementation could cause. Such messages are rejected here.
 
 use raft::Storage;
 
@@ -10,7 +10,7 @@ use crate::config::{Limits, NUMBER_MAX};
 use crate::log::MemLog;
 use crate::types::{Entry, EntryKind, Message, MessageKind, MessageRefused, RaftId, SnapshotMeta};
 
-/// What of this member a message is checked against.
+/// The local state that a message is checked against.
 pub(crate) struct Receiver<'a> {
     pub(crate) raft_id: RaftId,
     pub(crate) term: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Receiver<'a> {
     pub(crate) limits: &'a Limits,
 }
 
-/// Whether the library may see a message.
+/// Checks that a message is safe to pass to raft-rs.
 pub(crate) fn check(message: &Message, me: &Receiver<'_>) -> Result<(), MessageRefused> {
     if message.to != me.raft_id {
         return Err(MessageRefused::NotForMe(message.to));
@@ -53,7 +53,7 @@ fn check_numbers(message: &Message) -> Result<(), MessageRefused> {
     if let Some((name, _)) = numbers.iter().find(|(_, n)| *n > NUMBER_MAX) {
         return Err(MessageRefused::Impossible(name));
     }
-    // Only messages inside one member have no term.
+    // Only local messages have no term.
     if message.term == 0 {
         return Err(MessageRefused::Impossible("term"));
     }
@@ -124,8 +124,8 @@ pub(crate) fn content_problem(entry: &Entry, bytes_max: usize) -> Option<&'stati
     unreadable.then_some("an unreadable membership change")
 }
 
-/// A heartbeat names an entry that is committed and that its receiver acknowledged. An old copy of
-/// a log may lack it, or have in its place what another leader has replaced since.
+/// A heartbeat refers to a committed entry that the receiver has acknowledged. A log restored from
+/// an old copy may lack that entry, or hold an older one at its index.
 fn check_heartbeat(message: &Message, log: &raft::RaftLog<MemLog>) -> Result<(), MessageRefused> {
     let (index, term) = (message.commit, message.commit_term);
     let differs = || term > 0 && log.term(index).is_ok_and(|ours| ours != term);

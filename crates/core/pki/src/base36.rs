@@ -1,6 +1,6 @@
 //! Fixed-width base 36 numbers, the alphabet of join tokens (0-9, a-z).
 //!
-//! Never drops leading zeros: a token's parts have one length each.
+//! Leading zeros are kept, because each part of a token has a fixed length.
 
 const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 

@@ -1,4 +1,4 @@
-//! Trust: does a certificate lead to a root of the cluster, now, for this use.
+//! Verifies certificate chains against the cluster's root CA.
 //!
 //! The path is built and verified by `webpki`, the same code that TLS connections use. What a
 //! verified leaf says is then read strictly by [`crate::identity`].
@@ -50,9 +50,9 @@ pub struct NodeChain {
 /// What a certificate is to be used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
-    /// Calling.
+    /// TLS client authentication.
     Client,
-    /// Being called.
+    /// TLS server authentication.
     Server,
 }
 
@@ -68,7 +68,7 @@ pub enum ChainError {
     /// Not a node's certificate.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Anything else the verifier objects to.
+    /// Any other verification error.
     #[error("certificate is not valid: {0}")]
     Invalid(String),
     /// Certificate and private key are not a pair.
@@ -121,7 +121,7 @@ impl RootBundle {
         ends.max()
     }
 
-    /// Verifies a leaf with the intermediates its owner sent and reads whose it is.
+    /// Verifies a leaf certificate with its intermediates, and returns its identity.
     ///
     /// # Errors
     /// [`ChainError`] with the reason.
@@ -156,7 +156,7 @@ impl RootBundle {
     }
 }
 
-/// The reason in terms of clocks if the leaf's own validity explains it.
+/// Converts a verification error. A leaf outside its validity period gives [`ChainError::Clock`].
 fn refusal(error: webpki::Error, leaf: Option<&Identity>, now: Timestamp) -> ChainError {
     use webpki::Error as E;
     match error {
@@ -215,15 +215,15 @@ impl NodeChain {
         Ok(identity)
     }
 
-    /// Whose chain it claims to be, without verifying anything.
+    /// Returns the leaf's identity without verifying the chain.
     ///
     /// # Errors
-    /// [`IdentityError`] if the leaf is no node's.
+    /// [`IdentityError`] if the leaf is not a node certificate.
     pub fn claimed_identity(&self) -> Result<Identity, IdentityError> {
         Identity::from_der(self.split().0)
     }
 
-    /// What a node reports about its trust: the roots and who signed its leaf.
+    /// Returns the TLS information that a node reports: its trusted roots and its leaf's issuer.
     ///
     /// # Errors
     /// [`ChainError::UnknownAuthority`] if none of the roots or intermediates signed the leaf.

@@ -1,8 +1,8 @@
-//! The way back for a node whose certificate has expired.
+//! Renews the certificate of a node after it has expired.
 //!
-//! TLS refuses such a certificate, so the node calls without one. It sends the expired chain and a
-//! request signed with the same key, and gets a new certificate for that key: an answer is of no
-//! use to anybody else.
+//! TLS rejects an expired certificate, so the node connects without one. It sends the expired chain
+//! and a CSR signed with the same key. The new certificate is for that key, so the response is
+//! useless to anyone else.
 
 use std::time::Duration;
 
@@ -16,26 +16,26 @@ use crate::identity::Identity;
 use crate::renewal::renew_at;
 use crate::time::human;
 
-/// Label of the cluster: for how many seconds after its certificate's end a worker may come back.
+/// The cluster label that sets for how many seconds after expiry a worker may still renew.
 pub const GRACE_LABEL: &str = "swarmd.cert-grace";
 
 /// The grace period where the label is not set.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(30 * 86_400);
 
-/// Common name of such requests. Those of renewals have none, and anybody can read them: they must
-/// not serve to keep an absent node's certificate alive.
+/// The common name that marks these CSRs. Ordinary CSRs have none. They are public, so replaying
+/// one must not keep an absent node's certificate alive.
 const REQUEST_NAME: &str = "swarm-comeback";
 
-/// Why a node is not taken back.
+/// Why an expired certificate is not renewed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The chain never was one of this cluster.
+    /// This cluster did not issue the chain.
     #[error(transparent)]
     Chain(#[from] ChainError),
-    /// The request is none.
+    /// The CSR is invalid.
     #[error(transparent)]
     Request(#[from] CsrError),
-    /// The request proves nothing.
+    /// The CSR is for a different key, or lacks the required common name.
     #[error("the request was not made for this purpose with the key of the expired certificate")]
     NoProof,
     /// The node has been given a certificate for another key since.
@@ -43,30 +43,30 @@ pub enum Refused {
         "the node has had a newer certificate since, so this is an old copy of its state directory"
     )]
     Superseded,
-    /// It has the key before the last, and whoever has the last may yet call.
+    /// The caller has the previous key, and a holder of the current key may still connect.
     #[error("a new leader waits to hear whether this node runs elsewhere; try again")]
     Undecided,
-    /// It was away for too long.
+    /// The grace period has passed.
     #[error(
         "the certificate expired {} ago and the cluster allows {}, which `swarmctl cluster update \
          --cert-grace` changes", human(*.by), human(*.grace)
     )]
     TooLate {
-        /// Since the certificate's end.
+        /// The time since the certificate expired.
         by: Duration,
         /// The limit.
         grace: Duration,
     },
 }
 
-/// The grace period that a cluster's labels set; `None` if the label is no number.
+/// Returns the cluster's grace period, or `None` if its label is not a number.
 #[must_use]
 pub fn grace(labels: &Labels) -> Option<Duration> {
     let set = |seconds: &String| seconds.parse().ok().map(Duration::from_secs);
     labels.get(GRACE_LABEL).map_or(Some(GRACE_DEFAULT), set)
 }
 
-/// The request of a node that comes back with this key.
+/// Creates the CSR that renews an expired certificate with this key.
 ///
 /// # Errors
 /// If the key cannot sign.
@@ -80,8 +80,8 @@ fn recorded(certificate: &Certificate) -> Option<NodeChain> {
     NodeChain::parse(&String::from_utf8_lossy(&certificate.certificate)).ok()
 }
 
-/// The key that a node has when it renews the certificate of its record, and keeps if the answer is
-/// lost. One that comes unasked and before its time does so because it lost the last answer too.
+/// Returns the public key that a renewing node holds, and keeps if the response is lost. A node
+/// that renews early and unprompted has lost the last response too, so it holds the previous key.
 #[must_use]
 pub fn held_key(certificate: &Certificate, now: Timestamp) -> Vec<u8> {
     let Some(chain) = recorded(certificate) else {
@@ -97,19 +97,19 @@ pub fn held_key(certificate: &Certificate, now: Timestamp) -> Vec<u8> {
     }
 }
 
-/// A caller that holds the key of a certificate which the cluster once issued.
+/// Proof that the caller holds the key of a certificate that this cluster issued.
 #[derive(Clone, Debug)]
 pub struct Proof {
-    /// What that certificate says.
+    /// The identity in that certificate.
     pub identity: Identity,
     csr: CheckedCsr,
 }
 
 impl Proof {
-    /// Checks chain and request; the end of the certificate stands in for the present.
+    /// Verifies the chain as of its expiry time, and verifies the CSR.
     ///
     /// # Errors
-    /// [`Refused`] if they prove nothing.
+    /// Fails unless they prove possession of the key.
     pub fn check(roots: &RootBundle, chain: &NodeChain, csr: &[u8]) -> Result<Self, Refused> {
         let end = chain
             .claimed_identity()
@@ -124,20 +124,22 @@ impl Proof {
         }
     }
 
-    /// Whether the node with this record may come back now. A manager may at any time: what it has
-    /// on its disk is worth more than a certificate.
+    /// Checks whether `node` may renew now. The grace period does not limit managers, because their
+    /// disks hold more sensitive data than a certificate.
     ///
     /// # Errors
-    /// [`Refused`] with the reason.
+    /// Fails if the certificate has been superseded or the grace period has passed.
     pub fn admits(&self, node: &Node, grace: Duration, now: Timestamp) -> Result<(), Refused> {
         debug_assert_eq!(node.id, self.identity.node_id);
-        // The record is the older of the two after a restore, and where a manager signed its own.
+        // The stored certificate can be the older one after a restore, or if a manager signed its
+        // own.
         let supersedes = |chain: NodeChain| {
             let is_older = |recorded: Identity| recorded.not_before < self.identity.not_before;
             !self.csr.is_for(chain.leaf()) && !chain.claimed_identity().is_ok_and(is_older)
         };
         if recorded(&node.certificate).is_some_and(supersedes) {
-            // It may have lost the last answer, unless somebody is connected who has got that.
+            // The caller may have lost the last response, unless a node that received it is
+            // connected.
             let has_previous = self.csr.has_key(&node.certificate.previous_key);
             match (has_previous, node.status.state) {
                 (false, _) | (true, NodeState::Ready) => return Err(Refused::Superseded),

@@ -1,7 +1,7 @@
-//! Certificate requests: made by a node, checked by the leader.
+//! Certificate signing requests (CSRs), which nodes create and the leader verifies.
 //!
-//! A request is only a public key and the proof that its sender holds the private one. Names,
-//! usages and validity in it are never looked at: the authority decides those.
+//! A CSR provides only a public key and proof of possession. The CA sets names, usages and
+//! validity.
 
 use std::fmt;
 
@@ -24,15 +24,15 @@ pub struct PrivateKeyPem(String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Csr(String);
 
-/// The public key of a request whose signature was right.
+/// The public key of a CSR whose signature has been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckedCsr {
     pub(crate) public_key: SubjectPublicKeyInfo,
-    /// Its common name, which says at most what the request was made for.
+    /// The common name, which only marks the purpose of the request.
     pub(crate) name: Option<String>,
 }
 
-/// Why a request is refused, or could not be made.
+/// Why a CSR is invalid or cannot be created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CsrError {
     /// Larger than [`CSR_BYTES_MAX`].
@@ -41,13 +41,13 @@ pub enum CsrError {
     /// Not one PEM block with one request in it.
     #[error("certificate request is not a PKCS#10 request in PEM: {0}")]
     Malformed(String),
-    /// Changed on its way, or its sender does not hold the private key.
+    /// The CSR was modified, or its sender does not hold the private key.
     #[error("certificate request's signature is wrong: it was changed or its key is not held")]
     BadSignature,
     /// A kind of key that nodes do not use.
     #[error("certificate request's key must be ECDSA on the curve P-256 or P-384")]
     UnsupportedKey,
-    /// The system could not make a key.
+    /// Key generation failed.
     #[error("cannot make a private key: {0}")]
     KeyGeneration(String),
 }
@@ -70,7 +70,7 @@ impl PrivateKeyPem {
     /// The key's public half as DER `SubjectPublicKeyInfo`.
     ///
     /// # Errors
-    /// The parser's words if it is not a PKCS#8 private key.
+    /// Returns the parser's message if this is not a PKCS#8 private key.
     pub fn public_key_der(&self) -> Result<Vec<u8>, String> {
         let key = KeyPair::from_pem(&self.0).map_err(|error| error.to_string())?;
         Ok(key.subject_public_key_info())
@@ -86,7 +86,7 @@ impl fmt::Debug for PrivateKeyPem {
 // === impl Csr ===
 
 impl Csr {
-    /// A request for a freshly made P-256 key, and the key.
+    /// Generates a P-256 key and a CSR for it.
     ///
     /// # Errors
     /// [`CsrError::KeyGeneration`] if the system gives no randomness.
@@ -97,7 +97,7 @@ impl Csr {
         Ok((Self::signed(&key, DistinguishedName::new())?, key))
     }
 
-    /// A request for a key that exists.
+    /// Creates a CSR for an existing key.
     pub(crate) fn signed(key: &PrivateKeyPem, name: DistinguishedName) -> Result<Self, CsrError> {
         let key = crate::pem::key_pair(key).ok_or(CsrError::UnsupportedKey)?;
         let mut params = CertificateParams::default();
@@ -154,12 +154,12 @@ impl CheckedCsr {
         Ok(Self { public_key, name })
     }
 
-    /// Whether a certificate, DER, is for the key of this request.
+    /// Returns whether a DER certificate has this request's public key.
     pub(crate) fn is_for(&self, certificate: &[u8]) -> bool {
         X509Certificate::from_der(certificate).is_ok_and(|(_, c)| self.has_key(c.public_key().raw))
     }
 
-    /// Whether this is its key, DER.
+    /// Returns whether this request has the DER-encoded public key `key`.
     pub(crate) fn has_key(&self, key: &[u8]) -> bool {
         self.public_key.subject_public_key_info() == key
     }

@@ -1,8 +1,7 @@
 //! Names and contents of the files in a node's certificate directory, as SwarmKit has them.
 //!
-//! Contents are PEM: the root bundle with its exact bytes, the chain with the leaf first, the key
-//! as unencrypted PKCS#8. This module names and checks; writing files is the caller's, who must
-//! make key and chain appear together.
+//! All files are PEM: the root bundle with its exact bytes, the chain with the leaf first, and the
+//! key as PKCS#8. The caller writes them, and must replace the key and the chain atomically.
 
 use types::Timestamp;
 
@@ -23,32 +22,32 @@ pub const KEY_MODE: u32 = 0o600;
 /// File mode of certificates.
 pub const CERTIFICATE_MODE: u32 = 0o644;
 
-/// A node's own credentials after every check that can be made without another node.
+/// A node's credentials, after local verification.
 #[derive(Clone, Debug)]
 pub struct NodeCredentials {
-    /// Whom it trusts.
+    /// The trusted roots.
     pub roots: RootBundle,
-    /// What it shows.
+    /// The node's certificate chain.
     pub chain: NodeChain,
-    /// What proves it.
+    /// The node's private key.
     pub key: PrivateKeyPem,
-    /// Who it is.
+    /// The identity in the certificate.
     pub identity: Identity,
 }
 
-/// Why stored or received credentials cannot be used; the file is named by its usual name.
+/// Why credentials cannot be used. The message names the file that normally holds them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
-    /// The root file.
+    /// The root file is invalid.
     #[error("cannot use {ROOT_FILE}: {0}")]
     Roots(#[source] RootBundleError),
-    /// The chain file is no chain.
+    /// The chain file cannot be parsed.
     #[error("cannot use {CHAIN_FILE}: {0}")]
     Chain(#[source] RootBundleError),
-    /// The key file is no key, or not the chain's.
+    /// The key file cannot be parsed.
     #[error("cannot use {KEY_FILE}: {0}")]
     Key(#[source] ChainError),
-    /// The chain is not valid here and now.
+    /// The chain is untrusted, is outside its validity period, or does not match the key.
     #[error("cannot use {CHAIN_FILE}: {0}")]
     Refused(#[source] ChainError),
 }
@@ -56,7 +55,7 @@ pub enum CredentialsError {
 // === impl NodeCredentials ===
 
 impl NodeCredentials {
-    /// Reads the three files' contents and checks that they fit each other and the present.
+    /// Parses the content of the three files, and verifies it at the time `now`.
     ///
     /// # Errors
     /// [`CredentialsError`]; an expired certificate is [`ChainError::Clock`] inside it.

@@ -1,8 +1,8 @@
-//! Who a certificate belongs to, read strictly.
+//! Parses a node's identity from its certificate.
 //!
-//! Anything this project's authority (or SwarmKit's) would not have written is refused: a second
-//! common name, a second unit, a foreign attribute, missing names or usages, an authority's
-//! certificate. Reading does not verify: see [`crate::chain`].
+//! Parsing rejects anything that neither this CA nor SwarmKit's would issue: duplicate or unknown
+//! subject attributes, missing names or usages, and CA certificates. Signatures are verified in
+//! [`crate::chain`].
 
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 use x509_parser::certificate::X509Certificate;
@@ -14,7 +14,7 @@ use x509_parser::prelude::FromDer;
 
 use crate::{ou_of, role_of, time};
 
-/// What a node's certificate says.
+/// The identity and the validity period in a node certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Common name.
@@ -23,9 +23,9 @@ pub struct Identity {
     pub role: NodeRole,
     /// Organisation.
     pub cluster_id: ClusterId,
-    /// First moment of validity.
+    /// The start of the validity period.
     pub not_before: Timestamp,
-    /// Last moment of validity.
+    /// The end of the validity period.
     pub not_after: Timestamp,
     /// Serial number, big-endian.
     pub serial: Vec<u8>,
@@ -33,7 +33,7 @@ pub struct Identity {
     pub issuer_subject: Vec<u8>,
 }
 
-/// Why a certificate is no node's.
+/// Why a certificate is not a valid node certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// Not one X.509 certificate.
@@ -57,7 +57,7 @@ pub enum IdentityError {
     /// The alternative names do not repeat role and id.
     #[error("certificate's alternative names lack its role or its node id")]
     AlternativeNames,
-    /// It may not be used as a node's.
+    /// The key usages are wrong, or it is a CA certificate.
     #[error("certificate may not be used for both ends of TLS, or is an authority's")]
     Usage,
 }
@@ -68,7 +68,7 @@ impl Identity {
     /// Reads a leaf certificate.
     ///
     /// # Errors
-    /// [`IdentityError`] naming the first thing that does not fit.
+    /// Returns the first problem found.
     pub fn from_der(der: &[u8]) -> Result<Self, IdentityError> {
         let (rest, certificate) = X509Certificate::from_der(der)
             .map_err(|error| IdentityError::Malformed(error.to_string()))?;
@@ -155,7 +155,7 @@ fn check_alternative_names(
         let mut names = extension.value.general_names.iter();
         names.any(|name| matches!(name, GeneralName::DNSName(dns) if *dns == wanted))
     };
-    // A worker that could answer to a manager's or the authority's name could collect tokens.
+    // A worker with a manager's or the CA's server name could collect join tokens.
     let too_much = role == NodeRole::Worker && (has(crate::MANAGER_OU) || has(crate::CA_NAME));
     if has(ou_of(role)) && has(&node_id) && !too_much {
         Ok(())

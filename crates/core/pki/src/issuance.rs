@@ -1,15 +1,15 @@
-//! May this caller have a certificate, and for which role: decisions over committed state.
+//! Decides from committed state whether a caller gets a certificate, and for which role.
 //!
-//! A first certificate is given for a token, a renewal for the certificate the caller already
-//! holds. The role of a renewal is the one the cluster has for the node, never the one in the old
-//! certificate or in the request: that is how promotion and demotion take effect.
+//! A join token authorizes the first certificate, and the current certificate authorizes a renewal.
+//! A renewal takes its role from the node object, not from the old certificate or the CSR. That is
+//! how promotion and demotion take effect.
 
 use types::node::Membership;
 use types::{Node, NodeRole};
 
 use crate::token::{JoinToken, JoinTokens, TokenError, TokenMismatch};
 
-/// Why a token gives no certificate.
+/// Why a join token is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenRefused {
     /// Not a token at all.
@@ -29,15 +29,15 @@ pub enum RenewalRefused {
     /// The cluster does not know it.
     #[error("node is not known in this cluster; it has to join again with a token")]
     Unknown,
-    /// It waits for an operator.
+    /// An operator has not accepted it yet.
     #[error("node has not been accepted into the cluster yet; accept it on a manager")]
     NotAccepted,
 }
 
-/// The role a shown token gives to a new node.
+/// Returns the role that a join token grants.
 ///
 /// # Errors
-/// [`TokenRefused`] with what to do.
+/// Fails if the token is malformed or is not a current token of this cluster.
 pub fn token_role(shown: &str, tokens: &JoinTokens) -> Result<NodeRole, TokenRefused> {
     let shown: JoinToken = shown.parse()?;
     Ok(tokens.role_of(&shown)?)
@@ -47,7 +47,7 @@ pub fn token_role(shown: &str, tokens: &JoinTokens) -> Result<NodeRole, TokenRef
 /// certificates are on the list of removed nodes.
 ///
 /// # Errors
-/// [`RenewalRefused`] with what to do.
+/// Fails if the node is removed, unknown or not yet accepted.
 pub fn renewal_role(node: Option<&Node>, removed: bool) -> Result<NodeRole, RenewalRefused> {
     if removed {
         return Err(RenewalRefused::Removed);

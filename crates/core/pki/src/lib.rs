@@ -1,27 +1,27 @@
 //! Identity of nodes: join tokens, the cluster's certificate authority, node certificates.
 //!
-//! Everything here is a function of its inputs. The time, serial numbers, token secrets and the
-//! random part of a renewal moment come in as arguments. The one exception is the making of
-//! private keys and ECDSA signatures: `rcgen` draws those random bytes from the operating system
-//! itself (through `ring`), and a caller must not choose them.
+//! The time, serial numbers, token secrets and jitter are arguments. The only exception is the
+//! randomness of private keys and ECDSA signatures, which callers must not choose: `rcgen` takes it
+//! from the operating system through `ring`.
 //!
-//! The crate never opens a connection or a file, never keeps a private key longer than the value
-//! the caller holds, and never decides from anything but the certificate what a node is.
+//! The crate does no I/O and retains no private keys. A node's identity comes only from its
+//! certificate.
 //!
-//! | module | what it answers |
+//! | Module | Purpose |
 //! |---|---|
-//! | [`token`] | is this a join token, of this cluster, and for which role |
-//! | [`root`] | the self-signed root, loading it, cross-signing its successor |
-//! | [`rotation`] | how one root takes the place of another |
-//! | [`successor`] | is this fit for a root; did an external authority sign what was ordered |
-//! | [`comeback`] | may a node with an expired certificate have a new one |
-//! | [`csr`] | the request a node sends and what is taken from it |
-//! | [`node_cert`] | the certificate a node gets |
-//! | [`identity`] | who a certificate says it belongs to |
-//! | [`chain`] | does a certificate lead to a trusted root, now |
-//! | [`renewal`] | when to ask for the next certificate; whose clock is off |
-//! | [`issuance`] | may this caller have a certificate, and for which role |
-//! | [`files`] | file names and contents in a node's certificate directory |
+//! | [`token`] | Join tokens |
+//! | [`root`] | Creating, loading and cross-signing the root CA |
+//! | [`rotation`] | Root CA rotation |
+//! | [`external`] | Validating an operator's root and an external CA's certificates |
+//! | [`csr`] | Certificate signing requests |
+//! | [`issuance`] | Who gets a certificate, and for which role |
+//! | [`node_cert`] | Signing node certificates |
+//! | [`identity`] | Parsing a node's identity |
+//! | [`chain`] | Verifying certificate chains |
+//! | [`renewal`] | Renewal times, retries and clock errors |
+//! | [`expired_renewal`] | Renewing an expired certificate |
+//! | [`files`] | The files in a node's certificate directory |
+//! | [`users`] | The user CA, client certificates and user tokens |
 
 pub mod chain;
 pub mod comeback;
@@ -57,7 +57,7 @@ pub const WORKER_OU: &str = "swarm-worker";
 /// Common name of the root and the server name a node expects before it has a certificate.
 pub const CA_NAME: &str = "swarm-ca";
 
-/// Organisational unit that stands for a role in certificates and forwarding metadata.
+/// Returns the organisational unit of a role, as used in certificates and forwarding metadata.
 #[must_use]
 pub fn ou_of(role: types::NodeRole) -> &'static str {
     match role {
@@ -66,7 +66,7 @@ pub fn ou_of(role: types::NodeRole) -> &'static str {
     }
 }
 
-/// Role an organisational unit stands for; `None` for any other text.
+/// Returns the role of an organisational unit, if it has one.
 #[must_use]
 pub fn role_of(ou: &str) -> Option<types::NodeRole> {
     match ou {

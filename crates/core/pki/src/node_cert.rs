@@ -1,7 +1,7 @@
-//! Node certificates: what the authority writes into them.
+//! Signs node certificates.
 //!
-//! Of the request only the public key is used. Everything else comes from the order, which the
-//! leader fills from committed state.
+//! Only the public key comes from the CSR. The leader fills in everything else from committed
+//! state.
 
 use std::time::Duration;
 
@@ -15,8 +15,7 @@ use crate::csr::CheckedCsr;
 use crate::root::RootCa;
 use crate::{CA_NAME, ou_of};
 
-/// How far before the present a certificate's validity begins, so that clocks which differ by less
-/// do not matter. SwarmKit's value.
+/// How far a certificate is backdated to tolerate clock skew. This is SwarmKit's value.
 pub const BACKDATE: Duration = Duration::from_secs(3_600);
 
 /// A certificate's serial number: 126 random bits, always written with 16 bytes.
@@ -34,24 +33,24 @@ pub struct CertificateOrder<'a> {
     pub role: NodeRole,
     /// Becomes the organisation.
     pub cluster_id: ClusterId,
-    /// The present.
+    /// The current time.
     pub now: Timestamp,
-    /// Life from now on; [`BACKDATE`] comes on top, and the root's end cuts it.
+    /// The lifetime from `now`, excluding [`BACKDATE`]. It is capped at the root's expiry.
     pub validity: Duration,
-    /// Freshly drawn.
+    /// A new random serial number.
     pub serial: Serial,
 }
 
-/// Why no certificate could be made.
+/// Why a certificate cannot be issued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IssueError {
-    /// The root has run out.
+    /// The root certificate has expired.
     #[error(
         "cannot sign a node certificate: the root certificate has expired; replace it with \
          `swarmctl ca --rotate`"
     )]
     RootExpired,
-    /// The signing library refused.
+    /// Signing failed.
     #[error("cannot sign a node certificate: {0}")]
     Signing(String),
 }
@@ -59,8 +58,8 @@ pub enum IssueError {
 // === impl Serial ===
 
 impl Serial {
-    /// A serial of freshly drawn random bytes. The two top bits are set to 01: positive and of one
-    /// length in every encoding.
+    /// Creates a serial from random bytes. The top two bits are set to 01, so that it is positive
+    /// and has a fixed encoded length.
     #[must_use]
     pub fn new(mut random: [u8; 16]) -> Self {
         random[0] = random[0] & 0x3f | 0x40;
@@ -102,7 +101,7 @@ impl CertificateOrder<'_> {
 /// Signs a node certificate; returns the chain as PEM, leaf first.
 ///
 /// # Errors
-/// [`IssueError`]; nothing is kept of a failed attempt.
+/// Fails if the root has expired or signing fails.
 pub fn issue(ca: &RootCa, order: &CertificateOrder<'_>) -> Result<String, IssueError> {
     let not_after = order.now.plus(order.validity).min(ca.not_after());
     if not_after <= order.now {

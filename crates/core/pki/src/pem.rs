@@ -15,7 +15,7 @@ const P256: &[u8] = b"\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
 const P384: &[u8] = b"\x30\x10\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
 const RSA: &[u8] = b"\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
 
-/// A certificate in the one form that Docker Engines leave as it is.
+/// Encodes a certificate as canonical PEM, which Docker Engines do not reformat.
 pub(crate) fn certificate(der: &[u8]) -> String {
     let text = base64::engine::general_purpose::STANDARD.encode(der);
     let lines = text.as_bytes().chunks(64).map(String::from_utf8_lossy);
@@ -23,7 +23,7 @@ pub(crate) fn certificate(der: &[u8]) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n")
 }
 
-/// The first certificate of a chain in that form, and the others.
+/// Splits a canonical PEM chain after its first certificate.
 pub(crate) fn split_first(chain: &[u8]) -> (&[u8], &[u8]) {
     let end = chain.windows(END.len()).position(|window| window == END);
     chain.split_at(end.map_or(chain.len(), |at| at + END.len()))

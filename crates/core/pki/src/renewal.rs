@@ -1,4 +1,4 @@
-//! When to ask for the next certificate, and what a validity says about clocks.
+//! Schedules certificate renewals and retries, and checks validity periods.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use types::Timestamp;
 
 use crate::time::human;
 
-/// Renewal happens between these parts of a certificate's life, in percent. SwarmKit's values: the
-/// spread keeps a whole cluster from renewing at one moment, the rest is room for retries.
+/// The renewal window, in percent of a certificate's lifetime, as in SwarmKit. The window spreads a
+/// cluster's renewals, and the remainder leaves time for retries.
 const RENEW_PERCENT: (u64, u64) = (50, 80);
-/// First pause after a failed renewal; doubles with every further failure.
+/// The delay after the first failed renewal. It doubles with each further failure.
 const RETRY_MS_MIN: u64 = 5_000;
-/// Longest pause after failed renewals.
+/// The maximum delay between attempts.
 const RETRY_MS_MAX: u64 = 3_600_000;
-/// No pause is longer than one part in so many of the life that a certificate has left: managers
-/// that come back in time must be asked in time.
+/// A delay never exceeds the remaining lifetime divided by this, so that the node retries before
+/// expiry if the managers recover in time.
 const RETRY_LIFE_PARTS: u64 = 8;
 
-/// A certificate is used outside its validity. Either it is, or a clock is wrong: both are said.
+/// A certificate is outside its validity period, or a clock is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockProblem {
     /// Its validity begins later.
@@ -26,7 +26,7 @@ pub enum ClockProblem {
          least that; synchronise the clocks and try again", human(*.by)
     )]
     NotYetValid {
-        /// Until it begins.
+        /// The time until it becomes valid.
         by: Duration,
     },
     /// Its validity has ended.
@@ -35,12 +35,12 @@ pub enum ClockProblem {
          or the clock of one of the two machines is off", human(*.by)
     )]
     Expired {
-        /// Since it ended.
+        /// The time since it expired.
         by: Duration,
     },
 }
 
-/// The moment to renew: a point between 50 and 80 % of the validity, picked by a random number.
+/// Returns a random renewal time between 50% and 80% of the validity period.
 #[must_use]
 pub fn renew_at(not_before: Timestamp, not_after: Timestamp, random: u64) -> Timestamp {
     let life_ms = u64::try_from(not_after.since(not_before).as_millis()).unwrap_or(u64::MAX);
@@ -51,10 +51,10 @@ pub fn renew_at(not_before: Timestamp, not_after: Timestamp, random: u64) -> Tim
     not_before.plus(Duration::from_millis(offset_ms))
 }
 
-/// The pause after the `failures`-th failed attempt in a row: 5 s doubling up to an hour, or to an
-/// eighth of the life that the certificate has left. A random part of up to half is taken off.
+/// Returns the delay after `failures` consecutive failures. It doubles from 5 s up to an hour, or
+/// up to an eighth of the remaining lifetime `left`. Jitter shortens it by up to half.
 ///
-/// One that has ended can be renewed only if a clock is wrong, so nothing presses any more.
+/// After expiry, an ordinary renewal succeeds only if a clock is wrong, so the limit is an hour.
 #[must_use]
 pub fn retry_delay(failures: u32, left: Duration, random: u64) -> Duration {
     let doubled = RETRY_MS_MIN.saturating_mul(1u64 << failures.saturating_sub(1).min(20));
@@ -67,7 +67,7 @@ pub fn retry_delay(failures: u32, left: Duration, random: u64) -> Duration {
     Duration::from_millis(full_ms - random % (full_ms / 2 + 1))
 }
 
-/// What is wrong with using a certificate of this validity now; `None` if nothing is.
+/// Returns the problem if `now` is outside the validity period.
 #[must_use]
 pub fn validity_problem(
     not_before: Timestamp,

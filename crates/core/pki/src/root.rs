@@ -37,13 +37,13 @@ pub struct RootCa {
     pub(crate) cross_signed_pem: String,
 }
 
-/// Why a root cannot be made, loaded or used.
+/// Why a root CA cannot be created, loaded or used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RootError {
     /// The certificate file is unusable.
     #[error("cannot load the root certificate: {0}")]
     Certificate(#[from] RootBundleError),
-    /// More than one certificate where exactly one signs.
+    /// The file has more than one certificate.
     #[error("cannot load the root certificate: the file has {0} certificates, one is expected")]
     NotSingle(usize),
     /// The certificate may not sign others.
@@ -55,13 +55,13 @@ pub enum RootError {
          P-384, or RSA of 2048 bits or more)"
     )]
     Key,
-    /// It would do harm as a cluster's root.
+    /// The certificate is unsuitable as a cluster's root.
     #[error("the certificate cannot be the cluster's root: {0}")]
     Unfit(&'static str),
     /// Certificate and key are not a pair.
     #[error("root certificate and private key do not belong together")]
     KeyMismatch,
-    /// The signing library refused.
+    /// Signing failed.
     #[error("cannot sign a root certificate: {0}")]
     Signing(String),
 }
@@ -75,7 +75,7 @@ impl RootCa {
     /// [`RootError::Signing`] if the system gives no randomness.
     pub fn generate(now: Timestamp, serial: Serial) -> Result<Self, RootError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(signing)?;
-        // External authorities write names in this form, and a bridge must repeat it exactly.
+        // External CAs use this string type, and a cross-signed certificate must match it exactly.
         let mut name = DistinguishedName::new();
         let printable = CA_NAME.try_into().map_err(signing)?;
         name.push(DnType::CommonName, DnValue::PrintableString(printable));
@@ -91,7 +91,7 @@ impl RootCa {
     /// Loads a root; the certificate's bytes are kept exactly as they are.
     ///
     /// # Errors
-    /// [`RootError`] naming what does not fit.
+    /// Fails unless the input is one CA certificate and its private key.
     pub fn from_pem(certificate_pem: &[u8], key_pem: &PrivateKeyPem) -> Result<Self, RootError> {
         let bundle = RootBundle::parse(certificate_pem)?;
         let [der] = bundle.certificates() else {
@@ -117,8 +117,8 @@ impl RootCa {
         })
     }
 
-    /// The same authority, handing out `cross_signed_pem` with every leaf, so that nodes that still
-    /// trust only the previous root accept it.
+    /// Appends `cross_signed_pem` to every issued leaf, so that nodes that still trust the previous
+    /// root accept it.
     #[must_use]
     pub fn with_cross_signed(mut self, cross_signed_pem: String) -> Self {
         self.cross_signed_pem = cross_signed_pem;
@@ -140,7 +140,7 @@ impl RootCa {
         let public_key = SubjectPublicKeyInfo::from_der(other.public_key().raw).map_err(signing)?;
         let validity = other.validity();
         let mut params = root_params(subject(&other)?, serial);
-        // Leaves name their issuer by it.
+        // Keep the key identifier, because leaves refer to their issuer by it.
         for extension in other.iter_extensions() {
             if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
                 params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
@@ -158,7 +158,7 @@ impl RootCa {
         Ok(signed.pem())
     }
 
-    /// The request with which an external authority is asked to cross-sign this root.
+    /// Creates the CSR with which an external CA cross-signs this root.
     ///
     /// # Errors
     /// [`RootError`] if its subject cannot be copied.
@@ -167,7 +167,7 @@ impl RootCa {
         Csr::signed(&self.key_pem, name).map_err(|error| RootError::Signing(error.to_string()))
     }
 
-    /// The certificate as trust for others, with its exact bytes.
+    /// Returns the certificate as a trust bundle, with its exact bytes.
     #[must_use]
     pub fn bundle(&self) -> &RootBundle {
         &self.bundle
@@ -191,7 +191,7 @@ impl RootCa {
         token::root_digest(self.certificate_pem())
     }
 
-    /// The last moment the root is valid.
+    /// Returns the root's expiry time.
     #[must_use]
     pub fn not_after(&self) -> Timestamp {
         self.not_after

@@ -1,19 +1,19 @@
-//! Replacing the root of a cluster, without a moment in which a node refuses another.
+//! Rotates the cluster's root CA, so that all nodes accept each other at every step.
 //!
 //! ```text
-//!            begin              every node follows            every node follows
+//!            begin              all nodes converge            all nodes converge
 //! at rest ─────────> Reissue ───────────────────────> Settle ───────────────────> at rest
 //!                     │  ▲    trust and tokens change  ▲  │
 //!                     │  └──────────── begin ──────────┼──┘
 //!                     └────────────── revert ──────────┘
 //! ```
 //!
-//! A node *follows* when its certificate is by the [`Signer`] and it trusts the cluster's root.
-//! Leaves travel with *bridges*, copies of a root that the one before has signed, for as long as
-//! some node may trust that one. There are two at most: of this rotation, and of one that had not
-//! settled.
+//! A node has *converged* when its certificate is issued by the [`Signer`] and it trusts the
+//! cluster's root. While any node may trust the previous root, chains include an *intermediate*:
+//! the new root, cross-signed by the previous one. A chain has at most two, from this rotation and
+//! from an unfinished earlier one.
 //!
-//! All that counts is in the cluster's record and those of its nodes, so any leader goes on.
+//! All progress is stored in the cluster and node objects, so a new leader resumes the rotation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,19 +29,19 @@ use crate::root::{RootCa, RootError};
 use crate::successor::{Issuer, is_same};
 use crate::token::root_digest;
 
-/// Nodes that are asked in one step, so that they do not all call at once.
+/// The maximum number of nodes asked to renew in one step, which spreads the load.
 const ASKED_MAX: usize = 50;
 
-/// How long a node that was given a certificate has to report it. Then it is asked again: it may
-/// have lost the answer. Agents of 0.1.0 and Docker Engines report every 20 s at least.
+/// The time for a node to report its new certificate, after which it is asked again in case it lost
+/// the response. Agents of 0.1.0 and Docker Engines report at least every 20 s.
 pub const ASK_AGAIN: Duration = Duration::from_secs(30);
 
-/// Where a rotation stands.
+/// The phase of a rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Nodes trust the old root and get certificates of the new one. There is a way back.
+    /// Nodes trust the old root and get certificates from the new one. This can be reverted.
     Reissue,
-    /// The root that signs is the one to trust; not every node has caught up with that.
+    /// The signing root is the trusted root, but some nodes have not converged yet.
     Settle,
 }
 
@@ -63,7 +63,7 @@ pub struct Signer<'a> {
     pub certificate: &'a [u8],
     /// Its key, PEM; empty if only an external authority has it.
     pub key: &'a SecretBytes,
-    /// What follows each leaf, PEM.
+    /// The cross-signed certificates that are appended to each leaf, as PEM.
     pub bridges: &'a [u8],
 }
 
@@ -81,7 +81,7 @@ impl<'a> Signer<'a> {
         }
     }
 
-    /// The root that nodes are told to trust, which signs its successors.
+    /// Returns the currently trusted root, which cross-signs the next one.
     #[must_use]
     pub fn trusted(roots: &'a Roots) -> Self {
         Self {
@@ -91,7 +91,7 @@ impl<'a> Signer<'a> {
         }
     }
 
-    /// Makes it ready to sign.
+    /// Loads the certificate and the key for signing.
     ///
     /// # Errors
     /// If the key is missing or not the certificate's.
@@ -102,14 +102,14 @@ impl<'a> Signer<'a> {
     }
 }
 
-/// Whether what was signed with the roots `then` may be stored with those of `now`. A rotation that
-/// has taken a step since might not wait for its node.
+/// Returns whether a certificate that was signed under `then` may be stored under `now`. A rotation
+/// that has advanced since might not wait for that node.
 #[must_use]
 pub fn signs_alike(then: &Roots, now: &Roots) -> bool {
     then.ca_cert == now.ca_cert && Signer::of(then) == Signer::of(now)
 }
 
-/// The bridges that lead from the trusted root to those before it.
+/// Returns the intermediates that link the trusted root to earlier roots.
 fn earlier_bridges(roots: &Roots) -> &[u8] {
     let bridges = Signer::of(roots).bridges;
     match phase(roots) {
@@ -130,15 +130,15 @@ fn with_rotation(roots: &Roots, ca_cert: Vec<u8>, ca_key: SecretBytes, bridge: &
     }
 }
 
-/// Begins a rotation, in place of one that is under way. `bridge` is the new root, signed by the
-/// trusted one.
+/// Starts a rotation, replacing any in progress. `intermediate` is the new root, cross-signed by
+/// the trusted one.
 #[must_use]
 pub fn begin(roots: &Roots, certificate: Vec<u8>, key: SecretBytes, bridge: &str) -> Roots {
     debug_assert!(certificate != roots.ca_cert && !bridge.is_empty());
     with_rotation(roots, certificate, key, bridge)
 }
 
-/// Goes back to the trusted root.
+/// Reverts a rotation to the trusted root.
 #[must_use]
 pub fn revert(roots: &Roots) -> Roots {
     match phase(roots) {
@@ -147,13 +147,13 @@ pub fn revert(roots: &Roots) -> Roots {
     }
 }
 
-/// Ends a phase in which every node follows. `tokens` makes join tokens for a root.
+/// Ends a phase after all nodes have converged. `tokens` generates the join tokens for a root.
 #[must_use]
 pub fn advance(roots: &Roots, tokens: impl FnOnce(&[u8]) -> JoinTokens) -> Roots {
     let mut next = roots.clone();
     match (&mut next.root_rotation, phase(roots)) {
         (Some(rotation), Some(Phase::Reissue)) => {
-            // Every node trusts the root before this one, so the bridge from there will do.
+            // Every node trusts the previous root, so older intermediates can be dropped.
             let bridges = &mut rotation.cross_signed_ca_cert;
             bridges.truncate(split_first(bridges).0.len());
             next.ca_cert.clone_from(&rotation.ca_cert);
@@ -166,8 +166,8 @@ pub fn advance(roots: &Roots, tokens: impl FnOnce(&[u8]) -> JoinTokens) -> Roots
     next
 }
 
-/// Whether a node reports this root, as its issuer or as what it trusts. Such a root is no goal of
-/// a new rotation: an old report would be taken for progress.
+/// Returns whether a node reports this root as its issuer or its trusted root. A new rotation must
+/// not target such a root, because an old report would be mistaken for progress.
 #[must_use]
 pub fn reports(node: &Node, root: &Issuer) -> bool {
     let report = node.description.as_ref().and_then(|d| d.tls_info.as_ref());
@@ -178,22 +178,22 @@ pub fn reports(node: &Node, root: &Issuer) -> bool {
     })
 }
 
-/// Whether `offered` is a root from before the one that a node with this chain trusts. A leader
-/// that was deposed unawares offers such a one, and the bridge would make it seem good.
+/// Returns whether `offered` is older than the root that the node trusts. A deposed leader may
+/// offer such a root, and the chain would verify against it through the intermediate.
 #[must_use]
 pub fn is_step_back(chain: &NodeChain, trusted: &RootBundle, offered: &RootBundle) -> bool {
     let both = chain.distance_to(trusted).zip(chain.distance_to(offered));
     both.is_some_and(|(trusted, offered)| offered > trusted)
 }
 
-/// Why a node holds a rotation back.
+/// What a rotation is waiting for from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lack {
-    /// It has not said what it has.
+    /// The node has not reported its TLS information.
     Report,
-    /// Its certificate is by another root than the signer.
+    /// Its certificate was not issued by the signer.
     Certificate,
-    /// It trusts another root than the cluster's.
+    /// It does not trust the cluster's root yet.
     Trust,
 }
 
@@ -202,8 +202,8 @@ pub enum Lack {
 pub struct Goal<'a> {
     /// The phase.
     pub phase: Phase,
-    /// The cluster's root and the signer. A node is ahead and trusts the signer where the cluster
-    /// was restored from a backup that was taken during the rotation.
+    /// The cluster's root and the signer. A node can already trust the signer if the cluster was
+    /// restored from a backup taken during the rotation.
     trusted: [&'a [u8]; 2],
     bridge: &'a [u8],
     issuer: Issuer,
@@ -222,7 +222,7 @@ impl<'a> Goal<'a> {
         })
     }
 
-    /// What a node lacks; `None` if it follows.
+    /// Returns what the rotation still needs from a node, or `None` if it has converged.
     #[must_use]
     pub fn lack(&self, node: &Node) -> Option<Lack> {
         let Some(tls) = node.description.as_ref().and_then(|d| d.tls_info.as_ref()) else {
@@ -236,8 +236,8 @@ impl<'a> Goal<'a> {
         (!self.trusted.iter().any(trusts)).then_some(Lack::Trust)
     }
 
-    /// Whether the node's recorded certificate is by the signer. The bridge behind a leaf tells,
-    /// and a leaf without one is by the trusted root: no signature has to be checked.
+    /// Returns whether the signer issued the node's stored certificate. The intermediate identifies
+    /// the issuer, and a leaf without one is from the trusted root, so no signature is checked.
     fn was_issued(&self, node: &Node) -> bool {
         let bridge = split_first(split_first(&node.certificate.certificate).1).0;
         let is_of_signer = || Issuer::of(bridge).is_ok_and(|issuer| issuer == self.issuer);
@@ -253,11 +253,11 @@ pub enum Step {
     Wait,
     /// Asks these nodes to renew their certificates.
     Ask(Vec<NodeId>),
-    /// [`advance`], if every node still follows when that is written.
+    /// Calls [`advance`], if all nodes are still converged when the change is written.
     Advance,
 }
 
-/// Drives rotations. It remembers only whom it need not ask yet: a new one asks once too often.
+/// Drives rotations. Its state only throttles requests, so losing it causes one extra renewal.
 #[derive(Clone, Debug, Default)]
 pub struct Rotator {
     signer: Vec<u8>,
@@ -265,7 +265,7 @@ pub struct Rotator {
 }
 
 impl Rotator {
-    /// The next step, by all nodes of the cluster.
+    /// Returns the next step, given all nodes of the cluster.
     pub fn step<'a>(
         &mut self,
         roots: &Roots,
@@ -288,7 +288,7 @@ impl Rotator {
                 continue;
             }
             if node.certificate.state == IssuanceState::Rotate {
-                // Its time to report begins when it has renewed.
+                // The report timeout starts only once the node has renewed.
                 self.asked.insert(node.id, now);
             } else if due.len() < ASKED_MAX && !self.asked.contains_key(&node.id) {
                 self.asked.insert(node.id, now);

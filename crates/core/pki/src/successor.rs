@@ -1,4 +1,5 @@
-//! What is demanded of a root that an operator brings, and of what an external authority signs.
+//! Validates external input: a root that an operator supplies, and certificates from an external
+//! CA.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use crate::node_cert::CertificateOrder;
 use crate::root::{RootError, parse, single};
 use crate::{CA_NAME, pem, time};
 
-/// A new root lives at least this long: SwarmKit's value.
+/// The minimum remaining lifetime of a new root. This is SwarmKit's value.
 const LIFE_MIN: Duration = Duration::from_secs(365 * 86_400);
 
-/// A cross-signed certificate lives at least this long: a rotation waits for nodes that are away.
+/// The minimum lifetime of a cross-signed certificate, because a rotation waits for absent nodes.
 const BRIDGE_LIFE_MIN: Duration = Duration::from_secs(30 * 86_400);
 
 /// Cross-signed certificates between a root and a leaf, at most: see [`crate::rotation`].
@@ -29,10 +30,10 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// The authority that a certificate is for.
+    /// Returns the subject and the public key of a CA certificate.
     ///
     /// # Errors
-    /// Unless this is one certificate.
+    /// Fails unless `pem` holds exactly one certificate.
     pub fn of(pem: &[u8]) -> Result<Self, RootError> {
         let der = single(pem)?;
         let certificate = parse(&der)?;
@@ -43,10 +44,10 @@ impl Issuer {
     }
 }
 
-/// One certificate without whatever else its file holds, which may be its key.
+/// Re-encodes a certificate, dropping anything else in its file, such as a private key.
 ///
 /// # Errors
-/// Unless this is one certificate.
+/// Fails unless `pem` holds exactly one certificate.
 pub fn normalized(pem: &[u8]) -> Result<Vec<u8>, RootError> {
     Ok(pem::certificate(&single(pem)?).into_bytes())
 }
@@ -60,7 +61,7 @@ pub fn is_same(a: &[u8], b: &[u8]) -> bool {
 /// Checks that a certificate can be a cluster's root from now on.
 ///
 /// # Errors
-/// [`RootError`] with the first reason why not.
+/// Returns the first requirement that it does not meet.
 pub fn check_root(pem: &[u8], now: Timestamp) -> Result<(), RootError> {
     let der = single(pem)?;
     let root = parse(&der)?;
@@ -89,10 +90,10 @@ pub fn check_root(pem: &[u8], now: Timestamp) -> Result<(), RootError> {
     Err(RootError::Unfit(why))
 }
 
-/// The leaf in an external authority's answer, if it is what was ordered and `root` signed it.
+/// Returns the leaf in an external CA's response, if it matches `order` and `root` signed it.
 ///
 /// # Errors
-/// How it differs, in words.
+/// Returns a description of the mismatch.
 pub fn check_leaf(
     answer: &str,
     order: &CertificateOrder<'_>,
@@ -119,10 +120,10 @@ pub fn check_leaf(
     Ok(pem::certificate(leaf))
 }
 
-/// The certificate in an external authority's answer, if it is `successor` signed by `root`.
+/// Returns the certificate in an external CA's response, if it is `successor` signed by `root`.
 ///
 /// # Errors
-/// How it differs, in words.
+/// Returns a description of the mismatch.
 pub fn check_bridge(
     answer: &str,
     successor: &[u8],

@@ -1,18 +1,16 @@
 //! Conversions between the cluster's nanoseconds and the whole seconds of certificates.
-//!
-//! Never rounds a validity outwards: certificates carry seconds, fractions are cut off.
 
 use std::time::Duration;
 
 use types::Timestamp;
 use x509_parser::time::ASN1Time;
 
-/// The moment a certificate field names; moments before 1970 count as 1970.
+/// Converts a certificate's time field. Times before 1970 become 1970.
 pub(crate) fn from_asn1(time: &ASN1Time) -> Timestamp {
     Timestamp::from_parts(time.timestamp(), 0)
 }
 
-/// The largest two units of a span, for people: `3 h 12 min`, `2 d 4 h`, `45 s`.
+/// Formats a duration with its largest units: `3 h 12 min`, `2 d 4 h`, `45 s`.
 pub(crate) fn human(span: Duration) -> String {
     let total_s = span.as_secs();
     let (days, hours) = (total_s / 86_400, total_s / 3_600 % 24);

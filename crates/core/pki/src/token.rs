@@ -1,10 +1,10 @@
-//! Join tokens in SwarmKit's format: making, parsing, comparing.
+//! Generates, parses and compares join tokens in SwarmKit's format.
 //!
 //! A token is `SWMTKN-1-<digest>-<secret>`: the digest pins the root certificate (SHA-256 over the
 //! exact PEM bytes, 50 base 36 characters), the secret (16 random bytes, 25 characters) selects the
 //! role. Version 2 has a flag between version and digest that says whether FIPS mode is mandatory.
 //!
-//! Never compares secrets in a time that depends on where they differ, and never prints them.
+//! Secrets are compared in constant time and hidden from `Debug`.
 
 use std::fmt;
 use std::hint::black_box;
@@ -24,9 +24,9 @@ pub const SECRET_CHARS: usize = 25;
 /// Format of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenVersion {
-    /// The ordinary format, the only one this project gives out.
+    /// The ordinary format, and the only one that swarmd generates.
     V1,
-    /// Given out by clusters in FIPS mode.
+    /// The format of clusters in FIPS mode.
     V2 {
         /// Whether a node must itself run in FIPS mode to join.
         fips_mandatory: bool,
@@ -44,7 +44,7 @@ pub struct JoinToken {
 /// Why a text is not a join token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It does not begin like one.
+    /// The prefix is missing.
     #[error(
         "this is not a join token: it must begin with \"SWMTKN-\"; print one with \
          `swarmctl join-token worker` on a manager"
@@ -60,7 +60,7 @@ pub enum TokenError {
         part: &'static str,
         /// Characters found.
         found: usize,
-        /// Characters a whole part has.
+        /// The required length.
         expected: usize,
     },
     /// A part is too long, or there are too many parts.
@@ -73,7 +73,7 @@ pub enum TokenError {
         part: &'static str,
         /// Characters found.
         found: usize,
-        /// Characters a right part has.
+        /// The required length.
         expected: usize,
     },
     /// A format this program does not know.
@@ -95,7 +95,7 @@ pub enum TokenError {
     },
 }
 
-/// Why a well-formed token does not open this cluster.
+/// Why this cluster rejects a well-formed token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenMismatch {
     /// The token pins another root certificate.
@@ -115,9 +115,9 @@ pub enum TokenMismatch {
 /// The two tokens a cluster accepts at one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinTokens {
-    /// Makes a worker of the node that shows it.
+    /// The token for joining as a worker.
     pub worker: JoinToken,
-    /// Makes a manager of the node that shows it.
+    /// The token for joining as a manager.
     pub manager: JoinToken,
 }
 
@@ -140,13 +140,13 @@ impl JoinToken {
         self.version
     }
 
-    /// The digest of the root it pins, as it stands in the token.
+    /// Returns the digest of the pinned root, in base 36.
     #[must_use]
     pub fn digest(&self) -> &str {
         &self.digest
     }
 
-    /// Checks a downloaded root against the token before anything is trusted to it.
+    /// Verifies a downloaded root against the token's digest. Call this before trusting the root.
     ///
     /// # Errors
     /// [`TokenMismatch::OtherCluster`] if the bytes are not those the token was made for.
@@ -217,7 +217,7 @@ impl fmt::Debug for JoinToken {
 // === impl JoinTokens ===
 
 impl JoinTokens {
-    /// The role a shown token gives.
+    /// Returns the role that a token grants.
     ///
     /// Both secrets are always compared, so that the time taken tells nothing about either.
     ///
@@ -236,7 +236,7 @@ impl JoinTokens {
     }
 }
 
-/// SHA-256 over the exact bytes of a root bundle, as it stands in a token.
+/// Returns the SHA-256 of a root bundle's exact bytes, in base 36.
 #[must_use]
 pub fn root_digest(root_pem: &[u8]) -> String {
     base36::encode(&Sha256::digest(root_pem), DIGEST_CHARS)
@@ -294,7 +294,7 @@ fn checked_part(part: &'static str, text: &str, expected: usize) -> Result<Strin
     }
 }
 
-/// Compares without leaving early; only the lengths, which are no secret, may shorten it.
+/// Compares in constant time. Only the lengths, which are public, cause an early return.
 fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;

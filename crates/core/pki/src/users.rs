@@ -26,7 +26,7 @@ const AUTHORITY_LIFE: Duration = Duration::from_secs(20 * 365 * 24 * 3_600);
 /// Peers whose clocks are this far behind still accept a new certificate.
 const BACKDATE_SECS: u64 = 3_600;
 
-/// Why a certificate cannot be made.
+/// A certificate cannot be issued.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot issue a certificate: {0}")]
 pub struct Error(String);
@@ -82,20 +82,21 @@ pub fn pinned_by(token: &str) -> Option<Sha256> {
     Sha256::from_hex(secret).and(Sha256::from_hex(authority))
 }
 
-/// What a token logs in as. A certificate is public, so it must never pass for a token.
+/// Returns a token's login. The format is checked, so a public certificate cannot be used as a
+/// token.
 #[must_use]
 pub fn login_of(token: &str) -> Option<Login> {
     pinned_by(token).map(|_| Login(digest(token.as_bytes())))
 }
 
-/// What the secret of a link to the console is stored as. The words in front of a secret keep it
-/// from passing for a credential of another kind.
+/// Returns the login of a console link. The prefix keeps the secret from being used as another kind
+/// of credential.
 #[must_use]
 pub fn login_of_link(secret: &str) -> Login {
     Login(digest(format!("link {secret}").as_bytes()))
 }
 
-/// What the cookie of the console logs in as.
+/// Returns the login of a console session cookie.
 #[must_use]
 pub fn login_of_session(secret: &str) -> Login {
     Login(digest(format!("session {secret}").as_bytes()))

@@ -1,4 +1,4 @@
-//! Who is taken back with an expired certificate.
+//! Which nodes may renew an expired certificate.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn day(number: u64) -> Timestamp {
     Timestamp::from_secs(1_790_000_000 + number * 86_400)
 }
 
-/// A certificate for one day, with what was sent for it and its key.
+/// Issues a certificate for one day, and returns it with its CSR and key.
 fn issued(root: &RootCa, role: NodeRole, on: u64) -> Outcome<(NodeChain, Csr, PrivateKeyPem)> {
     let (csr, key) = Csr::generate()?;
     let order = CertificateOrder {

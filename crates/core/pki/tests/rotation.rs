@@ -1,6 +1,6 @@
-//! Rotations of the root from a seed, with real certificates: nodes go away, lose answers and
-//! cannot write, leaders change, the operator changes their mind. After every step each node must
-//! accept what each other one shows, also after a restart. When the faults end, the rotation does.
+//! Simulates root rotations with real certificates. Nodes go down, lose responses and fail to
+//! write; leaders change; the operator reverts. After every step, all nodes must accept each
+//! other's certificates, even after a restart. Once the faults stop, the rotation must finish.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,20 +22,20 @@ const NODES_MAX: usize = 5;
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-/// Mistakes that the simulation must notice.
+/// Planted bugs that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     /// The leader does not wait for nodes that are down.
     IgnoresAbsent,
     /// The rotation ends when trust changes, as in SwarmKit.
     NeverSettles,
-    /// A second rotation forgets the bridge of the first.
+    /// A second rotation drops the intermediate of the first.
     OneBridge,
     /// What was signed before a step of the rotation is stored after it.
     KeepsLateSignature,
     /// A node takes the root that a deposed leader offers.
     TrustsOldRoot,
-    /// A node reports what its disk did not take.
+    /// A node reports certificates that it failed to store.
     ReportsUnstored,
 }
 
@@ -46,7 +46,7 @@ struct Files {
     chain: String,
 }
 
-/// A chain that is signed and not stored yet, with the roots of that moment.
+/// A chain that is signed but not yet stored, with the roots at the time of signing.
 struct Signed(Roots, String);
 
 struct Machine {
@@ -132,7 +132,7 @@ impl World {
         rotation::signs_alike(&signed.0, &self.roots) || self.bug == Some(Bug::KeepsLateSignature)
     }
 
-    /// One half of a join: the signature, or the entry into the tables.
+    /// Performs half of a join: either signing the certificate or storing the node.
     fn join(&mut self) -> Outcome {
         match self.joiner.take() {
             None => self.joiner = Some(self.sign()?),
@@ -215,7 +215,7 @@ impl World {
         }
     }
 
-    /// One half of a renewal. A node also renews unasked, when its time has come.
+    /// Performs half of a renewal. Nodes also renew on their own schedule.
     fn renew(&mut self, at: usize, is_calm: bool) -> Outcome {
         let is_asked = self.machines[at].record.certificate.state == IssuanceState::Rotate;
         let Some(signed) = self.machines[at].renewal.take() else {

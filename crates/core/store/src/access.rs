@@ -15,7 +15,7 @@ impl State {
         &self.users
     }
 
-    /// The user whose credential this is, unless it has expired.
+    /// Returns the user who owns this credential, unless it has expired.
     pub fn user_of(&self, login: Login, now: Timestamp) -> Option<&Arc<User>> {
         self.users.iter().find(|user| {
             let mut credentials = user.credentials.iter();
@@ -28,13 +28,13 @@ impl State {
         &self.stacks
     }
 
-    /// The stack of exactly this name.
+    /// Returns the stack with this name. The match is case-sensitive.
     pub fn stack(&self, name: &str) -> Option<&Arc<Stack>> {
         let mut found = self.stacks.by_name(name);
         found.find(|stack| stack.annotations.name == name)
     }
 
-    /// The CA of users, once there has been one.
+    /// Returns the CA that signs user certificates, if it has been created.
     pub fn user_authority(&self) -> Option<&Arc<UserAuthority>> {
         self.user_authorities.iter().next()
     }

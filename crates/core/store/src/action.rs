@@ -1,4 +1,4 @@
-//! What a transaction can do.
+//! Transactions and their actions.
 
 use std::sync::Arc;
 
@@ -20,31 +20,31 @@ use crate::digest::Digest;
 use crate::error::Kind;
 use crate::state::State;
 
-/// A change of the tables: all of its actions happen, in order, or none.
+/// An atomic change of the cluster state. Its actions are applied in order.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Transaction {
-    /// The version of the tables that it makes; one more than the version it was made from.
+    /// The version of the resulting state, which is the previous version plus one.
     pub version: u64,
-    /// When it was made, by the clock of the manager that made it.
+    /// The creation time, by the proposing manager's clock.
     pub at: Timestamp,
-    /// What it does.
+    /// The actions to apply.
     pub actions: Vec<Action>,
-    /// Digest of the tables that it makes, where it was made; `None` if that is not known.
+    /// The digest of the resulting state on the proposing manager, if known.
     pub digest: Option<Digest>,
 }
 
 impl Transaction {
-    /// Whether these are the tables that it made where it was made, as far as their digest tells.
+    /// Returns whether `state` has the digest that the proposer recorded, or none was recorded.
     pub fn made(&self, state: &State) -> bool {
         self.digest.is_none_or(|digest| digest == state.digest())
     }
 }
 
-/// One step of a transaction. Whole objects for what changes rarely; small deltas for what
-/// changes by the thousand.
+/// One change in a transaction. Objects that rarely change are written whole. Tasks change in large
+/// numbers, so they have small deltas.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Adds an object; its record facts are set by the store.
+    /// Adds an object. The store sets its metadata.
     Create(Object),
     /// Replaces an object; its version must be the stored one.
     Update(Object),
@@ -52,52 +52,52 @@ pub enum Action {
     Remove(Key),
     /// Adds a task of a service's spec version, in state NEW.
     NewTask(NewTask),
-    /// The task gets its addresses on networks. It stays NEW.
+    /// Gives a task its network addresses. The task stays NEW.
     Attach {
         /// Task.
         task: TaskId,
         /// An address in CIDR notation on each of the networks that its spec names.
         addresses: Vec<(NetworkId, String)>,
     },
-    /// The task has everything it needs but a node: NEW to PENDING. It gets the service's endpoint
-    /// as it is now, with the ports of its own spec where they are others.
+    /// Moves a task from NEW to PENDING. The task gets the service's current endpoint, but keeps
+    /// the ports of its own spec if they differ.
     Allocate {
         /// Task.
         task: TaskId,
     },
-    /// The task gets a node: PENDING to ASSIGNED.
+    /// Assigns a task to a node, and moves it from PENDING to ASSIGNED.
     Assign {
         /// Task.
         task: TaskId,
         /// Node.
         node: NodeId,
-        /// Generic resources it takes there.
+        /// The generic resources that the task reserves on the node.
         generic: Vec<GenericResource>,
         /// Cluster volumes it mounts.
         volumes: Vec<VolumeAttachment>,
     },
-    /// Sets what is observed of a task. The state may stay but not fall.
+    /// Sets a task's observed status. The state must not move backwards.
     Report {
         /// Task.
         task: TaskId,
-        /// What is observed.
+        /// The observed status.
         status: Box<TaskStatus>,
     },
-    /// Sets what is wanted of a task, never lower than it is.
+    /// Sets a task's desired state, which must not move backwards.
     Desire {
         /// Task.
         task: TaskId,
-        /// What is wanted.
+        /// The desired state.
         state: TaskState,
     },
     /// Records why a task is evicted.
     Evict {
         /// Task.
         task: TaskId,
-        /// Why.
+        /// The cause of the eviction.
         cause: types::task::Eviction,
     },
-    /// Raises the feature level by one, and converts what is stored.
+    /// Raises the feature level by one, and migrates the stored objects.
     Raise {
         /// The new level.
         level: u32,
@@ -105,8 +105,8 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether it changes one existing task and nothing else: it is checked before anything
-    /// changes, so that a refused one leaves no trace.
+    /// Returns whether the action changes only one existing task. Such an action is validated
+    /// before it changes anything, so a failure needs no rollback.
     pub(crate) fn is_task_delta(&self) -> bool {
         match self {
             Self::Attach { .. }
@@ -124,20 +124,20 @@ impl Action {
     }
 }
 
-/// A task to be made from a service's spec.
+/// A task to create from a service's spec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTask {
     /// Id.
     pub id: TaskId,
     /// Service.
     pub service: ServiceId,
-    /// Spec version it is made from; the store must still keep it.
+    /// The spec version to use. Its revision must still exist.
     pub spec_version: u64,
     /// Slot.
     pub slot: u64,
     /// Node, where the orchestrator has chosen it (global services).
     pub node: Option<NodeId>,
-    /// What is wanted of it.
+    /// The initial desired state.
     pub desired_state: TaskState,
     /// Iteration of the job.
     pub job_iteration: Option<u64>,

@@ -1,4 +1,4 @@
-//! Applying a transaction: the one way a state changes.
+//! Applies transactions, which are the only means of changing the cluster state.
 
 use std::sync::Arc;
 
@@ -21,17 +21,18 @@ impl State {
     /// Applies all actions of a transaction, or none.
     ///
     /// # Errors
-    /// The first action that does not fit; the state is unchanged then. On a leader that is
-    /// about to propose this refuses the transaction. On a manager that applies a committed
-    /// entry it means that managers have diverged, and the manager must stop.
+    /// Returns the error of the first invalid action, and leaves the state unchanged. Before a
+    /// proposal, the leader rejects the transaction. For a committed entry, an error means that the
+    /// managers have diverged, and this manager must stop.
     pub fn apply(&mut self, tx: &Transaction) -> Result<Commit, ApplyError> {
         let (next, commit) = self.clone().applied(tx)?;
         *self = next;
         Ok(commit)
     }
 
-    /// The same for whoever has no use for the state after an error. What it shares with no other
-    /// is changed in place, so a run of transactions copies each part of a table once at most.
+    /// Like [`apply`](Self::apply), but consumes the state, which is lost on an error. Unshared
+    /// tree nodes are changed in place, so a series of transactions copies each of them at most
+    /// once.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
@@ -66,12 +67,12 @@ pub(crate) struct Applying<'a> {
 }
 
 impl<'a> Applying<'a> {
-    /// Starts on a state whose version is already that of the transaction, after these changes.
+    /// Continues a transaction that has produced `changes`. `state` must already have the
+    /// transaction's version.
     pub(crate) fn after(state: &'a mut State, at: Timestamp, changes: Vec<Change>) -> Self {
         Self { state, at, changes }
     }
 
-    /// What changed so far.
     pub(crate) fn into_changes(self) -> Vec<Change> {
         self.changes
     }
@@ -314,7 +315,8 @@ impl<'a> Applying<'a> {
         Ok(())
     }
 
-    /// The cluster's log driver, for a task that names none. A task keeps the one it was made with.
+    /// Returns the cluster's log driver if the spec has none. A task keeps the driver that it was
+    /// created with.
     fn default_log_driver(&self, spec: &ServiceSpec) -> Option<Arc<Driver>> {
         if spec.task.log_driver.is_some() {
             return None;
@@ -361,7 +363,7 @@ impl<'a> Applying<'a> {
             if to < from {
                 return Err(ApplyError::Backwards { id, from, to });
             }
-            // The report may have been written before the task was told to leave.
+            // The report may predate the task's eviction, whose reason must be kept.
             t.status = status.clone().with_reason_of(&t.status);
             Ok(())
         })
@@ -422,7 +424,7 @@ impl State {
         }
     }
 
-    /// Keeps the specs of a service that tasks may be made from.
+    /// Records the current and the previous spec of a service as revisions.
     pub(crate) fn keep_revision(&mut self, service: &Service) {
         let current = (service.spec_version, Some(&service.spec));
         let previous = service
@@ -443,7 +445,7 @@ impl State {
         }
     }
 
-    /// Forgets the specs of a service that nothing can need any more.
+    /// Removes the revisions that neither the service nor its tasks use.
     fn drop_revisions(&mut self, id: ServiceId) {
         let needed = |version: u64| {
             self.services.get(id).is_some_and(|s| {
@@ -461,7 +463,7 @@ impl State {
         }
     }
 
-    /// Makes a task share the spec that its revision holds, and the networks with their table.
+    /// Replaces the task's copies of its spec and networks with the equal stored values.
     pub(crate) fn shared(&self, mut task: Task) -> Task {
         if let (Some(service), Some(version)) = (task.service_id, task.spec_version)
             && let Some(revision) = self.revision(service, version)
@@ -484,7 +486,7 @@ impl State {
         task
     }
 
-    /// Counts a task in or out of the revision it was made from.
+    /// Increments or decrements the task count of the task's revision.
     pub(crate) fn count_task(&mut self, task: &Task, added: bool) {
         let (Some(service), Some(version)) = (task.service_id, task.spec_version) else {
             return;
@@ -512,9 +514,9 @@ impl State {
     }
 }
 
-/// What a task publishes: what its service was given, or what its own spec declares where the
-/// service has other ports by now. The cluster chooses ports of the routing mesh for services only,
-/// so those without a number stay without.
+/// Returns the service's endpoint, with the ports of the task's own spec if the service's ports
+/// have changed since. Routing mesh ports are allocated only for services, so a port without a
+/// published number does not get one here.
 fn endpoint_of(task: &Task, given: &Arc<Endpoint>) -> Arc<Endpoint> {
     let empty = EndpointSpec::default();
     let declared = task.service_spec.endpoint.as_ref().unwrap_or(&empty);

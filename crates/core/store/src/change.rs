@@ -1,4 +1,4 @@
-//! What did change: the feed that every stage and watcher lives on.
+//! The change feed that stages and watchers consume.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct Diff<T> {
 }
 
 impl<T> Diff<T> {
-    /// The object as it is, or as it last was.
+    /// Returns the new object, or the old one if it was removed.
     ///
     /// # Panics
     /// Never: a change has a before or an after.
@@ -59,7 +59,7 @@ macro_rules! changes {
                 }
             }
 
-            /// Takes the change into account in a digest of the tables.
+            /// Updates the state digest with this change.
             pub(crate) fn count(&self, digest: &mut Digest) {
                 match self {
                     $(Self::$kind(diff) => {
@@ -120,8 +120,8 @@ changes! {
 }
 
 impl Change {
-    /// How many small changes it counts for: it keeps the content of its object alive, also when
-    /// the tables have forgotten it.
+    /// Returns the cost of the change in a [`History`]. A change keeps its object's payload in
+    /// memory, even after the object is removed.
     fn weight(&self) -> usize {
         let bytes = match self {
             Self::Secret(diff) => diff.latest().spec.data.len(),
@@ -148,9 +148,9 @@ impl Change {
 /// The changes of one transaction, in order.
 #[derive(Debug)]
 pub struct Commit {
-    /// Version of the tables that it made.
+    /// The version of the resulting state.
     pub version: u64,
-    /// When the transaction was made.
+    /// The time of the transaction.
     pub at: Timestamp,
     /// What changed.
     pub changes: Vec<Change>,
@@ -166,11 +166,11 @@ impl Commit {
     }
 }
 
-/// The latest commits, bounded by the number of changes they hold; one with much content counts as
-/// many.
+/// The most recent commits, bounded by their number of changes. A change with a large payload
+/// counts as several.
 ///
-/// A reader remembers the last version it has seen. One that fell behind the bound is told so
-/// and starts again from a fresh state; nothing is buffered for it.
+/// Each reader tracks the last version that it has seen, and has no buffer of its own. A reader
+/// that falls too far behind gets [`Resume::Compacted`] and must resynchronize.
 #[derive(Debug)]
 pub struct History {
     commits: VecDeque<Arc<Commit>>,
@@ -180,18 +180,18 @@ pub struct History {
     version: u64,
 }
 
-/// What a reader of the history gets.
+/// The result of reading a [`History`].
 #[derive(Debug, Clone)]
 pub enum Resume {
-    /// The commits after the version it named; empty when it is up to date.
+    /// The commits after the requested version. Empty if the reader is up to date.
     Commits(Vec<Arc<Commit>>),
-    /// Some of them are no longer kept: read the state afresh.
+    /// Some of the commits have been dropped. The reader must resynchronize from the current state.
     Compacted,
 }
 
 impl History {
-    /// An empty history of tables at `version`, keeping at most about `changes_max` changes, or
-    /// half a kibibyte of content for each.
+    /// Creates an empty history at `version` that keeps about `changes_max` changes. Every 512
+    /// bytes of payload count as one more change.
     pub fn new(version: u64, changes_max: usize) -> Self {
         Self {
             commits: VecDeque::new(),
@@ -223,7 +223,7 @@ impl History {
         }
     }
 
-    /// How many of its changes are removals: nothing else keeps those objects in memory.
+    /// Returns the number of removals. Only the history keeps the removed objects in memory.
     pub fn removals(&self) -> usize {
         self.removals
     }

@@ -1,36 +1,34 @@
-//! A digest of all tables that is kept up to date change by change, so that managers can compare
-//! their tables with every entry of the log.
+//! An incremental digest of the cluster state, which managers compare after every log entry.
 //!
-//! It covers which objects there are, the version that each was last changed at, and, of what
-//! changes by the thousand, its state: where tables drift apart because an entry was left out,
-//! applied twice or read otherwise, digests differ. It does not cover every field: that would cost
-//! more than applying the entry does.
+//! It covers each object's kind, ID and version, and each task's node and states. That detects an
+//! entry that was skipped, applied twice or interpreted differently. Hashing every field would cost
+//! more than applying the entry.
 
 use std::fmt;
 
 use crate::record::Record;
 
-/// A sum over all objects, in which their order has no part.
+/// The sum of the hashes of all objects, which is independent of their order.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Digest(u64);
 
 impl Digest {
-    /// As a number, for the log.
+    /// Returns the number that is stored in the log.
     pub fn get(self) -> u64 {
         self.0
     }
 
-    /// Of a number that [`Digest::get`] gave.
+    /// Restores a digest from the result of [`Digest::get`].
     pub fn from_number(number: u64) -> Self {
         Self(number)
     }
 
-    /// Takes an object into account.
+    /// Adds an object to the digest.
     pub(crate) fn add<T: Record>(&mut self, row: &T) {
         self.0 = self.0.wrapping_add(of(row));
     }
 
-    /// The same, no more.
+    /// Removes an object from the digest.
     pub(crate) fn take<T: Record>(&mut self, row: &T) {
         self.0 = self.0.wrapping_sub(of(row));
     }
@@ -60,8 +58,7 @@ fn halves(number: u128) -> (u64, u64) {
     ((number >> 64) as u64, number as u64)
 }
 
-/// Every bit of a word spread over all of it: the finisher of SplitMix64 (Steele, Lea and Flood,
-/// 2014).
+/// Mixes the bits of a word with the finalizer of SplitMix64 (Steele, Lea and Flood, 2014).
 fn mixed(word: u64) -> u64 {
     let word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

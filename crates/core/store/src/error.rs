@@ -1,4 +1,4 @@
-//! Why a transaction cannot be applied.
+//! Object kinds, and the errors of applying a transaction.
 
 use std::fmt;
 
@@ -89,29 +89,29 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Why a transaction cannot be applied to a state. The state is unchanged then.
+/// A transaction cannot be applied. The state is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// The transaction was made for another version of the tables.
+    /// The transaction does not directly follow the current version.
     #[error("transaction {given} does not follow version {have} of the cluster state")]
     OutOfOrder {
-        /// Version of the tables.
+        /// The version of the cluster state.
         have: u64,
-        /// Version the transaction makes.
+        /// The version of the transaction.
         given: u64,
     },
-    /// The feature level of the cluster does not allow it.
+    /// The action needs a different feature level.
     #[error("it needs feature level {needed}, the cluster is at {have}")]
     Level {
         /// Level of the cluster.
         have: u32,
-        /// Level that would allow it.
+        /// The required level.
         needed: u32,
     },
     /// This program does not know the level.
     #[error("feature level {0} is unknown to this version: upgrade this manager")]
     UnknownLevel(u32),
-    /// An object of that id exists.
+    /// An object with this ID already exists.
     #[error("{kind} {id} exists already")]
     Exists {
         /// Kind.
@@ -119,7 +119,7 @@ pub enum ApplyError {
         /// Id.
         id: String,
     },
-    /// No object of that id.
+    /// The object does not exist.
     #[error("{kind} {id} does not exist")]
     NotFound {
         /// Kind.
@@ -137,29 +137,29 @@ pub enum ApplyError {
         /// Id of the object that has it.
         by: String,
     },
-    /// The update was made from an older version of the object.
+    /// The update is based on an outdated version of the object.
     #[error("{kind} {id} is at version {have}, the update was made from version {given}")]
     Stale {
         /// Kind.
         kind: Kind,
         /// Id.
         id: String,
-        /// Version it is at.
+        /// The stored version.
         have: u64,
-        /// Version the update names.
+        /// The version that the update is based on.
         given: u64,
     },
-    /// A task's state may not move that way.
+    /// The task's state transition is not allowed.
     #[error("task {id} cannot move from {from} to {to}")]
     Backwards {
         /// Task.
         id: TaskId,
-        /// State it is in.
+        /// The current state.
         from: TaskState,
-        /// State it should get.
+        /// The requested state.
         to: TaskState,
     },
-    /// A task names a spec version that is not kept.
+    /// A task refers to a spec version that has no revision.
     #[error("service {service} has no spec version {version}")]
     NoRevision {
         /// Service.
@@ -173,7 +173,7 @@ pub enum ApplyError {
         /// Kind of resource.
         kind: String,
     },
-    /// There is one cluster object only.
+    /// A cluster object already exists.
     #[error("there is a cluster object already")]
     SecondCluster,
 }

@@ -1,4 +1,4 @@
-//! A state as a stream of objects, for snapshots, and back.
+//! Lists the cluster state as snapshot items, and rebuilds it from them.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use crate::action::Object;
 use crate::state::{Revision, State};
 use crate::tasks::TaskTable;
 
-/// One item of an image. Revisions come before tasks, which refer to them.
+/// One item of a snapshot. Revisions precede the tasks that refer to them.
 #[derive(Debug, Clone)]
 pub enum ImageItem {
-    /// An object with its record facts.
+    /// An object, including its metadata.
     Object(Object),
-    /// A spec version of a service that is kept.
+    /// A spec version of a service that is still in use.
     Revision {
         /// Service.
         service: ServiceId,
@@ -24,29 +24,29 @@ pub enum ImageItem {
     },
 }
 
-/// Why an image cannot be loaded.
+/// The items of a snapshot do not form a valid state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// The image holds an object twice.
+    /// The snapshot contains an object twice.
     #[error("the image holds {0} twice")]
     Twice(String),
 }
 
-/// Rebuilds a state from the items of an image.
+/// Rebuilds a state from snapshot items.
 #[derive(Debug, Default)]
 pub struct Image {
     state: State,
 }
 
 impl State {
-    /// All items in an order that [`Image`] can load.
+    /// Returns all items, in an order that [`StateBuilder`] can load.
     pub fn image(&self) -> impl Iterator<Item = ImageItem> {
         let tasks = self.tasks.iter().cloned().map(Object::Task);
         self.image_without_tasks()
             .chain(tasks.map(ImageItem::Object))
     }
 
-    /// The same without the tasks, for [`Image::finish_as`].
+    /// Returns all items except the tasks, for [`StateBuilder::finish_as`].
     pub fn image_without_tasks(&self) -> impl Iterator<Item = ImageItem> {
         let revisions = self
             .revisions
@@ -93,7 +93,7 @@ impl State {
 }
 
 impl Image {
-    /// An empty image.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         Self::default()
     }
@@ -101,7 +101,7 @@ impl Image {
     /// Adds an item.
     ///
     /// # Errors
-    /// If the object is there already.
+    /// Fails if the object has already been added.
     pub fn add(&mut self, item: ImageItem) -> Result<(), LoadError> {
         match item {
             ImageItem::Revision {
@@ -169,7 +169,7 @@ impl Image {
         Ok(())
     }
 
-    /// The state of all items added, at `version`.
+    /// Returns the state that consists of the added items, at `version`.
     pub fn finish(self, version: u64) -> State {
         State {
             version,
@@ -177,8 +177,9 @@ impl Image {
         }
     }
 
-    /// An edited copy of `source`, for reading. It has the items added, which include no task, and
-    /// what [`TaskTable::map`] has made of the tasks of `source`. Its digest does not cover tasks.
+    /// Returns an edited copy of `source` for read-only use. The added items must not include
+    /// tasks: `tasks` is the result of [`TaskTable::map`] on those of `source`. The digest does not
+    /// cover them.
     pub fn finish_as(self, source: &State, tasks: TaskTable) -> State {
         debug_assert!(self.state.tasks.is_empty(), "tasks are given as a table");
         let counted = self.state.revisions.iter().map(|(key, revision)| {

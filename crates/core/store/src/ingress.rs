@@ -18,7 +18,7 @@ impl State {
         self.ingress().filter(|ingress| ingress.is_enabled)
     }
 
-    /// What nodes have reported of their proxies.
+    /// The ingress proxies that nodes have reported.
     pub fn proxies(&self) -> &Table<Proxy> {
         &self.proxies
     }

@@ -1,8 +1,6 @@
-//! All that depends on the feature level: what may be written, the rules of older levels, and
-//! what a rise converts.
+//! Feature levels: what each level allows, the rules of older levels, and migrations.
 //!
-//! The tables never hold a form that is newer than their level, so whoever encodes them need not
-//! know of levels.
+//! The cluster state never holds data that is newer than its level, so encoders can ignore levels.
 
 use std::sync::Arc;
 
@@ -34,7 +32,8 @@ impl State {
         task.eviction.as_deref().copied().or_else(told)
     }
 
-    /// Takes out of a step what the level does not allow yet. State and sentence say the same.
+    /// Removes typed evictions and reasons from a step if the level does not support them. The
+    /// task's state and error message carry the same information.
     pub(crate) fn fit_to_level(&self, step: &mut Step) {
         let actions = &mut step.actions;
         let evicts = |action: &Action| matches!(action, Action::Evict { .. });
@@ -47,7 +46,7 @@ impl State {
         }
     }
 
-    /// Refuses what some manager of the cluster might not understand.
+    /// Rejects an action that some manager in the cluster might not support.
     pub(crate) fn check_level(&self, action: &Action) -> Result<(), ApplyError> {
         let allowed = match action {
             Action::Raise { level } if *level > NEWEST => {
@@ -56,7 +55,7 @@ impl State {
             Action::Create(Object::Cluster(new)) if new.feature_level > NEWEST => {
                 return Err(ApplyError::UnknownLevel(new.feature_level));
             }
-            // The first transaction of a cluster brings its level along.
+            // The transaction that creates the cluster also sets its level.
             Action::Create(Object::Cluster(_)) => return Ok(()),
             Action::Raise { level } => level.saturating_sub(1)..=level.saturating_sub(1),
             Action::Evict { .. } => TYPED_EVICTIONS..=NEWEST,
@@ -121,8 +120,8 @@ impl State {
         }
     }
 
-    /// What brings the tables into the form of `level`. It follows from them alone, so every
-    /// manager comes to the same.
+    /// Returns the actions that migrate the state to `level`. They depend only on the state, so
+    /// every manager computes the same ones.
     pub(crate) fn conversion(&self, level: u32) -> Vec<Action> {
         let typed = |task: &Task| {
             let cause = eviction_in_words(&task.status)?;
@@ -180,7 +179,7 @@ fn forget_reason(action: &mut Action) {
     debug_assert!(!states_reason(action), "the old form states no reason");
 }
 
-/// The rule of level 1, where the sentence for people is all there is.
+/// Parses an eviction from the status message, which is its only record at level 1.
 fn eviction_in_words(status: &TaskStatus) -> Option<Eviction> {
     let preemptor = || {
         let text = status.err.strip_prefix(DISPLACED)?.strip_prefix("task ")?;

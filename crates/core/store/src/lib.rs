@@ -1,15 +1,15 @@
-//! The replicated tables of a cluster and the only way to change them.
+//! The cluster state that managers replicate, and the transactions that change it.
 //!
-//! A [`State`] is a value: cloning it is O(1), reading it copies nothing, and it changes only by
-//! [`State::apply`] of a [`Transaction`]. The same function serves the leader before it proposes
-//! (where an error means "refused") and every manager after the entry is committed (where an
-//! error means that managers have diverged, and the caller must stop). Nothing here reads a
-//! clock: a transaction carries the moment it was made.
+//! A [`State`] is a persistent data structure: cloning is O(1), reads copy nothing, and only a
+//! [`Transaction`] changes it. The leader applies a transaction before proposing it, and rejects it
+//! on an error. The other managers apply it once it is committed; an error then means that they
+//! have diverged, and the caller must stop. The crate reads no clock, because each transaction
+//! carries its own timestamp.
 //!
-//! - [`State`], [`Table`], [`TaskTable`]: reading.
-//! - [`Transaction`], [`Action`]: what can change.
-//! - [`Commit`], [`Change`], [`History`]: what did change, in order, with resume.
-//! - [`Speculative`]: the leader's view of committed state plus everything in flight.
+//! - [`State`], [`Table`], [`TaskTable`]: queries.
+//! - [`Transaction`], [`Action`], [`Draft`]: writes.
+//! - [`Commit`], [`Change`], [`History`]: the resumable change feed.
+//! - [`Speculative`]: the leader's view of the committed state plus the transactions in flight.
 
 mod access;
 mod action;

@@ -18,12 +18,12 @@ impl State {
         self.targets.by_name(name).next()
     }
 
-    /// Operations that are active, or have ended lately.
+    /// Operations that are active or have ended recently.
     pub fn operations(&self) -> &Table<Operation> {
         &self.operations
     }
 
-    /// The operation that keeps tasks away from a volume, if one does.
+    /// Returns the operation that blocks tasks from using a volume, if any.
     pub fn hold_on(&self, volume: &str) -> Option<&Arc<Operation>> {
         let mut all = self.operations.iter();
         all.find(|operation| operation.holds_volume() && operation.concerns(volume))

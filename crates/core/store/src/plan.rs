@@ -1,8 +1,7 @@
-//! Plans: what a stage wants to change, each step with what it was decided from.
+//! Plans, which hold the changes that a stage wants, and drafts, which build transactions.
 //!
-//! A stage plans on a snapshot. Before its plan is proposed, every step is checked against the
-//! newest state; a step whose guards no longer hold is dropped, and the change behind that makes
-//! the stage look again.
+//! A stage plans on a snapshot, so each step is checked against the latest state before it is
+//! proposed. A step whose guards fail is dropped, and the conflicting change triggers a new plan.
 
 use smallvec::{SmallVec, smallvec};
 use types::{Claim, ClaimId, Node, NodeId, Service, ServiceId, Task, TaskId, Timestamp};
@@ -13,7 +12,7 @@ use crate::change::{Change, Commit};
 use crate::error::ApplyError;
 use crate::state::State;
 
-/// What a step was decided from.
+/// A precondition of a step: an object that the decision was based on has not changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
     /// The task is still at this version.
@@ -51,16 +50,16 @@ pub enum Guard {
     },
 }
 
-/// Guards of a step. By far the most steps place a task: they fit in without an allocation.
+/// The guards of a step. Most steps place one task, and need no heap allocation.
 pub(crate) type Guards = SmallVec<[Guard; 2]>;
 
-/// Actions of a step; the same.
+/// The actions of a step. A single action needs no heap allocation.
 pub(crate) type Actions = SmallVec<[Action; 1]>;
 
-/// Actions that happen together or not at all.
+/// Actions that are applied atomically.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Step {
-    /// What they were decided from.
+    /// The preconditions.
     pub guards: Guards,
     /// The actions, in order.
     pub actions: Actions,
@@ -80,7 +79,7 @@ impl Step {
         }
     }
 
-    /// A single action decided from one object.
+    /// A single action with one guard.
     pub fn guarded(guard: Guard, action: Action) -> Self {
         Self {
             guards: smallvec![guard],
@@ -94,7 +93,7 @@ impl Step {
 pub struct Plan {
     /// Independent steps, in order.
     pub steps: Vec<Step>,
-    /// When the stage wants to plan again although nothing changed.
+    /// When the stage must plan again, even if nothing changes.
     pub wake_at: Option<Timestamp>,
 }
 
@@ -111,7 +110,7 @@ impl Plan {
 }
 
 impl Guard {
-    /// The task is still as it is here.
+    /// Requires the task to be unchanged.
     pub fn task(task: &Task) -> Self {
         Self::Task {
             id: task.id,
@@ -119,7 +118,7 @@ impl Guard {
         }
     }
 
-    /// The service is still as it is here.
+    /// Requires the service to be unchanged.
     pub fn service(service: &Service) -> Self {
         Self::Service {
             id: service.id,
@@ -127,7 +126,7 @@ impl Guard {
         }
     }
 
-    /// The node is still as it is here.
+    /// Requires the node to be unchanged.
     pub fn node(node: &Node) -> Self {
         Self::Node {
             id: node.id,
@@ -135,7 +134,7 @@ impl Guard {
         }
     }
 
-    /// The volume claim is still as it is here.
+    /// Requires the volume claim to be unchanged.
     pub fn claim(claim: &Claim) -> Self {
         Self::Claim {
             id: claim.id,
@@ -170,10 +169,10 @@ impl Guard {
 /// Why a step was dropped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Dropped {
-    /// An object it was decided from has changed.
+    /// A guarded object has changed.
     #[error("{0:?} no longer holds")]
     Guard(Guard),
-    /// An action does not fit any more.
+    /// An action is no longer valid.
     #[error(transparent)]
     Action(#[from] ApplyError),
 }
@@ -186,14 +185,15 @@ pub struct Draft {
     actions: Vec<Action>,
     changes: Vec<Change>,
     mark: Mark,
-    /// A step has failed halfway. Another may, so each is given a mark of its own from now on.
+    /// Set once a step has failed halfway. More may fail, so each later step gets a savepoint.
     is_wary: bool,
 }
 
-/// Where a draft goes back to when a step fails halfway; the actions since are then done again.
+/// The point that a draft rolls back to when a step fails halfway. Later actions are replayed.
 ///
-/// A mark before every step would make every step copy its way down each tree. Guards catch nearly
-/// all steps that would fail, so the mark stays at the beginning until one does.
+/// A savepoint before every step would force each step to copy a path in every tree that it
+/// changes. Guards catch nearly all failures, so the savepoint stays at the start until a step
+/// fails.
 #[derive(Debug)]
 struct Mark {
     state: State,
@@ -202,8 +202,8 @@ struct Mark {
 }
 
 impl Draft {
-    /// An empty transaction after `state`, made at `at`, or just after `state` was if that is
-    /// later.
+    /// Starts an empty transaction on `state`. Its time is `at`, or just after the state's time if
+    /// that is later.
     pub fn new(state: &State, at: Timestamp) -> Self {
         let at = state.next_moment(at);
         let mut state = state.clone();
@@ -223,22 +223,22 @@ impl Draft {
         }
     }
 
-    /// The state as the actions so far make it.
+    /// Returns the state with the actions so far applied.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// What the actions so far have changed.
+    /// Returns the changes so far.
     pub fn changes(&self) -> &[Change] {
         &self.changes
     }
 
-    /// How many actions it holds.
+    /// Returns the number of actions.
     pub fn len(&self) -> usize {
         self.actions.len()
     }
 
-    /// Whether it holds no action.
+    /// Returns whether the draft has no actions.
     pub fn is_empty(&self) -> bool {
         self.actions.is_empty()
     }
@@ -246,14 +246,14 @@ impl Draft {
     /// Adds a step, or leaves the transaction as it was.
     ///
     /// # Errors
-    /// If a guard does not hold or an action does not fit.
+    /// Fails if a guard does not hold or an action is invalid.
     pub fn add(&mut self, mut step: Step) -> Result<(), Dropped> {
-        // Here and not where it is planned: the level may have risen since.
+        // Stages cannot do this, because the level may be raised after they plan.
         self.state.fit_to_level(&mut step);
         if let Some(guard) = step.guards.iter().find(|g| !g.holds(&self.state)) {
             return Err(Dropped::Guard(*guard));
         }
-        // Refused or done as a whole: there is nothing to go back to.
+        // A single task delta cannot fail halfway, so it needs no savepoint.
         let is_atomic = matches!(&step.actions[..], [action] if action.is_task_delta());
         if self.is_wary && !is_atomic {
             self.mark = Mark {
@@ -282,7 +282,7 @@ impl Draft {
         self.is_wary = true;
     }
 
-    /// The transaction, what it changed, and the state it makes.
+    /// Returns the transaction, its changes and the resulting state.
     pub fn finish(self) -> (Transaction, Commit, State) {
         let version = self.state.version;
         assert!(
@@ -307,7 +307,7 @@ impl Draft {
     }
 }
 
-/// Applies actions in place, as far as they fit, and adds what they change to `changes`.
+/// Applies actions in place until one fails, and appends their changes to `changes`.
 fn run(
     state: &mut State,
     at: Timestamp,

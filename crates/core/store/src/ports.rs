@@ -11,7 +11,7 @@ use crate::state::State;
 
 type Entry = (Protocol, u32, ServiceId);
 
-/// Ports that services ask for by number or were given, in either mode of publishing.
+/// The published ports that services request or were allocated, in either publish mode.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct PortIndex(OrdSet<Entry>);
 
@@ -33,8 +33,8 @@ fn entries(service: &Service) -> impl Iterator<Item = Entry> {
 }
 
 impl State {
-    /// Services that ask for one of these ports by number or were given it, each with the port; by
-    /// port, then by id.
+    /// Returns each port in `ports` that a service requests or was allocated, with that service.
+    /// The order is by port, then by service ID.
     pub fn services_publishing(
         &self,
         protocol: Protocol,

@@ -1,4 +1,4 @@
-//! What all tables need to know of an object.
+//! The trait that every stored object implements.
 
 use std::fmt::Display;
 
@@ -30,13 +30,13 @@ pub trait Record: Clone + PartialEq {
     /// The id.
     fn id(&self) -> Self::Id;
 
-    /// The record facts.
+    /// Returns the version and timestamps.
     fn meta(&self) -> &Meta;
 
-    /// The record facts, for the store to set.
+    /// Returns the version and timestamps, for the store to set.
     fn meta_mut(&mut self) -> &mut Meta;
 
-    /// The name it is found by; empty when it has none.
+    /// Returns the indexed name, which is empty if the object has none.
     fn name(&self) -> &str;
 
     /// Name, labels and search keys; `None` when it has none.
@@ -45,12 +45,12 @@ pub trait Record: Clone + PartialEq {
     /// The id as a number.
     fn id_number(&self) -> u128;
 
-    /// What of the object changes by the thousand, as a number.
+    /// Returns the frequently changing fields as a number, for the digest.
     fn state_number(&self) -> u128 {
         0
     }
 
-    /// Smallest and largest id whose text begins with a prefix, as numbers.
+    /// Converts a number to an ID, for the bounds of range queries.
     fn id_from_u128(value: u128) -> Option<Self::Id>;
 }
 
@@ -171,7 +171,8 @@ impl Record for Task {
         &mut self.meta
     }
 
-    /// Its own name only: the usual name is made of its service's and is not indexed.
+    /// Returns only an explicit name. The usual name is derived from the service and is not
+    /// indexed.
     fn name(&self) -> &str {
         self.annotations.as_ref().map_or("", |a| &a.name)
     }
@@ -184,7 +185,7 @@ impl Record for Task {
         self.id.get()
     }
 
-    /// Where it is, how far it is and how far it is to come.
+    /// Packs the node, the observed state and the desired state.
     fn state_number(&self) -> u128 {
         let states = (self.status.state as u128) << 8 | self.desired_state as u128;
         self.node_id.map_or(0, NodeId::get).rotate_left(16) ^ states

@@ -1,8 +1,8 @@
 //! The leader's view: committed state plus everything proposed and not yet committed.
 //!
-//! A transaction is checked against, and applied to, the head of this view before it is
-//! proposed, so it need not wait for the ones before it. Losing leadership throws the view away;
-//! so does a proposal that the log refused, because later ones were made on top of it.
+//! A transaction is applied to the head of this view before it is proposed, so it does not wait for
+//! earlier ones to commit. The view is discarded when the leader steps down. It is also discarded
+//! when raft rejects a proposal, because later transactions depend on that one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use crate::error::ApplyError;
 use crate::plan::Draft;
 use crate::state::State;
 
-/// A transaction that is committed: the state it made and what it changed.
+/// The result of a committed transaction.
 #[derive(Debug, Clone)]
 pub struct Commitment {
-    /// State after it.
+    /// The resulting state.
     pub state: State,
-    /// What it changed.
+    /// The changes.
     pub commit: Arc<Commit>,
 }
 
@@ -63,7 +63,7 @@ impl Speculative {
     /// must be the next proposal of this term.
     ///
     /// # Errors
-    /// The first action that does not fit; the view is unchanged then.
+    /// Returns the error of the first invalid action, and leaves the view unchanged.
     pub fn propose(
         &mut self,
         at: Timestamp,
@@ -88,17 +88,17 @@ impl Speculative {
     /// next proposal of this term.
     ///
     /// # Panics
-    /// If the draft was not made from the present head: the caller holds the view while drafting.
+    /// Panics if the draft is not based on the current head. Lock the view while drafting.
     pub fn accept(&mut self, draft: Draft) -> (Transaction, Arc<Commit>) {
         let (tx, commit, state) = draft.finish();
         (tx, self.accept_finished(commit, state))
     }
 
-    /// The same for a draft that is finished: what it changes and the state that it makes. Its
+    /// Like [`accept`](Self::accept), but takes the results of [`Draft::finish`]. The draft's
     /// transaction must be the next proposal of this term.
     ///
     /// # Panics
-    /// If the draft was not made from the present head.
+    /// Panics if the draft is not based on the current head.
     pub fn accept_finished(&mut self, commit: Commit, state: State) -> Arc<Commit> {
         assert_eq!(
             commit.version,
@@ -114,8 +114,8 @@ impl Speculative {
         commit
     }
 
-    /// Takes the oldest transaction in flight if it made `version`: it is committed now, and
-    /// need not be applied again.
+    /// Marks the oldest transaction in flight as committed if it has this `version`. Returns its
+    /// result, so that the leader does not apply it again.
     pub fn commit(&mut self, version: u64) -> Option<Commitment> {
         if self.in_flight.front()?.commit.version != version {
             return None;

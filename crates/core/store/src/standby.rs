@@ -1,6 +1,6 @@
-//! Standby tasks: an update prepares one, held back, while the task that it replaces still runs.
+//! Standby tasks, which an update holds in READY while the tasks that they replace still run.
 //!
-//! Nothing is stored about this. A task is a standby for as long as the slot shows the pair.
+//! No flag is stored. A task is a standby for as long as its slot also has a running task.
 
 use std::sync::Arc;
 

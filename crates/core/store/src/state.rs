@@ -1,4 +1,4 @@
-//! All tables at one version.
+//! The cluster state at one version, and queries on it.
 
 use std::sync::Arc;
 
@@ -21,12 +21,12 @@ use crate::tasks::TaskTable;
 pub struct Revision {
     /// The spec.
     pub spec: Arc<ServiceSpec>,
-    /// Tasks made from it.
+    /// The number of tasks that use it.
     pub tasks: usize,
 }
 
-/// All tables at one version. Cloning is O(1); a clone never changes. Equal states have equal
-/// indexes too.
+/// The cluster state at one version. Cloning is O(1), and later changes do not affect a clone.
+/// Equality also compares the indexes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
     pub(crate) version: u64,
@@ -60,28 +60,29 @@ pub struct State {
 }
 
 impl State {
-    /// Number of the transaction that made this state; 0 before the first.
+    /// Returns the version of the last applied transaction, or 0 before the first.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// What the tables come to, for comparison with those of another manager.
+    /// Returns the digest that managers compare to detect divergence.
     pub fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// When the newest transaction was made. No later one is stamped earlier, whatever the clocks
-    /// of the managers that made them say, so that times of creation follow the order of creation.
+    /// Returns the time of the last transaction. It never decreases, even if the managers' clocks
+    /// disagree, so creation times follow the order of creation.
     pub fn time(&self) -> Timestamp {
         self.time
     }
 
-    /// The moment to stamp the next transaction with, by a clock that says `now`.
+    /// Returns the timestamp for the next transaction: `now`, or just after the last one if that is
+    /// later.
     pub fn next_moment(&self, now: Timestamp) -> Timestamp {
         now.max(Timestamp(self.time.0.saturating_add(1)))
     }
 
-    /// The cluster object, once the first leader has made it.
+    /// Returns the cluster object, once the first leader has created it.
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.clusters.iter().next()
     }
@@ -96,7 +97,7 @@ impl State {
         &self.nodes
     }
 
-    /// What people call a node: its host name, or its id where none is known.
+    /// Returns a node's display name: its host name if known, otherwise its ID.
     pub fn node_name(&self, id: NodeId) -> String {
         let name = self.nodes.get(id).map(|node| node.hostname());
         let name = name.filter(|name| !name.is_empty());
@@ -184,8 +185,7 @@ impl State {
         })
     }
 
-    /// The network that an attachment names, by id or by name. Networks that every node has by
-    /// itself are none of the cluster's.
+    /// Finds the network of an attachment by ID or name. Returns `None` for node-local networks.
     pub fn attached_network(&self, target: &str) -> Option<&Arc<Network>> {
         let by_id = target.parse().ok().and_then(|id| self.networks.get(id));
         by_id.or_else(|| self.networks.by_name(target).next())

@@ -11,11 +11,11 @@ use types::id::ID_LEN;
 use crate::error::ApplyError;
 use crate::record::Record;
 
-/// Objects of one kind. Cloning is O(1); a clone never changes.
+/// Objects of one kind. Cloning is O(1), and later changes do not affect a clone.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Table<T: Record> {
     rows: OrdMap<T::Id, Arc<T>>,
-    /// A change copies the names around its own, which takes no allocation for these.
+    /// A change clones the neighbouring keys in the tree, which `SmolStr` does without allocating.
     names: OrdSet<(SmolStr, T::Id)>,
 }
 
@@ -29,12 +29,12 @@ impl<T: Record> Default for Table<T> {
 }
 
 impl<T: Record> Table<T> {
-    /// The object of an id.
+    /// Returns the object with this ID.
     pub fn get(&self, id: T::Id) -> Option<&Arc<T>> {
         self.rows.get(&id)
     }
 
-    /// Whether there is an object of that id.
+    /// Returns whether an object has this ID.
     pub fn contains(&self, id: T::Id) -> bool {
         self.rows.contains_key(&id)
     }
@@ -51,12 +51,12 @@ impl<T: Record> Table<T> {
         self.rows.range((from, Unbounded)).map(|(_, row)| row)
     }
 
-    /// How many there are.
+    /// Returns the number of objects.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -67,13 +67,13 @@ impl<T: Record> Table<T> {
         ids.filter_map(|id| self.get(id))
     }
 
-    /// Objects whose name begins so, regardless of case.
+    /// Returns the objects whose name starts with `prefix`, ignoring case.
     pub fn by_name_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<T>> {
         let ids = self.ids_named(prefix, |name, key| name.starts_with(key));
         ids.filter_map(|id| self.get(id))
     }
 
-    /// Objects whose written id begins so.
+    /// Returns the objects whose ID, as text, starts with `prefix`.
     pub fn by_id_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<T>> {
         let bounds = id_bounds::<T>(prefix);
         bounds
@@ -81,7 +81,7 @@ impl<T: Record> Table<T> {
             .flat_map(|(low, high)| self.rows.range(low..=high).map(|(_, row)| row))
     }
 
-    /// The ids of the objects from a name on, for as long as theirs go with it.
+    /// Scans the name index from `from`, and yields IDs while their names match.
     fn ids_named(
         &self,
         from: &str,
@@ -95,10 +95,10 @@ impl<T: Record> Table<T> {
             .map(|(_, id)| *id)
     }
 
-    /// Adds a new object and stamps it. An error leaves the table half changed.
+    /// Adds an object and sets its metadata. An error leaves the table partly changed.
     ///
-    /// It inserts first and checks then: that copies the way down each tree in one sweep, where a
-    /// search would wait for memory at every step.
+    /// It inserts before it checks for duplicates. Inserting copies the path in each tree in one
+    /// pass, whereas a search would take a cache miss at every level.
     pub(crate) fn create(&mut self, mut row: T, stamp: Meta) -> Result<Arc<T>, ApplyError> {
         let id = row.id();
         *row.meta_mut() = stamp;
@@ -114,7 +114,7 @@ impl<T: Record> Table<T> {
         Ok(row)
     }
 
-    /// Replaces an object that is still at the version the new one was made from.
+    /// Replaces an object, if `row` has the stored version.
     pub(crate) fn update(&mut self, row: T, stamp: Meta) -> Result<Replaced<T>, ApplyError> {
         let (have, given) = (self.expect(row.id())?.meta().version, row.meta().version);
         if have != given {
@@ -130,8 +130,8 @@ impl<T: Record> Table<T> {
         self.change(row.id(), stamp, |_| Ok(row))
     }
 
-    /// Changes an object whatever its version, or leaves it as it is if `edit` fails. One way down
-    /// the tree: this is what a change of a task costs.
+    /// Edits an object without a version check, and leaves it unchanged if `edit` fails. This is
+    /// the hot path for tasks, so it traverses the tree only once.
     pub(crate) fn change(
         &mut self,
         id: T::Id,
@@ -164,17 +164,17 @@ impl<T: Record> Table<T> {
         Ok(old)
     }
 
-    /// Puts back an object as it was saved.
+    /// Inserts an object from a snapshot, keeping its metadata.
     pub(crate) fn load(&mut self, row: Arc<T>) {
         debug_assert!(!self.contains(row.id()), "an object is loaded once");
         self.index(&row);
         self.rows.insert(row.id(), row);
     }
 
-    /// The table with what `edit` makes of each object, which must keep its id and its name.
+    /// Returns a table with `edit` applied to each object. `edit` must keep the ID and the name.
     ///
-    /// `earlier` is another version of this table, and what the same edit made of it. Only the
-    /// objects that differ from that version are edited.
+    /// `earlier` is the input and the output of a previous call with the same `edit`. Only objects
+    /// that have changed since then are edited again.
     pub(crate) fn map(
         &self,
         earlier: (&Self, &Self),
@@ -200,7 +200,7 @@ impl<T: Record> Table<T> {
         Self { rows, names }
     }
 
-    /// The object of an id, or the error that says it is not there.
+    /// Returns the object with this ID, or [`ApplyError::NotFound`].
     pub(crate) fn expect(&self, id: T::Id) -> Result<&Arc<T>, ApplyError> {
         self.rows.get(&id).ok_or_else(|| not_found::<T>(id))
     }
@@ -234,11 +234,11 @@ impl<T: Record> Table<T> {
     }
 }
 
-/// A name as it is compared.
+/// Folds the case of a name for comparison.
 fn fold(name: &str) -> SmolStr {
     match name.is_ascii() {
         true => name.to_ascii_lowercase_smolstr(),
-        // Not letter by letter: the lower case of a sigma depends on its place.
+        // Convert the whole string, because the lower case of a sigma depends on its position.
         false => name.to_lowercase().into(),
     }
 }
@@ -273,7 +273,7 @@ fn id_bounds<T: Record>(prefix: &str) -> Option<(T::Id, T::Id)> {
                 '0'..='9' | 'a'..='z' => u128::from(c.to_digit(36)?),
                 _ => return None,
             };
-            // Texts above the range of ids only ever stand for an upper bound.
+            // Saturate, because padding with `z` can exceed the range of IDs.
             value = value.saturating_mul(36).saturating_add(digit);
         }
         Some(value)

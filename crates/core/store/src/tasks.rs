@@ -1,4 +1,4 @@
-//! The task table: its own indexes by service and slot and by node.
+//! The task table, with indexes by service and slot, and by node.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::table::{Replaced, Table};
 
 const STATES: usize = ALL_STATES.len();
 
-/// Tasks. Cloning is O(1); a clone never changes.
+/// The tasks. Cloning is O(1), and later changes do not affect a clone.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct TaskTable {
     table: Table<Task>,
@@ -21,7 +21,7 @@ pub struct TaskTable {
 }
 
 impl TaskTable {
-    /// The task of an id.
+    /// Returns the task with this ID.
     pub fn get(&self, id: TaskId) -> Option<&Arc<Task>> {
         self.table.get(id)
     }
@@ -36,17 +36,17 @@ impl TaskTable {
         self.table.iter_after(id)
     }
 
-    /// How many there are.
+    /// Returns the number of tasks.
     pub fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.table.is_empty()
     }
 
-    /// How many are in an observed state.
+    /// Returns the number of tasks in an observed state.
     pub fn count(&self, state: TaskState) -> usize {
         self.by_state[place(state)]
     }
@@ -61,8 +61,8 @@ impl TaskTable {
         self.slots((id, slot, TaskId::MIN), (id, slot, TaskId::MAX))
     }
 
-    /// The slots of services that hold more than `limit` tasks, without looking at the tasks. All
-    /// tasks of a global service are in one.
+    /// Returns the slots that hold more than `limit` tasks, using only the index. All tasks of a
+    /// global service count as one slot.
     pub fn crowded_slots(&self, limit: usize) -> impl Iterator<Item = (ServiceId, u64)> + '_ {
         let (mut last, mut count) = (None, 0usize);
         self.by_slot.iter().filter_map(move |(service, slot, _)| {
@@ -73,15 +73,15 @@ impl TaskTable {
         })
     }
 
-    /// Tasks that have this node, in any state.
+    /// Returns the tasks assigned to a node, in any state.
     pub fn on_node(&self, id: NodeId) -> impl Iterator<Item = &Arc<Task>> {
         self.by_node
             .range((id, TaskId::MIN)..=(id, TaskId::MAX))
             .filter_map(|(_, task)| self.table.get(*task))
     }
 
-    /// Tasks of a service that have this node, in no particular order. It costs as much as the
-    /// fewer of the two have tasks.
+    /// Returns a service's tasks on a node, in no particular order. Scans the service's tasks or
+    /// the node's, whichever are fewer.
     pub fn of_service_on_node(&self, service: ServiceId, node: NodeId) -> Vec<&Arc<Task>> {
         let slots = (service, 0, TaskId::MIN)..=(service, u64::MAX, TaskId::MAX);
         let mut there = self
@@ -94,32 +94,32 @@ impl TaskTable {
         }
     }
 
-    /// Tasks observed before ASSIGNED: they wait for the allocator or the scheduler. Looks at every
-    /// task: for stages that begin. An index would cost every task that is placed two changes.
+    /// Returns the tasks that wait for the allocator or the scheduler. This scans all tasks, so use
+    /// it only when a stage starts. An index would add two updates to every placement.
     pub fn unplaced(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.iter().filter(|t| t.status.state < TaskState::Assigned)
     }
 
-    /// Tasks with their own name.
+    /// Returns the tasks with this explicit name.
     pub fn by_name(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> {
         self.table.by_name(name)
     }
 
-    /// Tasks whose own name begins so, regardless of case.
+    /// Returns the tasks whose explicit name starts with `prefix`, ignoring case.
     pub fn by_name_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<Task>> {
         self.table.by_name_prefix(prefix)
     }
 
-    /// Tasks whose written id begins so.
+    /// Returns the tasks whose ID, as text, starts with `prefix`.
     pub fn by_id_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<Task>> {
         self.table.by_id_prefix(prefix)
     }
 
-    /// The table with what `edit` makes of each task. It must leave alone what tasks are found and
-    /// counted by: the id, name, service, spec version, slot, node and observed state.
+    /// Returns a table with `edit` applied to each task. `edit` must keep the indexed fields: ID,
+    /// name, service, spec version, slot, node and observed state.
     ///
-    /// `earlier` is another version of this table, and what the same edit made of it; two empty
-    /// tables will do. The cost is that of the tasks that differ from that version.
+    /// `earlier` is the input and the output of a previous call with the same `edit`, or two empty
+    /// tables. Only tasks that have changed since then are edited again.
     #[must_use]
     pub fn map(
         &self,
@@ -201,7 +201,7 @@ impl TaskTable {
         self.table.load(task);
     }
 
-    /// Moves a task in the indexes that its change concerns, and in no other.
+    /// Updates only the indexes that the change affects.
     fn reindex(&mut self, replaced: &Replaced<Task>) {
         let (old, new) = (&replaced.old, &replaced.new);
         if (old.service_id, old.slot) != (new.service_id, new.slot) {

@@ -1,4 +1,4 @@
-//! Tests of the tables as a whole.
+//! Tests of transactions, indexes, drafts and the change feed.
 
 use std::sync::Arc;
 

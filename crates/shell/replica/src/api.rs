@@ -1,6 +1,4 @@
-//! What a replica needs from its owner and tells it: the state machine, the settings, the status.
-//!
-//! Plain data and traits; nothing here acts.
+//! The public types of a raft node: the state machine trait, configuration, status and errors.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,58 +21,59 @@ pub struct Applied {
     pub data: Bytes,
 }
 
-/// Why a snapshot cannot be restored, for a person to read.
+/// The error of restoring a snapshot.
 pub type RestoreError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The state that the log replicates. Called on one thread, in the order of the log.
 pub trait StateMachine: Send + 'static {
-    /// Applies committed entries. Cannot fail: every member applies the same entries, and one that
-    /// cannot must not go on. A panic here stops the replica for good.
+    /// Applies committed entries. This cannot fail, because every member must apply the same
+    /// entries. A panic stops the raft node permanently.
     fn apply(&mut self, committed: &[Applied]);
 
-    /// The membership from here on. Also called once at the start and after a restore.
+    /// Reports a new membership. Also called at startup and after a restore.
     fn membership(&mut self, membership: &Arc<Membership>);
 
-    /// The present state, to be written later on another thread. Must be O(1): entries wait for it.
+    /// Captures the current state, which another thread then writes. This blocks the applying of
+    /// entries, so it must be O(1).
     fn capture(&self) -> Box<dyn SnapshotSource>;
 
-    /// Replaces the whole state by what a [`SnapshotSource`] of some member wrote. An error stops
-    /// the replica for good.
+    /// Replaces the state with the output of any member's [`SnapshotSource`]. An error stops the
+    /// raft node permanently.
     fn restore(&mut self, payload: &mut dyn io::Read) -> Result<(), RestoreError>;
 }
 
 /// A captured state.
 pub trait SnapshotSource: Send {
-    /// Writes the state in portions.
+    /// Streams the state to `out`.
     fn write_to(&self, out: &mut dyn io::Write) -> io::Result<()>;
 }
 
-/// Settings of one replica.
+/// The configuration of a raft node.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Identity of this member. Never reused: a node that lost its log joins under a new one.
     pub id: RaftId,
     /// Random number that this member's election timeouts are drawn from.
     pub seed: u64,
-    /// What is kept, until [`Handle::retain`](crate::Handle::retain) says otherwise.
+    /// The initial retention, which [`Handle::retain`](crate::Handle::retain) can change.
     pub retention: Retention,
-    /// A snapshot is made after this many bytes of applied entries, however few those are.
+    /// A snapshot is taken after this many bytes of applied entries, regardless of their number.
     pub snapshot_bytes: u64,
     /// Time between two ticks. Only tests change it.
     pub tick: Duration,
-    /// Where its threads come from.
+    /// Spawns the node's threads.
     pub threads: Arc<dyn Threads>,
 }
 
 impl Config {
-    /// Defaults of `id`.
+    /// Returns the default configuration for member `id`.
     pub fn new(id: RaftId, seed: u64) -> Self {
         Self {
             id,
             seed,
             retention: Retention::default(),
-            // Four files of the log: recovery reads them in well under a second, and as many again
-            // that reach back to the snapshot before.
+            // This is four log files. Recovery reads them, and the four since the previous
+            // snapshot, in well under a second.
             snapshot_bytes: 64 << 20,
             tick: Duration::from_millis(consensus::TICK_MS),
             threads: Arc::new(SystemThreads),
@@ -82,16 +81,16 @@ impl Config {
     }
 }
 
-/// How much of its past a replica keeps.
+/// How often snapshots are taken, and how many entries and snapshots are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// A snapshot is made after this many applied entries, one at least.
+    /// The number of applied entries between snapshots. Zero is treated as one.
     pub snapshot_entries: u64,
-    /// Entries before a snapshot that stay in the log at least, for slow followers: a member that
-    /// was away for a moment does not need the whole state.
+    /// The minimum number of entries kept before a snapshot, so that a follower that lags slightly
+    /// does not need the whole state.
     pub keep_entries: u64,
-    /// Snapshot files that stay. The second newest serves when the newest turns out damaged: unless
-    /// the disk is full, the log reaches back to it.
+    /// The number of snapshot files kept. If the newest is damaged, the previous one is used: the
+    /// log reaches back to it unless the disk is full.
     pub keep_snapshots: usize,
 }
 
@@ -106,7 +105,7 @@ impl Default for Retention {
     }
 }
 
-/// What a replica is doing.
+/// The status of a raft node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// This member.
@@ -117,7 +116,7 @@ pub struct Status {
     pub term: u64,
     /// Who leads the term, as far as it knows.
     pub leader_id: Option<RaftId>,
-    /// The same with its address, when the membership names it.
+    /// The leader with its address, if it is in the known membership.
     pub leader: Option<Member>,
     /// Equals `term` once this leader has applied everything committed before its term: only then
     /// may it build on its state and propose.
@@ -128,17 +127,17 @@ pub struct Status {
     pub committed: u64,
     /// Index of the last entry of the log.
     pub last: u64,
-    /// Who belongs to the cluster.
+    /// The raft members.
     pub membership: Arc<Membership>,
-    /// On the leader: how far each other member is, and whether it answers.
+    /// The replication progress of each other member. Only the leader has it.
     pub progress: BTreeMap<RaftId, Progress>,
     /// Whether this member was removed from the cluster.
     pub removal: Removal,
-    /// What keeps it from its work.
+    /// Its current problems.
     pub health: consensus::Health,
     /// The disk of the log.
     pub disk: Disk,
-    /// Set once the replica has stopped.
+    /// Set once the raft node has stopped.
     pub stopped: Option<Stopped>,
 }
 
@@ -147,22 +146,22 @@ pub struct Status {
 pub enum Disk {
     /// Writable.
     Ok,
-    /// No room for entries: proposals are rejected until there is.
+    /// The disk is full. Proposals are rejected until space is freed.
     Full,
-    /// A write or sync failed; the replica has stopped.
+    /// A write or sync failed, and the raft node has stopped.
     Failed(String),
 }
 
-/// Why a replica has stopped.
+/// Why a raft node has stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stopped {
-    /// It was asked to.
+    /// A shutdown was requested.
     Asked,
-    /// It cannot go on; the manager must stop.
+    /// It has failed, and the manager must stop.
     Failed(Failure),
 }
 
-/// Why a replica cannot go on.
+/// A fatal error of a raft node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// A thread panicked, or what is committed cannot be applied.
@@ -171,26 +170,26 @@ pub enum Failure {
     /// A write or sync of the log failed. What is read back afterwards may not be on the disk.
     #[error("{0}")]
     Disk(String),
-    /// The log is older than what this member said it has. It may have forgotten a vote as well, so
-    /// it must not wait until another leader, who does not know, fills the gap.
+    /// The log lacks entries that this member has acknowledged. It may also have lost a vote, so it
+    /// must stop before a later leader, unaware of the loss, fills the gap.
     #[error(
         "manager {leader} was told that entry {index} is on this disk and it is not: the state \
          directory was restored from a copy or the disk lost writes; remove this manager from the \
          cluster and let it join again"
     )]
     OldCopy {
-        /// Who was told.
+        /// The leader that received the acknowledgement.
         leader: RaftId,
         /// The highest entry that was acknowledged.
         index: u64,
     },
-    /// The same member runs elsewhere. Two that vote under one name could elect two leaders.
+    /// The same member is running elsewhere. Two voters with one ID could elect two leaders.
     #[error(
         "the same manager runs at {original}: this state directory is a copy of its own; to make a \
          node of this machine, `swarmd leave --force` and join"
     )]
     Duplicate {
-        /// Where the other answers.
+        /// The address of the other instance.
         original: String,
     },
 }
@@ -198,19 +197,19 @@ pub enum Failure {
 /// Why a proposal was not applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Consensus did not take it, or its outcome is unknown.
+    /// Raft rejected the proposal, or its outcome is unknown.
     #[error(transparent)]
     Rejected(#[from] Rejected),
-    /// No room on the leader's disk.
+    /// The leader's disk is full.
     #[error("the disk of the leader is full: free some space on it")]
     DiskFull,
-    /// Too much is waiting already.
+    /// Too many proposals are pending.
     #[error("too many changes are waiting; try again later")]
     Overloaded,
     /// An earlier proposal of its chain was refused.
     #[error("a change that this one builds on was refused")]
     ChainBroken,
-    /// The replica stops; whether the proposal takes effect is unknown.
+    /// The raft node is stopping, and the outcome is unknown.
     #[error("this manager is stopping; whether the change takes effect is unknown")]
     Stopped,
 }
@@ -221,10 +220,10 @@ pub enum ReadError {
     /// Consensus cannot answer: another member leads, or none does.
     #[error(transparent)]
     Rejected(#[from] Rejected),
-    /// Too much is waiting already.
+    /// Too many reads are pending.
     #[error("too many reads are waiting; try again later")]
     Overloaded,
-    /// The replica stops.
+    /// The raft node is stopping.
     #[error("this manager is stopping")]
     Stopped,
 }
@@ -241,7 +240,7 @@ pub enum ChangeError {
         /// What was still missing.
         waiting_for: String,
     },
-    /// The replica stops.
+    /// The raft node is stopping.
     #[error("this manager is stopping")]
     Stopped,
 }

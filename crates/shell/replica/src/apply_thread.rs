@@ -1,6 +1,6 @@
-//! The one owner of the state machine: applies what is committed, in order.
+//! The apply thread, which owns the state machine and applies committed entries in order.
 //!
-//! Never decides anything; a state machine that cannot go on ends the replica.
+//! A failure of the state machine stops the raft node.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use crate::api::{Applied, Failure, RestoreError, StateMachine};
 use crate::events::{Event, EventSender};
 
-/// Told to the caller of a request once its entry is applied.
+/// Answers a proposer with the index of its entry, once that is applied.
 pub(crate) type Done = Box<dyn FnOnce(u64) + Send>;
 
 /// Work for the state machine.
@@ -33,7 +33,7 @@ pub(crate) struct ApplyThread<S> {
 }
 
 impl<S: StateMachine> ApplyThread<S> {
-    /// Runs until the tasks end.
+    /// Runs until the task queue is closed.
     pub(crate) async fn run(mut self) {
         while let Some(task) = self.tasks.recv().await {
             if !self.work(task) {
@@ -42,7 +42,7 @@ impl<S: StateMachine> ApplyThread<S> {
         }
     }
 
-    /// Returns whether it can go on.
+    /// Returns `false` after a fatal error.
     fn work(&mut self, task: ApplyTask) -> bool {
         match task {
             ApplyTask::Apply(work) => {
@@ -141,7 +141,7 @@ pub(crate) fn restore<S: StateMachine>(
 ) -> Result<(), RestoreError> {
     let mut payload = snapshots.payload(info)?;
     machine.restore(&mut payload)?;
-    // Reading to the end makes the check of the whole file happen.
+    // The checksum of the whole file is verified only at the end.
     let rest = std::io::copy(&mut payload.by_ref(), &mut std::io::sink())?;
     if rest > 0 {
         return Err(format!("{rest} bytes of snapshot {} were not read", info.id.index).into());

@@ -1,21 +1,21 @@
-//! The raft thread: the one owner of consensus.
+//! The raft thread, which owns the [`Consensus`] state machine.
 //!
-//! It waits for anything to happen, takes in everything that has happened, and then carries out
-//! what consensus wants done. Inputs taken in together share one write. It never waits for a disk,
-//! a peer or the state machine: those have threads and tasks of their own.
+//! It waits for an input, drains all pending inputs, and then performs the effects. Inputs that are
+//! handled together share one write. It never blocks on the disk, a peer or the state machine,
+//! which have their own threads and tasks.
 //!
 //! # A full disk
 //!
-//! While the log's disk has no room for entries, this member
-//! - rejects proposals, and as leader gives leadership to another voter: the cluster goes on;
-//! - ignores entries from a leader as if they were lost; the leader sends them again later;
-//! - receives a snapshot only if the reserve stays free, and removes the ones before it;
-//! - writes a snapshot of its own only if half of the reserve stays free;
-//! - goes on voting, answering heartbeats and recording both: hard state is small and has a reserve
-//!   on the disk. A member that stopped voting could cost a cluster its quorum for nothing: its
-//!   vote promises nothing about entries that it has not acknowledged.
+//! While the disk has no space for entries, this member:
+//! - rejects proposals, and transfers leadership to another voter;
+//! - drops entries from the leader, which resends them later;
+//! - receives a snapshot only if the reserve stays free, and removes older ones;
+//! - writes its own snapshot only if half of the reserve stays free;
+//! - keeps voting and answering heartbeats, because the hard state is small and may use the
+//!   reserve. Not voting could cause needless quorum loss, and a vote implies nothing about
+//!   unacknowledged entries.
 //!
-//! When there is room again, it goes on by itself.
+//! It recovers automatically when space is freed.
 
 use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
@@ -40,20 +40,21 @@ use crate::peers::Peers;
 use crate::requests::{Requests, Waiter};
 use crate::snapshotter::{self, SnapshotPolicy};
 
-/// Inputs of one kind taken in at once, so that a flood of one kind does not starve the others.
+/// The maximum number of inputs drained from one queue, so that it cannot starve the others.
 const TAKE: usize = 1_024;
-/// Entries handed out and not yet applied, above which proposals are refused: the state machine
-/// cannot keep up, and waiting entries take memory.
+/// Proposals are rejected while more committed entries than this wait to be applied. This bounds
+/// memory when the state machine cannot keep up.
 const APPLY_LAG_ENTRIES_MAX: u64 = 65_536;
-/// With so many entries on their way to a majority, a leader lets proposals gather until those are
-/// committed, or until the next tick. They then share one write and one message on every member.
+/// With this many uncommitted entries, a leader holds new proposals until those commit or until the
+/// next tick. The batch then shares one write and one message on every member.
 const GATHER_FROM_ENTRIES: u64 = 8;
-/// Entries that a shrunken state's snapshot covers stay in memory up to its size, or up to this.
+/// After the state shrinks, the compacted entries kept in memory are limited to the snapshot's
+/// size, or to this if it is larger.
 const KEPT_BYTES_MIN: u64 = 1 << 20;
-/// Ticks between two attempts of a leader with a full disk to give leadership away.
+/// Ticks between attempts to transfer leadership while the disk is full.
 const HAND_OVER_TICKS: u64 = 20;
 
-/// What comes in from other threads and tasks.
+/// The queues from other threads and tasks.
 pub(crate) struct Inbox {
     pub(crate) events: mpsc::UnboundedReceiver<Event>,
     pub(crate) messages: mpsc::Receiver<Message>,
@@ -78,12 +79,12 @@ pub(crate) struct Driver {
     pub(crate) policy: SnapshotPolicy,
     /// The newest snapshot that is durable.
     pub(crate) newest: Option<SnapshotInfo>,
-    /// Whether the state has become much smaller since.
+    /// Whether the state has shrunk substantially since that snapshot.
     pub(crate) has_shrunk: bool,
     pub(crate) applied: u64,
     pub(crate) handed_out: u64,
     pub(crate) ticks: u64,
-    /// Why a message of each member was refused last.
+    /// The last reason for rejecting each peer's messages, which avoids repeated log lines.
     pub(crate) refusals: BTreeMap<RaftId, Discriminant<MessageRefused>>,
 }
 
@@ -106,8 +107,7 @@ impl Driver {
     /// Runs until asked to stop, until every handle is gone, or until something fails.
     pub(crate) async fn run(&mut self, inbox: &mut Inbox) -> Ended {
         let mut ticker = tokio::time::interval(self.config.tick);
-        // After a pause of this process time has passed for the others too; catching up on ticks
-        // would only make it campaign at once.
+        // Catching up on missed ticks after a pause would start a needless election.
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.carry_out()?;
         self.greet();
@@ -134,8 +134,8 @@ impl Driver {
         last >= committed + GATHER_FROM_ENTRIES && self.consensus.status().role == Role::Leader
     }
 
-    /// Opens the links before there is anything to say: a member that was removed while it was off
-    /// hears of that before it can take part in an election.
+    /// Connects to all voters at startup, so that a member that was removed while it was down is
+    /// notified before it takes part in an election.
     fn greet(&self) {
         let membership = self.consensus.status().membership;
         for member in membership.voters.iter().filter(|id| **id != self.config.id) {
@@ -143,7 +143,7 @@ impl Driver {
         }
     }
 
-    /// Takes in what woke the thread and whatever else is waiting.
+    /// Handles the input that woke the thread, and all other pending inputs.
     fn take_in(&mut self, woken: Woken, inbox: &mut Inbox) -> Result<ControlFlow<()>, Failure> {
         let mut readers = Vec::new();
         let takes_proposals = matches!(woken, Woken::Tick | Woken::Proposal(_));
@@ -185,7 +185,7 @@ impl Driver {
             && self.consensus.status().role == Role::Leader
             && self.ticks.is_multiple_of(HAND_OVER_TICKS)
         {
-            // Nobody waits for the outcome: without a successor this member goes on leading.
+            // The result is ignored. Without a successor, this member remains the leader.
             let id = self.requests.anonymous();
             self.consensus
                 .handle(Input::TransferLeader { id, to: None });
@@ -218,7 +218,7 @@ impl Driver {
         };
         if let Some(why) = refused {
             self.chains.refused(chain);
-            // A caller that gave up does not want the answer.
+            // The caller may have stopped waiting.
             let _gone = reply.send(Err(why));
             return;
         }
@@ -247,7 +247,7 @@ impl Driver {
                     self.policy.want();
                 }
             }
-            // When the log thread is gone, its failure is on its way here.
+            // If the log thread has exited, its failure event follows.
             Control::Reseal(reply) => drop(self.log.send(LogTask::Reseal(reply))),
             Control::Shutdown => return ControlFlow::Break(()),
         }
@@ -275,7 +275,7 @@ impl Driver {
                 self.policy.restored();
             }
             Event::Captured { index, source } => match self.consensus.snapshot_meta() {
-                // Nothing but this very event stands between the applied index and the capture.
+                // Events are ordered, so the applied index normally equals that of the capture.
                 Some(meta) if meta.index == index => {
                     let (store, keep) =
                         (self.snapshots.clone(), self.config.retention.keep_snapshots);
@@ -285,7 +285,7 @@ impl Driver {
                 _ => self.policy.missed(Instant::now()),
             },
             Event::Written { meta, result } => self.snapshot_written(meta, result),
-            // The status below shows it.
+            // The next published status includes the disk's state.
             Event::DiskChanged => self.make_room(),
             Event::Failed(failure) => return Err(failure),
             Event::Unreachable(member) => self.consensus.handle(Input::Unreachable(member)),
@@ -297,7 +297,8 @@ impl Driver {
             }
             Event::Gone(member) => self.consensus.handle(Input::Gone(member)),
             Event::ToldDuplicate { original } => {
-                // Two that start at once may both be refused. The log knows which one stays.
+                // Two instances that start together may both be rejected. The one at the address in
+                // the membership stays.
                 let membership = self.consensus.status().membership;
                 let own = membership.members.get(&self.config.id);
                 if own.is_some_and(|own| own.addr == original) {
@@ -311,7 +312,7 @@ impl Driver {
     fn maybe_snapshot(&mut self) {
         let last_bytes = self.newest.as_ref().map_or(0, |last| last.id.file_bytes);
         if self.policy.begin(Instant::now(), last_bytes) {
-            // When the apply thread is gone, its failure is on its way here.
+            // If the apply thread has exited, its failure event follows.
             let _gone = self.apply.send(ApplyTask::Capture);
         }
     }
@@ -331,8 +332,8 @@ impl Driver {
             }
         };
         self.policy.finished();
-        // One that was received meanwhile has taken its place in the log. The state machine may
-        // still be restoring it, so that it is not the newest yet.
+        // A received snapshot may have superseded this one in the log. `newest` does not show that
+        // until the state machine has restored it.
         let replaced = self.consensus.first_index() > meta.index + 1;
         let newest = self.newest.as_ref();
         if replaced || newest.is_some_and(|newest| newest.id.index >= meta.index) {
@@ -341,7 +342,7 @@ impl Driver {
         let mut keep_entries = self.entries_to_keep(meta.index);
         let keep_from = meta.index.saturating_sub(keep_entries) + 1;
         if std::mem::take(&mut self.has_shrunk) {
-            // A follower that lacks more gets less to read with the snapshot.
+            // For a follower that lags further, the snapshot is the smaller transfer.
             let bytes = info.id.file_bytes.max(KEPT_BYTES_MIN);
             keep_entries = keep_entries.min(self.consensus.entries_within(meta.index, bytes));
         }
@@ -354,13 +355,13 @@ impl Driver {
             snapshot: meta,
             keep_entries,
         });
-        // When the log thread is gone, its failure is on its way here.
+        // If the log thread has exited, its failure event follows.
         let _gone = self.log.send(LogTask::Truncate { mark, keep_from });
     }
 
-    /// How many entries before the end of a new snapshot, `index`, stay in the log: those for slow
-    /// followers, and all after the snapshot before it, which serves should the new one turn out
-    /// damaged. Before the first one that is the empty state.
+    /// Returns how many entries to keep before a new snapshot at `index`. They include those for
+    /// slow followers, and all since the previous snapshot (or the start of the log), in case the
+    /// new snapshot turns out to be damaged.
     fn entries_to_keep(&self, index: u64) -> u64 {
         let for_followers = self.config.retention.keep_entries;
         if self.gauge.is_full() {
@@ -371,8 +372,8 @@ impl Driver {
         for_followers.max(index.saturating_sub(before))
     }
 
-    /// Shortens the log on a full disk to what slow followers need. The next snapshot would do so,
-    /// and may never come: without room nothing is proposed.
+    /// On a full disk, truncates the log to what slow followers need. This cannot wait for the next
+    /// snapshot, because nothing is proposed while the disk is full.
     fn make_room(&self) {
         let newest = self.newest.as_ref().filter(|_| self.gauge.is_full());
         let Some(SnapshotInfo { id, .. }) = newest else {
@@ -383,11 +384,11 @@ impl Driver {
             term: id.term,
         };
         let keep_from = id.index.saturating_sub(self.config.retention.keep_entries) + 1;
-        // When the log thread is gone, its failure is on its way here.
+        // If the log thread has exited, its failure event follows.
         let _gone = self.log.send(LogTask::Truncate { mark, keep_from });
     }
 
-    /// Does what consensus wants, in the order that it demands.
+    /// Performs all pending effects, in the order that `consensus` requires.
     fn carry_out(&mut self) -> Ended {
         while let Some(effects) = self.consensus.ready() {
             let Effects {
@@ -405,13 +406,13 @@ impl Driver {
             self.send(send);
             if let Some(status) = status {
                 self.peers.membership(&status.membership);
-                // Before the callers of what follows are answered: a change that is acknowledged
-                // shows in the status.
+                // Publish before answering callers, so that the status shows an acknowledged
+                // change.
                 self.publish();
             }
             self.hand_out(apply);
             if !reads.is_empty() {
-                // A reader finds in the status what it was promised.
+                // Publish first, so that a reader sees its index as applied.
                 self.publish();
             }
             for read in reads {
@@ -442,7 +443,7 @@ impl Driver {
                 index,
             });
         }
-        // A leader repeats itself with every heartbeat.
+        // Log only changes, because a leader resends with every heartbeat.
         if self.refusals.insert(peer, discriminant(&why)) != Some(discriminant(&why)) {
             tracing::warn!(%peer, %why, "refused a raft message");
         }
@@ -451,7 +452,7 @@ impl Driver {
 
     fn persist(&mut self, persist: Option<Persist>) {
         if let Some(persist) = persist {
-            // When the log thread is gone, its failure is on its way here.
+            // If the log thread has exited, its failure event follows.
             let _gone = self.log.send(LogTask::Persist(persist));
         }
     }
@@ -476,7 +477,7 @@ impl Driver {
             };
             work.push((apply, done));
         }
-        // When the apply thread is gone, its failure is on its way here.
+        // If the apply thread has exited, its failure event follows.
         let _gone = self.apply.send(ApplyTask::Apply(work));
     }
 
@@ -568,10 +569,10 @@ impl Driver {
         }
     }
 
-    /// Ends the other threads, closes the links, and says that the replica has stopped.
-    /// `helpers` is closed when those threads have ended.
+    /// Stops the other threads, closes the links, and publishes the final status. `helpers` is
+    /// closed once those threads have exited.
     pub(crate) async fn finish(self, ended: Ended, mut helpers: mpsc::Receiver<()>) {
-        // After a panic consensus may be half-way through something; it is not asked again.
+        // `Consensus` may be inconsistent after a panic, so start from the last published status.
         let mut status = Status::clone(&self.status.borrow());
         status.stopped = Some(match ended {
             Ok(()) => Stopped::Asked,
@@ -583,19 +584,18 @@ impl Driver {
                 Stopped::Failed(failure)
             }
         });
-        // A stopped member leads nothing.
         status.role = Role::Follower;
         status.ready_term = None;
         self.peers.close();
         let published = self.status.clone();
-        // The threads end when their queues do; what was given to the log is still written.
+        // Closing their queues stops the threads. Queued writes are still completed.
         drop(self);
         helpers.recv().await;
         published.send_replace(Arc::new(status));
     }
 }
 
-/// Up to [`TAKE`] of what is waiting.
+/// Drains up to [`DRAIN_MAX`] items from a queue.
 fn take<T>(queue: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> + '_ {
     std::iter::from_fn(|| queue.try_recv().ok()).take(TAKE)
 }

@@ -1,4 +1,4 @@
-//! What the threads around the raft thread tell it.
+//! The events that other threads and tasks send to the raft thread.
 //!
 //! The queue is unbounded because each sender is bounded: the log thread answers writes that the
 //! raft thread gave it, the apply thread likewise, and links report at most once for each batch.
@@ -19,34 +19,34 @@ pub(crate) enum Event {
         entries: u64,
         bytes: u64,
     },
-    /// A received snapshot is the state now.
+    /// A received snapshot has been restored.
     Restored(SnapshotInfo),
     /// The state as of `index` is captured.
     Captured {
         index: u64,
         source: Box<dyn SnapshotSource>,
     },
-    /// A snapshot is written, or not.
+    /// Writing a snapshot has succeeded or failed.
     Written {
         meta: SnapshotMeta,
         result: Result<SnapshotInfo, SnapshotError>,
     },
-    /// The disk got full or has room again.
+    /// The disk has become full, or has free space again.
     DiskChanged,
-    /// A thread cannot go on.
+    /// A thread has failed.
     Failed(Failure),
     /// Messages to this member could not be sent.
     Unreachable(RaftId),
     /// A snapshot transfer is over.
     SnapshotSent { to: RaftId, ok: bool },
-    /// This member was removed, says another one.
+    /// A peer reports that this member was removed.
     ToldRemoved {
         by: RaftId,
         fork: Option<consensus::LogPosition>,
     },
-    /// The process of this member has ended.
+    /// A peer's process has exited.
     Gone(RaftId),
-    /// This very member answers at that address, says another one.
+    /// A peer reports that this member is already running at another address.
     ToldDuplicate { original: String },
 }
 
@@ -56,17 +56,17 @@ pub(crate) struct EventSender(mpsc::UnboundedSender<Event>);
 
 impl EventSender {
     pub(crate) fn send(&self, event: Event) {
-        // Nobody listens once the replica has stopped.
+        // The receiver is gone once the raft node has stopped.
         let _gone = self.0.send(event);
     }
 
-    /// Whether the replica has stopped.
+    /// Returns whether the raft node has stopped.
     pub(crate) fn is_closed(&self) -> bool {
         self.0.is_closed()
     }
 }
 
-/// The queue.
+/// Creates the event queue.
 pub(crate) fn channel() -> (EventSender, mpsc::UnboundedReceiver<Event>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     (EventSender(sender), receiver)

@@ -1,7 +1,7 @@
-//! How the rest of a manager talks to its replica.
+//! The handle through which the rest of a manager uses its raft node.
 //!
-//! Every queue is bounded: what does not fit is refused at once, so that callers feel the pressure
-//! and the replica never drowns. Never blocks.
+//! Every queue is bounded. Proposals and reads that do not fit are rejected immediately, which
+//! applies backpressure to callers.
 
 use std::future::Future;
 use std::io;
@@ -17,33 +17,33 @@ use tokio::time::Instant;
 use crate::api::{ChangeError, ProposeError, ReadError, Retention, Status};
 use crate::events::{Event, EventSender};
 
-/// Proposals waiting for the replica's thread. Far above what is in flight at the aimed 10,000
-/// writes/s; a caller that exceeds it is told to slow down.
+/// The capacity of the proposal queue. It is far above what is in flight at the target rate of
+/// 10,000 writes per second.
 pub(crate) const PROPOSALS: usize = 16_384;
-/// Reads waiting for the replica's thread. They are answered in groups.
+/// The capacity of the read queue. Reads are answered in batches.
 pub(crate) const READS: usize = 16_384;
-/// Messages of peers waiting for the replica's thread. When it is full, the streams of the peers
-/// wait, and their queues drop.
+/// The capacity of the queue of peer messages. When it is full, incoming streams wait, and the
+/// peers drop messages.
 pub(crate) const MESSAGES: usize = 4_096;
-/// Membership changes and transfers; they are rare.
+/// The capacity of the queue of control requests, which are rare.
 pub(crate) const CONTROLS: usize = 64;
 /// How often a refused promotion is tried again while the learner catches up.
 const PROMOTE_RETRY: Duration = Duration::from_millis(50);
 
-/// How often a transfer is asked for again: about an election timeout, when raft gives it up.
+/// The interval between transfer requests. Raft aborts a transfer after an election timeout.
 const TRANSFER_RETRY: Duration = Duration::from_millis(500);
 
-/// A proposal on its way in.
+/// A queued proposal.
 #[derive(Debug)]
 pub(crate) struct Proposal {
     pub(crate) term: u64,
-    /// Proposals that build on each other; `None` stands alone.
+    /// The chain of dependent proposals that it belongs to, if any.
     pub(crate) chain: Option<u64>,
     pub(crate) data: Bytes,
     pub(crate) reply: oneshot::Sender<Result<u64, ProposeError>>,
 }
 
-/// Rare requests.
+/// An administrative request.
 #[derive(Debug)]
 pub(crate) enum Control {
     Change(MemberChange, oneshot::Sender<Result<u64, ChangeError>>),
@@ -54,10 +54,10 @@ pub(crate) enum Control {
     Shutdown,
 }
 
-/// A read barrier on its way in.
+/// The reply channel of a queued read barrier.
 pub(crate) type ReadReply = oneshot::Sender<Result<u64, ReadError>>;
 
-/// A clonable handle on a running replica.
+/// A cloneable handle to a running raft node.
 #[derive(Clone, Debug)]
 pub struct Handle {
     pub(crate) id: RaftId,
@@ -69,13 +69,13 @@ pub struct Handle {
     pub(crate) snapshots: SnapshotStore,
 }
 
-/// Where links report what became of their messages.
+/// Lets the transport report delivery results to the raft thread.
 #[derive(Clone, Debug)]
 pub struct PeerReports {
     pub(crate) events: EventSender,
 }
 
-/// The replica has stopped.
+/// The raft node has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this manager is stopping")]
 pub struct Closed;
@@ -93,7 +93,7 @@ impl PeerReports {
         self.events.send(Event::SnapshotSent { to: member, ok });
     }
 
-    /// A member answered that this one was removed from the cluster.
+    /// Reports a peer's notice that this member was removed from the cluster.
     pub fn told_removed(&self, by: RaftId, fork: Option<consensus::LogPosition>) {
         self.events.send(Event::ToldRemoved { by, fork });
     }
@@ -118,8 +118,8 @@ impl Handle {
         self.submit(term, None, data)
     }
 
-    /// The same for a proposal that builds on the earlier ones of its chain: once one of a chain
-    /// is refused, so are all later ones, because their ground is missing from the log.
+    /// Like [`propose`](Self::propose), for a proposal that depends on the earlier ones in its
+    /// chain. Once one of them is rejected, so are all later ones.
     pub fn propose_chained(
         &self,
         term: u64,
@@ -165,17 +165,17 @@ impl Handle {
         }
     }
 
-    /// The status and its changes.
+    /// Subscribes to the status.
     pub fn status(&self) -> watch::Receiver<Arc<Status>> {
         self.status.clone()
     }
 
-    /// The status as of now.
+    /// Returns the current status.
     pub fn status_now(&self) -> Arc<Status> {
         self.status.borrow().clone()
     }
 
-    /// Hands in a message of a peer, in order. Waits when the replica is behind.
+    /// Delivers a peer's message. Waits while the queue is full.
     pub async fn step(&self, message: Message) -> Result<(), Closed> {
         self.messages.send(message).await.map_err(|_| Closed)
     }
@@ -185,12 +185,12 @@ impl Handle {
         self.change(MemberChange::AddLearner(member)).await
     }
 
-    /// Records that a member listens elsewhere.
+    /// Changes a member's address.
     pub async fn update_addr(&self, member: Member) -> Result<u64, ChangeError> {
         self.change(MemberChange::UpdateAddr(member)).await
     }
 
-    /// Removes a member for good.
+    /// Removes a member permanently.
     pub async fn remove(&self, member: RaftId) -> Result<u64, ChangeError> {
         self.change(MemberChange::Remove(member)).await
     }
@@ -246,8 +246,9 @@ impl Handle {
         }
     }
 
-    /// Asks for a transfer again and again: one that the heir does not answer is given up silently.
-    /// Ends with the rejection of the first try; later ones only say that something is under way.
+    /// Requests a transfer repeatedly, because raft silently aborts one that the target does not
+    /// answer. Returns the first attempt's rejection; later ones only mean that a transfer is
+    /// running.
     async fn keep_asking(&self, to: Option<RaftId>) -> ChangeError {
         let mut first = true;
         loop {
@@ -263,7 +264,7 @@ impl Handle {
             let answer = tokio::time::timeout(TRANSFER_RETRY, rejection).await;
             match answer {
                 Ok(Ok(Err(refused))) if first => return refused,
-                // The replica is ending; its status says so.
+                // The caller sees the outcome, or a shutdown, in the status.
                 Ok(_) => tokio::time::sleep(TRANSFER_RETRY).await,
                 Err(_) => {}
             }
@@ -271,22 +272,22 @@ impl Handle {
         }
     }
 
-    /// From now on the replica keeps so much of its past.
+    /// Changes the retention of log entries and snapshots.
     pub async fn retain(&self, retention: Retention) {
-        // A replica that has stopped keeps what it has.
+        // This has no effect after a shutdown.
         let _stopped = self.controls.send(Control::Retain(retention)).await;
     }
 
-    /// Says that the state has become much smaller than the log that led to it. A snapshot is made,
-    /// and no more of that log stays in memory than the snapshot is long. The disk keeps as ever.
+    /// Reports that the state has become much smaller than its log. This triggers a snapshot, and
+    /// limits the log in memory to the snapshot's size. The log on disk is retained as usual.
     pub fn shrunk(&self) -> impl Future<Output = ()> + Send + use<> {
         let controls = self.controls.clone();
-        // A replica that has stopped needs none.
+        // This has no effect after a shutdown.
         async move { drop(controls.send(Control::Shrunk).await) }
     }
 
-    /// Brings snapshots and log under the current key. Appends wait while the log is copied.
-    /// Returns `false` while a snapshot that was begun under a former key is being written.
+    /// Re-encrypts the snapshots and the log with the current key. Appends wait while the log is
+    /// copied. Returns `false` while a snapshot is still being written with an old key.
     pub async fn reseal(&self) -> io::Result<bool> {
         let snapshots = self.snapshots.clone();
         let done = tokio::task::spawn_blocking(move || snapshots.reseal()).await?;
@@ -300,7 +301,7 @@ impl Handle {
         Ok(true)
     }
 
-    /// Stops the replica and waits until its log is closed.
+    /// Stops the raft node and waits until its log is closed.
     pub async fn shutdown(&self, deadline: Duration) -> Result<(), ChangeError> {
         let mut status = self.status();
         let stopped = async {
@@ -315,7 +316,7 @@ impl Handle {
             })
     }
 
-    /// Where snapshots are kept, for whoever receives them.
+    /// Returns the snapshot store, for receiving snapshots.
     pub fn snapshots(&self) -> SnapshotStore {
         self.snapshots.clone()
     }

@@ -1,4 +1,4 @@
-//! Drives one raft member: its log, its peers, its state machine.
+//! Runs one raft member, with its log, its peers and its state machine.
 //!
 //! ```text
 //!            proposals, reads, messages, reports
@@ -12,12 +12,12 @@
 //!                └───────┘   └───────┘
 //! ```
 //!
-//! Three threads, each the only owner of what it works on; nothing is shared behind a lock. Writes
-//! that wait while a sync runs share the next one. [`Handle`] is how everybody else talks to a
-//! replica, [`net`] is how replicas talk to each other.
+//! Each of the three threads owns its data, so none takes a lock. Writes that queue up during a
+//! sync share the next one. [`Handle`] is the interface for the rest of the manager, and [`net`] is
+//! the transport between raft nodes.
 //!
-//! This crate never knows what entries mean, never retries a failed sync, and never acknowledges
-//! what is not durable on a quorum and applied here.
+//! This crate treats entries as opaque and never retries a failed sync. It acknowledges a write
+//! only once it is durable on a quorum and applied locally.
 
 mod api;
 mod apply_thread;

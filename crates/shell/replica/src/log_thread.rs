@@ -1,11 +1,11 @@
-//! The one writer of the log.
+//! The log thread, which is the only writer of the raft log.
 //!
-//! While a sync runs, further writes gather and then share the next one; consensus goes on ticking
-//! and sending meanwhile, so that a slow disk does not cost the leader its followers.
+//! Writes that queue up during a sync share the next one. The raft thread keeps ticking and sending
+//! meanwhile, so a slow disk does not cause an election.
 //!
-//! On a full disk the write at hand is tried again until there is room. It stays unacknowledged, so
-//! nothing that depends on it leaves this member. Any other failure ends the thread: what is on the
-//! device is then unknown, and a retry that succeeds would prove nothing.
+//! On a full disk, the current write is retried until it succeeds. It stays unacknowledged, so no
+//! message that depends on it is sent. Any other error stops the thread: the content of the device
+//! is then unknown, and a successful retry would prove nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,14 +19,14 @@ use tokio::sync::oneshot;
 use crate::api::Failure;
 use crate::events::{Event, EventSender};
 
-/// How often a full disk is looked at again.
+/// How often a full disk is checked for free space.
 const FULL_POLL: Duration = Duration::from_millis(100);
-/// How often a disk with room is looked at while nothing is written: others write to it too.
+/// How often free space is checked while the log is idle. Other programs use the disk too.
 const IDLE_POLL: Duration = Duration::from_secs(1);
-/// Entries beyond this go into the next sync.
+/// The size at which no more writes are merged into one sync.
 const JOIN_BYTES: usize = 8 << 20;
-/// Room that must be left for entries to be accepted: what can be on its way when the raft thread
-/// stops accepting.
+/// The free space required to accept entries. It covers the writes that may be in flight when the
+/// raft thread stops accepting.
 const ROOM_BYTES: u64 = 16 << 20;
 
 /// Work for the log.
@@ -35,11 +35,11 @@ pub(crate) enum LogTask {
     Persist(Persist),
     /// Drop what a durable snapshot covers.
     Truncate { mark: SnapshotMark, keep_from: u64 },
-    /// Bring all of it under the current key.
+    /// Re-encrypt the whole log with the current key.
     Reseal(oneshot::Sender<std::io::Result<()>>),
 }
 
-/// Whether the log's disk is full, for the raft thread to look at before it accepts entries.
+/// Whether the log's disk is full. The raft thread checks it before accepting entries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiskGauge(Arc<AtomicBool>);
 
@@ -48,7 +48,7 @@ impl DiskGauge {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Returns whether that is news.
+    /// Returns whether the value changed.
     fn set(&self, full: bool) -> bool {
         self.0.swap(full, Ordering::Relaxed) != full
     }
@@ -66,7 +66,7 @@ pub(crate) struct LogThread {
 struct End;
 
 impl LogThread {
-    /// Runs until the tasks end or the log fails.
+    /// Runs until the task queue is closed or the log fails.
     pub(crate) async fn run(mut self) {
         self.look_at_disk();
         while let Some(task) = self.wait().await {
@@ -86,14 +86,15 @@ impl LogThread {
                 self.persist(persist)?;
             }
             LogTask::Truncate { mark, keep_from } => self.truncate(mark, keep_from)?,
-            // A caller that gave up does not want the answer.
+            // The caller may have stopped waiting.
             LogTask::Reseal(reply) => drop(reply.send(self.log.reseal())),
         }
         self.look_at_disk();
         Ok(())
     }
 
-    /// The next task, looking at the disk meanwhile; `None` at the end.
+    /// Waits for the next task, polling the free space meanwhile. Returns `None` once the queue
+    /// closes.
     async fn wait(&mut self) -> Option<LogTask> {
         loop {
             let poll = match self.gauge.is_full() {
@@ -107,7 +108,7 @@ impl LogThread {
         }
     }
 
-    /// Joins what is waiting to one write; returns the task that does not fit in.
+    /// Merges queued writes into `persist`. Returns the first task that cannot be merged.
     fn join(&mut self, persist: &mut Persist) -> Option<LogTask> {
         let mut bytes: usize = persist.entries.iter().map(|e| e.data.len()).sum();
         while bytes < JOIN_BYTES {

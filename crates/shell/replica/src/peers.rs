@@ -1,6 +1,4 @@
-//! How messages leave a replica.
-//!
-//! Never decides what is sent: consensus does.
+//! The transport trait for outgoing raft messages.
 
 use consensus::{Membership, Message, RaftId};
 use storage::SnapshotFile;
@@ -9,13 +7,13 @@ use crate::handle::PeerReports;
 
 /// The other members, as the raft thread sees them. No call may block.
 pub trait Peers: Send + Sync + 'static {
-    /// Called once, before anything is sent: where outcomes are reported.
+    /// Sets where delivery results are reported. Called once, before anything is sent.
     fn attach(&self, reports: PeerReports);
 
-    /// The members and their addresses from here on. Links to whoever was removed are closed.
+    /// Updates the members and their addresses, and closes the links to removed members.
     fn membership(&self, membership: &Membership);
 
-    /// Calls a member without a message, where there are calls.
+    /// Connects to a member without sending a message, if the transport has connections.
     fn greet(&self, member: RaftId);
 
     /// Sends messages to one member, in order. What cannot be sent is dropped and the member is
@@ -26,10 +24,10 @@ pub trait Peers: Send + Sync + 'static {
     /// [`PeerReports::snapshot`].
     fn send_snapshot(&self, to: RaftId, message: Message, file: SnapshotFile);
 
-    /// A removed member still sends and may hear that it was removed: let it know. Nobody else may
-    /// be told: the cluster could still need the member's vote.
+    /// Sends a removal notice to a removed member that is still sending. Never notify any other
+    /// member, because the cluster may still need its vote.
     fn tell_removed(&self, member: RaftId);
 
-    /// Closes all links: the replica has stopped.
+    /// Closes all links after the raft node has stopped.
     fn close(&self);
 }

@@ -1,6 +1,6 @@
-//! Starting a replica: what its disk holds, its threads, and its end.
+//! Opens a member's storage and starts the threads of its raft node.
 //!
-//! Never starts a member whose disk has lost something that it may have promised.
+//! A member never starts if its disk has lost a vote or an entry that it may have acknowledged.
 
 mod offline;
 
@@ -27,7 +27,7 @@ use crate::requests::Requests;
 use crate::snapshotter::SnapshotPolicy;
 use crate::threads::{ThreadWork, caught};
 
-/// Why a replica cannot start.
+/// Why a raft node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The log cannot be opened.
@@ -39,13 +39,13 @@ pub enum StartError {
     /// Snapshots cannot be read.
     #[error(transparent)]
     Snapshots(#[from] SnapshotError),
-    /// What was read does not fit together.
+    /// The stored state is inconsistent.
     #[error(transparent)]
     State(#[from] consensus::StartError),
-    /// A cluster cannot be made of this member alone.
+    /// A new cluster cannot be forced from this member.
     #[error(transparent)]
     Force(#[from] consensus::ForceError),
-    /// The log continues a snapshot that is not there.
+    /// The snapshot that precedes the log is missing.
     #[error(
         "cannot start the raft member: its log needs a snapshot up to entry {index} at least and \
          none is readable ({damaged} damaged)"
@@ -67,12 +67,12 @@ pub enum StartError {
     OtherMember {
         /// The directory.
         path: PathBuf,
-        /// Whose log it is.
+        /// The member that owns the log.
         found: RaftId,
-        /// Who wants to start.
+        /// The member that is starting.
         wanted: RaftId,
     },
-    /// There is a log already where a new cluster should begin.
+    /// A new cluster needs an empty log.
     #[error("cannot make a new cluster: this directory holds a raft log already")]
     NotEmpty,
     /// The state machine refused its snapshot.
@@ -80,18 +80,18 @@ pub enum StartError {
     Restore {
         /// Its last entry.
         index: u64,
-        /// Why.
+        /// The cause.
         source: RestoreError,
     },
     /// The file that names the member cannot be read.
     #[error(transparent)]
     MemberFile(#[from] SmallFileError),
-    /// The file system or the system refused.
+    /// An I/O error occurred.
     #[error("cannot start the raft member: {0}")]
     Io(#[from] io::Error),
 }
 
-/// What a member keeps on disk, opened and checked.
+/// A member's opened and verified log and snapshots.
 pub struct Storage {
     log: Box<dyn LogStore>,
     loaded: LoadedLog,
@@ -99,13 +99,13 @@ pub struct Storage {
     is_new: bool,
 }
 
-/// What it needs from disk to start, with the snapshot already chosen.
+/// The recovered raft state, and the snapshot to start from.
 struct Recovered {
     restored: Restored,
     newest: Option<SnapshotInfo>,
 }
 
-/// A running replica is used through [`Handle`]; this is how it starts.
+/// Starts a raft node. A running node is used through its [`Handle`].
 #[derive(Debug)]
 pub struct Replica;
 
@@ -117,7 +117,8 @@ impl Storage {
         Self::open_with(dir, id, EngineLogConfig::of_member(dir, keys))
     }
 
-    /// The same with settings of the log; its directory must be `dir/log`.
+    /// Like [`open`](Self::open), with explicit log settings. The log's directory must be
+    /// `dir/log`.
     pub fn open_with(dir: &Path, id: RaftId, log: EngineLogConfig) -> Result<Self, StartError> {
         fs::create_dir_all(dir)?;
         let marker = dir.join("member");
@@ -136,7 +137,7 @@ impl Storage {
             return Err(StartError::LogMissing(id));
         }
         if found.is_none() {
-            // From here on an empty log is a lost one: a member that forgot its vote must not vote.
+            // Once the marker exists, an empty log means data loss, and the member must not vote.
             log.append(LogBatch {
                 hard_state: Some(loaded.hard_state),
                 ..LogBatch::default()
@@ -148,7 +149,7 @@ impl Storage {
         Ok(Self::from_parts(Box::new(log), loaded, snapshots))
     }
 
-    /// Storage on a log that is open already. Tests bring their own.
+    /// Wraps a log that is already open, such as a test's.
     pub fn from_parts(log: Box<dyn LogStore>, loaded: LoadedLog, snapshots: SnapshotStore) -> Self {
         let is_new = loaded == LoadedLog::default();
         Self {
@@ -159,8 +160,8 @@ impl Storage {
         }
     }
 
-    /// Whether no entry, vote or snapshot was ever kept here. A member may have run all the same: a
-    /// founder that was stopped before its first entry, or one that waits to be added to a cluster.
+    /// Returns whether no entry, vote or snapshot was ever stored. The member may still have run:
+    /// it may have stopped before bootstrapping, or be waiting to be added to a cluster.
     pub fn is_new(&self) -> bool {
         self.is_new
     }
@@ -173,7 +174,8 @@ impl Storage {
         Ok(recovered?.restored.end()?)
     }
 
-    /// Makes an empty disk that of a cluster of `founder` alone, in `term`, with this state.
+    /// Initializes empty storage as a single-member cluster in `term`, with `state` as its
+    /// snapshot.
     pub fn import(
         mut self,
         founder: Member,
@@ -242,8 +244,7 @@ impl Storage {
 // === impl Replica ===
 
 impl Replica {
-    /// Starts a member from what its disk holds; from an empty one it waits to be added to a
-    /// cluster.
+    /// Starts a member from its storage. With empty storage, it waits to be added to a cluster.
     pub fn start<S: StateMachine>(
         config: Config,
         machine: S,
@@ -254,7 +255,7 @@ impl Replica {
         run(config, machine, storage, recovered, peers)
     }
 
-    /// Makes a new cluster with `founder` as its only member, on an empty disk.
+    /// Creates a single-member cluster. The storage must be empty.
     pub fn bootstrap<S: StateMachine>(
         config: Config,
         machine: S,
@@ -375,7 +376,7 @@ fn run<S: StateMachine>(
     Ok(handle)
 }
 
-/// The queues into the raft thread, both ends.
+/// Creates both ends of the raft thread's queues.
 fn entrance(
     id: RaftId,
     status: watch::Receiver<Arc<Status>>,
@@ -423,14 +424,14 @@ fn put_to_work<S: StateMachine>(
             if let Err(failure) = caught(name, work).await {
                 events.send(Event::Failed(failure));
             }
-            // Last: by now the log is closed.
+            // Drop this last, after the log is closed.
             drop(alive);
         };
         threads.spawn(name, Box::pin(helper))?;
     }
     let raft = async move {
         let ended = caught("raft", driver.run(&mut inbox)).await.flatten();
-        // Everybody who waits is answered by the end of their channels.
+        // Closing the queues fails all waiting callers.
         drop(inbox);
         driver.finish(ended, helpers).await;
     };

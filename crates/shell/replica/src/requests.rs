@@ -1,6 +1,4 @@
-//! Who waits for what: requests that consensus has taken and not yet answered.
-//!
-//! Never outlives the replica: callers that are left see their channel close.
+//! The reply channels of pending requests. They are closed when the raft node stops.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +9,26 @@ use crate::api::{ChangeError, ProposeError, ReadError};
 use crate::apply_thread::Done;
 use crate::handle::ReadReply;
 
-/// The waiting requests of one replica.
+/// The pending requests of a raft node.
 #[derive(Default)]
 pub(crate) struct Requests {
     last_id: u64,
     proposals: BTreeMap<ProposalId, Waiter>,
     reads: BTreeMap<ReadId, Vec<ReadReply>>,
-    /// Changes that are handed out and not yet applied, with their indexes.
+    /// Committed membership changes that are not yet applied, with their indexes.
     changes: Vec<(u64, oneshot::Sender<Result<u64, ChangeError>>)>,
 }
 
-/// Who waits for a proposal, a change or a transfer.
+/// The reply channel of a proposal, a membership change or a transfer.
 pub(crate) enum Waiter {
     /// A proposal.
     Proposal(oneshot::Sender<Result<u64, ProposeError>>),
-    /// A membership change, or a transfer (which only ever hears of its rejection).
+    /// A membership change, or a transfer, which is answered only if it is rejected.
     Change(oneshot::Sender<Result<u64, ChangeError>>),
 }
 
 impl Requests {
-    /// Takes a request in and names it.
+    /// Registers a request and returns its ID.
     pub(crate) fn add(&mut self, waiter: Waiter) -> ProposalId {
         self.last_id += 1;
         let id = ProposalId(self.last_id);
@@ -38,13 +36,13 @@ impl Requests {
         id
     }
 
-    /// Names a request that nobody waits for.
+    /// Returns an ID for a request whose result is ignored.
     pub(crate) fn anonymous(&mut self) -> ProposalId {
         self.last_id += 1;
         ProposalId(self.last_id)
     }
 
-    /// Takes a group of reads in.
+    /// Registers a batch of reads and returns its ID.
     pub(crate) fn add_reads(&mut self, readers: Vec<ReadReply>) -> ReadId {
         self.last_id += 1;
         let id = ReadId(self.last_id);
@@ -52,8 +50,8 @@ impl Requests {
         id
     }
 
-    /// The entry of this request is handed out. A proposal is answered where it is applied; what is
-    /// returned does that. A change is answered by [`applied`](Self::applied).
+    /// Handles the commit of a request's entry. For a proposal, returns the callback that the apply
+    /// thread calls. A membership change is answered by [`applied`](Self::applied).
     pub(crate) fn handed_out(&mut self, id: ProposalId, index: u64) -> Option<Done> {
         match self.proposals.remove(&id)? {
             // A caller that gave up has dropped its end.
@@ -65,16 +63,16 @@ impl Requests {
         }
     }
 
-    /// Consensus knows that everything up to `index` is applied: whoever waits for a change may ask
-    /// for the next one.
+    /// Answers the membership changes up to `index`. `Consensus` already knows that they are
+    /// applied, so their callers can request the next change at once.
     pub(crate) fn applied(&mut self, index: u64) {
         for (at, reply) in self.changes.extract_if(.., |(at, _)| *at <= index) {
             drop(reply.send(Ok(at)));
         }
     }
 
-    /// Forgets whoever does not wait any more. A transfer that succeeds is never answered, so this
-    /// is how its waiter goes.
+    /// Drops the requests whose callers have stopped waiting. That includes successful transfers,
+    /// which are never answered.
     pub(crate) fn forget_abandoned(&mut self) {
         self.proposals.retain(|_, waiter| match waiter {
             Waiter::Proposal(reply) => !reply.is_closed(),

@@ -1,9 +1,7 @@
-//! When this replica makes a snapshot of itself, and the writing of it.
+//! Decides when to take a snapshot, and writes it.
 //!
-//! Capturing happens on the apply thread and is O(1); encoding and writing happen on a thread of
-//! their own. One snapshot is made at a time.
-//!
-//! Never drops log entries before the file that covers them is durable.
+//! The apply thread captures the state in O(1), and a separate thread encodes and writes it, one
+//! snapshot at a time. Log entries are dropped only after the file that covers them is durable.
 
 use std::io::{self, BufWriter, Write};
 use std::time::{Duration, Instant};
@@ -15,23 +13,23 @@ use crate::api::{Config, SnapshotSource};
 use crate::events::{Event, EventSender};
 use crate::threads::Threads;
 
-/// How long after a failure (most likely a full disk) the next try comes. It doubles with each one.
+/// The delay after the first failure, which is usually a full disk. It doubles with each failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// Each try may write much before it fails, so they become rare.
+/// The maximum delay. It is long because each attempt may write a lot before it fails.
 const RETRY_MAX: Duration = Duration::from_secs(180);
-/// The source may write in small portions.
+/// Buffers the small writes of the snapshot source.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// From this interval on, which is the default, a large state waits for a longer log. Who asks for
-/// a shorter one gets it.
+/// With a snapshot interval of at least this default, the interval grows with the state. A shorter
+/// configured interval is used exactly.
 const STRETCHED_FROM_ENTRIES: u64 = 10_000;
-/// The log is then this many times as long as the last snapshot, so that what snapshots cost each
-/// entry does not grow with the state (Ongaro's dissertation, 5.1.2).
+/// The log must then reach this multiple of the last snapshot's size, so that the snapshot cost per
+/// entry stays constant (Ongaro's dissertation, 5.1.2).
 const EXPANSION: u64 = 2;
-/// What an entry takes in memory beside its data.
+/// The memory overhead of an entry.
 const ENTRY_BYTES: u64 = 128;
 
-/// Decides when.
+/// Decides when a snapshot is due.
 #[derive(Debug)]
 pub(crate) struct SnapshotPolicy {
     entries_max: u64,
@@ -40,7 +38,7 @@ pub(crate) struct SnapshotPolicy {
     bytes: u64,
     wanted: bool,
     busy: bool,
-    /// Tries that failed, one after the other.
+    /// The number of consecutive failures.
     failures: u32,
     not_before: Option<Instant>,
 }
@@ -59,24 +57,24 @@ impl SnapshotPolicy {
         }
     }
 
-    /// Another number of entries between two snapshots counts from now on.
+    /// Sets the number of entries between snapshots.
     pub(crate) fn set_entries_max(&mut self, entries: u64) {
         self.entries_max = entries.max(1);
     }
 
-    /// Entries were applied.
+    /// Counts applied entries.
     pub(crate) fn applied(&mut self, entries: u64, bytes: u64) {
         self.entries += entries;
         self.bytes += bytes;
     }
 
-    /// A follower needs a newer one than there is.
+    /// Requests a snapshot as soon as possible.
     pub(crate) fn want(&mut self) {
         self.wanted = true;
     }
 
-    /// Whether to capture the state now, when the last snapshot has so many bytes. If so, the
-    /// answer must be followed by [`finished`](Self::finished).
+    /// Returns whether to start a snapshot now, given the size of the last one. If so, the caller
+    /// must report the outcome with `finished`, `missed` or `failed`.
     pub(crate) fn begin(&mut self, now: Instant, last_bytes: u64) -> bool {
         let pays = self.entries_max < STRETCHED_FROM_ENTRIES
             || self.bytes + self.entries * ENTRY_BYTES >= last_bytes * EXPANSION;
@@ -92,21 +90,21 @@ impl SnapshotPolicy {
         true
     }
 
-    /// The snapshot that was begun is durable.
+    /// Records that the snapshot is durable.
     pub(crate) fn finished(&mut self) {
         self.busy = false;
         self.failures = 0;
         self.not_before = None;
     }
 
-    /// The snapshot that was begun came to nothing, through no fault of the disk.
+    /// Records that the capture could not be used, and schedules a retry.
     pub(crate) fn missed(&mut self, now: Instant) {
         self.busy = false;
         self.wanted = true;
         self.not_before = Some(now + RETRY);
     }
 
-    /// The snapshot that was begun could not be written. Returns whether that is news.
+    /// Records a write failure, and schedules a retry. Returns whether it is the first in a row.
     pub(crate) fn failed(&mut self, now: Instant) -> bool {
         let pause = RETRY.saturating_mul(1 << self.failures.min(16));
         self.missed(now);
@@ -154,8 +152,8 @@ pub(crate) fn write(
     }
 }
 
-/// Prunes files up to `index`, the end of a received snapshot, on a thread of its own. A member
-/// without room for entries lives on such snapshots and writes none itself.
+/// Prunes old files on a separate thread after a snapshot at `index` was received. A member with a
+/// full disk only receives snapshots, so `write` would never prune them.
 pub(crate) fn prune(store: SnapshotStore, index: u64, keep: usize, threads: &dyn Threads) {
     if let Err(e) = run(threads, move || prune_files(&store, index, keep)) {
         tracing::warn!(error = %e, "old snapshots could not be removed");

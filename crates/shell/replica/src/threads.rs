@@ -1,5 +1,5 @@
-//! Where work goes that computes or blocks for long. On the runtime's threads it would hold up
-//! every socket, and those for blocking work are for what is over soon.
+//! Dedicated threads for long-running work. It would stall sockets on tokio's worker threads, and
+//! the blocking pool is meant for short jobs.
 
 use std::fmt::Debug;
 use std::future::poll_fn;
@@ -10,15 +10,15 @@ use std::task::Poll;
 
 use crate::api::Failure;
 
-/// What a thread does.
+/// The future that a thread runs.
 pub type ThreadWork = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Gives out threads.
+/// Spawns threads.
 pub trait Threads: Debug + Send + Sync {
-    /// Has `work` done to its end. It may block, and use timers, but no sockets.
+    /// Runs `work` to completion. It may block and use timers, but not sockets.
     ///
     /// # Errors
-    /// If no thread is to be had.
+    /// Fails if the thread cannot be created.
     fn spawn(&self, name: &str, work: ThreadWork) -> io::Result<()>;
 }
 
@@ -33,14 +33,14 @@ impl Threads for SystemThreads {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_time()
                 .build();
-            // Without sockets a runtime asks the system for nothing.
+            // A runtime without an I/O driver needs no system resources, so this cannot fail.
             runtime.expect("a runtime of timers alone").block_on(work);
         };
         thread.spawn(body).map(drop)
     }
 }
 
-/// What the work of thread `name` comes to; its panic is a failure.
+/// Runs the work of thread `name`, and converts a panic into a [`Failure`].
 pub(crate) async fn caught<T>(name: &str, work: impl Future<Output = T>) -> Result<T, Failure> {
     let mut work = pin!(work);
     let outcome = poll_fn(

@@ -1,4 +1,4 @@
-//! Three replicas in one process: elections, restarts, snapshots, membership, failing disks.
+//! Raft nodes in one process: elections, restarts, snapshots, membership and failing disks.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests, which may fail")]
 
@@ -137,7 +137,7 @@ async fn a_member_that_lags_behind_the_log_receives_a_snapshot() {
     cluster.begin(away, Begin::Start);
     assert_eq!(cluster.agree_on(last).await.len(), 100 + more);
     assert!(cluster.nodes[&away].seen.restored() > 0);
-    // It goes on from there, also across a restart.
+    // It continues from the snapshot, even after a restart.
     cluster.stop(away).await;
     cluster.begin(away, Begin::Start);
     let last = cluster.propose("more").await;
@@ -155,7 +155,7 @@ async fn a_state_that_has_shrunk_gets_a_snapshot_and_the_log_on_disk_stays_whole
     wait_for_snapshots(&handle, |all| all.len() == 1).await;
     cluster.propose("after").await;
     cluster.stop(1).await;
-    // As if it had turned out damaged.
+    // Damage the snapshot, so that the restart needs the whole log.
     for snapshot in handle.snapshots().list().unwrap() {
         std::fs::write(snapshot.path, "damaged").unwrap();
     }
@@ -164,10 +164,10 @@ async fn a_state_that_has_shrunk_gets_a_snapshot_and_the_log_on_disk_stays_whole
     assert_eq!(cluster.agree_on(last).await.len(), 6);
 }
 
-/// Where a thread waits until the test goes on.
+/// Blocks a thread until the test releases it.
 #[derive(Default)]
 struct Stop {
-    /// Whether somebody waits, and whether it is over.
+    /// Whether a thread is waiting, and whether it has been released.
     state: Mutex<(bool, bool)>,
     changed: Condvar,
 }
@@ -189,7 +189,7 @@ impl Stop {
     }
 }
 
-/// Writes and restores snapshots when it may.
+/// A state machine that pauses before it writes or restores a snapshot.
 struct Slow {
     machine: Recorder,
     writing: Arc<Stop>,
@@ -253,8 +253,8 @@ async fn an_own_snapshot_that_is_done_after_a_newer_one_was_received_does_no_har
     cluster.net.set_cut(3, false);
     restoring.is_reached().await;
     writing.end();
-    // What was captured is dropped after the raft thread was told of the file, and that is heard
-    // before this is answered.
+    // The capture is dropped after `Written` is sent, and the raft thread handles that event before
+    // it answers the read.
     until(|| Arc::strong_count(&writing) == 2).await;
     handle.read_barrier().await.unwrap_err();
     restoring.end();
@@ -359,7 +359,7 @@ async fn a_leader_that_is_cut_off_answers_no_read_and_no_write() {
         Err(ProposeError::Rejected(Rejected::LostLeadership { .. }))
     );
     assert!(unknown, "{write:?}");
-    // Until the others have gone on, it may be elected again and commit what it has.
+    // Until the others elect a leader, it could be re-elected and commit its entry.
     wait(&cluster.leader().await, |s| s.ready_term > Some(term)).await;
     cluster.net.set_cut(leader.id().get(), false);
     let last = cluster.propose("y").await;
@@ -488,7 +488,7 @@ async fn a_single_manager_with_a_full_disk_refuses_writes_and_goes_on_when_there
     );
     cluster.nodes[&1].faults.set_full(false);
     wait(&leader, |s| s.disk == Disk::Ok).await;
-    // It was taken in before the disk was noticed, or refused; it is never lost in between.
+    // The proposal was either accepted before the full disk was noticed, or rejected.
     let kept = match waiting.await {
         Ok(_) => 1,
         Err(error) => {

@@ -1,4 +1,4 @@
-//! Replicas over real connections on loopback.
+//! Raft nodes connected by gRPC on loopback.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests, which may fail")]
 
@@ -38,7 +38,7 @@ impl Dial for PlainDial {
     }
 }
 
-/// Metadata that stands for a certificate where it is not that of the member that calls.
+/// Metadata that overrides the node ID of the simulated client certificate.
 const NODE: &str = "test-node";
 
 #[derive(Clone)]
@@ -48,7 +48,7 @@ fn node_of(call: &Extensions) -> Option<String> {
     Some(call.get::<Certified>()?.0.clone())
 }
 
-/// Stands for the gate.
+/// Simulates the authorization layer.
 fn certify(mut call: Request<()>) -> Result<Request<()>, Status> {
     let text = |name| Some(call.metadata().get(name)?.to_str().ok()?.to_owned());
     let member = text("swarm-raft-id").map(|id| format!("node{id}"));
@@ -234,8 +234,8 @@ fn propose_now(
 async fn a_member_removed_while_away_is_told_so_when_it_comes_back() {
     let dir = tempfile::tempdir().unwrap();
     let [first, second, third] = three(&dir).await;
-    // The entry after its promotion makes the promotion's commitment durable there: a learner would
-    // not speak up.
+    // One more entry makes the promotion durable on the third member, so that it campaigns after
+    // its restart.
     let last = propose(&[&first, &second, &third], b"x".to_vec()).await;
     wait(&third.handle, |s| s.applied >= last).await;
     let addr = third.stop().await;
@@ -246,7 +246,7 @@ async fn a_member_removed_while_away_is_told_so_when_it_comes_back() {
         }
     };
     tokio::time::timeout(PATIENCE, removed).await.unwrap();
-    // Nobody remembers by then that it was to be told.
+    // After a restart, the others no longer have a pending removal notice.
     let mut restarted = Vec::new();
     for (id, node) in [(1, first), (2, second)] {
         let addr = node.stop().await;
@@ -357,7 +357,7 @@ async fn only_its_own_node_speaks_for_a_member_and_says_where_it_is() {
     node.handle.shutdown(PATIENCE).await.unwrap();
 }
 
-/// A log that does not write that an entry is committed while it is held.
+/// A log that blocks writes whose commit index reaches a limit.
 struct HeldLog {
     log: MemoryLog,
     commits: Arc<Commits>,

@@ -1,4 +1,4 @@
-//! Bytes of the log's records.
+//! The binary format of the log's records.
 //!
 //! ```text
 //! entry  index u64 | version u8 | kind u8 | term u64 | CRC-32C u32 | data
@@ -10,8 +10,8 @@
 //! of the data and the data, so that an entry cannot pass for another one. Every batch carries one
 //! state record; its number makes a hole between two batches visible.
 //!
-//! The data of an entry of version 2 is a sealed record whose context is the fields before the
-//! checksum. The checksum covers it as it is stored, so damage is found without a key.
+//! In a version 2 entry, the data is sealed, with the fields before the checksum as associated
+//! data. The checksum covers the ciphertext, so damage is detected without a key.
 
 use std::ops::Range;
 
@@ -27,15 +27,15 @@ const STATE_VERSION: u8 = 1;
 const STATE_MAGIC: [u8; 8] = *b"SWLOGSTA";
 /// Bytes of an encoded entry before its data.
 const ENTRY_HEADER_BYTES: usize = 22;
-/// Those of them before the checksum.
+/// The size of the header fields before the checksum.
 const ENTRY_FIELDS_BYTES: usize = ENTRY_HEADER_BYTES - 4;
 const STATE_BYTES: usize = 77;
-/// Bytes at the beginning of a state record that follow from the record before it: magic, version,
-/// log id and batch number.
+/// The size of the state record's prefix that the previous record determines: magic, version, log
+/// ID and batch number.
 const STATE_KNOWN_BYTES: usize = 25;
-/// Where the log id stands among them.
+/// The position of the log ID in that prefix.
 const LOG_ID: Range<usize> = 9..17;
-/// So many of them may be damaged and the record is still known for what it was.
+/// A state record is still recognized with this many damaged bytes in that prefix.
 const STATE_DAMAGED_MAX: usize = 3;
 
 /// A record that cannot be decoded.
@@ -45,14 +45,14 @@ pub(super) enum BadRecord {
     Damaged,
     /// Its version or entry kind is unknown.
     Newer,
-    /// It is whole, and sealed with a key that is not at hand.
+    /// It is intact, but its key is not available.
     NoKey,
 }
 
 /// The state record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StateRecord {
-    /// Drawn once for each log, so that bytes of another log are never taken for this one's.
+    /// A random ID, so that another log's records are never mistaken for this log's.
     pub(super) log_id: u64,
     /// Counts the batches of the log from 1.
     pub(super) batch: u64,
@@ -180,7 +180,7 @@ impl StateRecord {
     }
 }
 
-/// Every valid state record that occurs anywhere in `bytes`, with the offset behind it.
+/// Finds every valid state record in `bytes`, with the offset of its end.
 pub(super) fn find_state_records(bytes: &[u8]) -> Vec<(usize, StateRecord)> {
     let mut found = Vec::new();
     let mut at = 0;
@@ -197,14 +197,14 @@ pub(super) fn find_state_records(bytes: &[u8]) -> Vec<(usize, StateRecord)> {
     found
 }
 
-/// Where the state record ends, damaged or not, of the batch that follows the one with `before`.
+/// Finds the end of the state record that follows `before`, even if it is slightly damaged.
 pub(super) fn find_next_state(bytes: &[u8], before: &StateRecord) -> Option<usize> {
     let next = StateRecord {
         batch: before.batch + 1,
         ..before.clone()
     };
     let next = next.encode();
-    // Who has read no batch does not know the log's id.
+    // The log ID is unknown until a batch has been read.
     let counts = |n: &usize| before.batch > 0 || !LOG_ID.contains(n);
     let known: Vec<usize> = (0..STATE_KNOWN_BYTES).filter(counts).collect();
     let same = |bytes: &[u8]| {

@@ -1,8 +1,8 @@
-//! Where the log ended when it was last closed, kept in a file beside it.
+//! The end mark: a separate file that records the log's last batch at a graceful shutdown.
 //!
-//! A log that was cut short looks like one whose last write was torn; only something outside of it
-//! can tell them apart. The mark is a lower bound: batch numbers never fall, so it stays true when
-//! the process crashes later, or a release that knows no mark appends to the log.
+//! Without it, a truncated log would look like a torn write. The mark is a lower bound. Batch
+//! numbers only increase, so it stays valid after a crash, or after an older release appends to the
+//! log.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use super::OpenLogError;
 use super::codec::StateRecord;
 use crate::disk;
 
-/// Records the last batch, which must be durable. Without room the older mark stays.
+/// Records the last batch, which must be durable. On a full disk, the previous mark stays.
 pub(super) fn write(path: &Path, state: &StateRecord) {
     if let Err(error) = disk::write_atomic(path, &state.encode()) {
         tracing::warn!(%error, "cannot record where the raft log ends");

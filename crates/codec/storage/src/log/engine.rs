@@ -1,11 +1,11 @@
 //! The raft log on raft-engine.
 //!
-//! What the engine does not promise is added here: it drops a damaged tail silently, so the last
-//! file is searched for later batches before the engine may truncate it; it panics on a failed sync
-//! and on broken files, so syncs are watched and calls are fenced; it writes until the disk is
-//! full, so free space is checked first.
+//! This wrapper covers three gaps in the engine:
+//! - It silently drops a damaged tail, so the last file is inspected before the engine opens it.
+//! - It panics on a failed sync or a broken file, so syncs are intercepted and panics are caught.
+//! - It writes until the disk is full, so free space is checked first.
 //!
-//! Never keeps entries in memory: reading happens at open, and for a copy under a new key.
+//! Entries are not cached. They are read only when the log is opened or re-encrypted.
 
 mod reseal;
 
@@ -30,30 +30,29 @@ use crate::keys::Keys;
 /// The engine serves many raft groups; a manager has one.
 const GROUP: u64 = 1;
 const STATE_KEY: &[u8] = b"state";
-/// Size at which the engine starts a new file, and so the unit in which it gives space back.
+/// The size at which the engine starts a new file. Space is reclaimed in whole files.
 const FILE_BYTES: u64 = 16 << 20;
-/// Files are given back once the log is larger than this. With a snapshot every 10,000 entries of
-/// about 1 KiB the log stays near it.
+/// The log size above which old files are purged. With a snapshot every 10,000 entries of about 1
+/// KiB, the log stays near this size.
 const PURGE_BYTES: u64 = 32 << 20;
 /// The engine allocates files ahead in steps of this size.
 const ALLOCATE_BYTES: u64 = 2 << 20;
-/// The engine's own framing of a batch and its state record, generously.
+/// An upper estimate of a batch's framing and state record.
 const BATCH_OVERHEAD_BYTES: u64 = 4 << 10;
 
-/// How much of the disk the log leaves alone.
+/// The disk space that the log keeps free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskBudget {
-    /// No more entries are accepted when less than this stays free. The reserve takes those that
-    /// were accepted before, lets hard state be written (a member that can record its vote keeps
-    /// the cluster electing) and leaves room for the snapshot that will shrink the log.
+    /// New entries are rejected below this much free space. The reserve holds entries that were
+    /// already accepted, the hard state (so that the member can still vote), and the snapshot that
+    /// will shrink the log.
     pub reserve_bytes: u64,
-    /// Nothing at all is written when less than this stays free, so that the system's own
-    /// out-of-space error in the middle of a write is the exception.
+    /// Nothing is written below this much free space, so that writes rarely fail halfway.
     pub floor_bytes: u64,
 }
 
 impl DiskBudget {
-    /// Leaves nothing alone: for tests, whose disks may be small.
+    /// Reserves nothing. This is for tests, whose disks may be small.
     pub const NONE: Self = Self {
         reserve_bytes: 0,
         floor_bytes: 0,
@@ -72,15 +71,15 @@ impl Default for DiskBudget {
 /// Where and how a log is kept.
 #[derive(Debug, Clone)]
 pub struct EngineLogConfig {
-    /// Its directory, made when absent.
+    /// The log's directory, which is created if needed.
     pub dir: PathBuf,
-    /// How much of the disk to leave alone.
+    /// The disk space to keep free.
     pub budget: DiskBudget,
     /// File that records where the log ended when it was closed; a shorter log is refused.
     pub end_mark: Option<PathBuf>,
-    /// What entries are sealed with.
+    /// The keys that encrypt entries.
     pub keys: Keys,
-    /// For tests: failures of the disk.
+    /// Fault injection for tests.
     pub faults: DiskFaults,
 }
 
@@ -113,13 +112,13 @@ pub struct EngineLog {
     config: EngineLogConfig,
     state: StateRecord,
     first_index: u64,
-    /// Of the key that the last entries were sealed with.
+    /// The cached sealer for the most recently used key.
     sealer: Option<Sealer>,
     /// A write failed in a way that leaves the files in an unknown state.
     failed: bool,
     /// A batch was synced since the log was opened. What was only read may not be on the device.
     synced: bool,
-    /// The last write found no descriptor, and that was logged.
+    /// The last write ran out of file descriptors, which has been logged.
     starved: bool,
 }
 
@@ -170,7 +169,7 @@ impl EngineLog {
         let newest = NewestFile::read(&dir).map_err(io_error)?;
         let fs = GuardedFs::new(config.faults.clone());
         let engine = open_engine(&dir, &fs)?;
-        // The engine syncs files, but not the name of the first file it makes.
+        // The engine does not sync the directory entry of its first file.
         disk::sync_dir(&dir).map_err(io_error)?;
         disk::sync_dir(disk::parent(&dir)).map_err(io_error)?;
         let (state, loaded) = match read_checked(&engine, &config, &newest) {
@@ -218,11 +217,11 @@ impl EngineLog {
         if self.config.faults.is_full() {
             return 0;
         }
-        // A file system that cannot say how full it is will say so when it is written to.
+        // If the free space is unknown, let the write report a full disk.
         disk::available_bytes(&self.config.dir).unwrap_or(u64::MAX)
     }
 
-    /// Whether so much can be written and `keep` bytes stay free.
+    /// Checks that `keep` bytes stay free after writing `bytes`.
     fn check_room(&self, bytes: u64, keep: u64) -> Result<(), AppendError> {
         let needed = bytes
             .saturating_add(BATCH_OVERHEAD_BYTES)
@@ -253,7 +252,7 @@ impl EngineLog {
         }
     }
 
-    /// Entries as they are stored, under the current key.
+    /// Encodes entries, encrypting them with the current key.
     fn encode(&mut self, entries: &[consensus::Entry]) -> Vec<BytesValue> {
         let key = self.config.keys.current();
         if self.sealer.as_ref().map(Sealer::key) != key.as_ref() {
@@ -301,7 +300,7 @@ impl EngineLog {
         }
     }
 
-    /// Gives the space of dropped entries back. Failing to is not a failure of the log.
+    /// Reclaims the space of deleted entries. An ordinary error is only logged.
     fn purge(&mut self) -> Result<(), AppendError> {
         let purged = fenced(|| self.engine.purge_expired_files());
         self.check_usable()?;
@@ -324,8 +323,8 @@ impl LogStore for EngineLog {
         self.check_usable()?;
         check_order(&batch, self.state.snapshot.index + 1, self.state.last_index)?;
         let bytes: u64 = batch.entries.iter().map(|e| e.data.len() as u64).sum();
-        // Entries that come here were accepted. They may take of the reserve: held back they would
-        // hold up the votes behind them.
+        // These entries were already accepted, so they may use the reserve. Holding them would
+        // block the votes queued after them.
         self.check_room(bytes, self.config.budget.floor_bytes)?;
 
         let mut next = self.state.clone();
@@ -401,8 +400,8 @@ impl Drop for EngineLog {
     }
 }
 
-/// Calls the engine and catches its panics. One is an ordinary error: when it begins a file and
-/// finds no descriptor to sync the directory with, it has changed nothing of its own state yet.
+/// Calls the engine and catches its panics. One panic is converted to an ordinary error: running
+/// out of file descriptors while starting a new file, which leaves the engine's state unchanged.
 fn fenced<T>(
     call: impl FnOnce() -> raft_engine::Result<T>,
 ) -> std::thread::Result<raft_engine::Result<T>> {
@@ -414,8 +413,8 @@ fn fenced<T>(
     })
 }
 
-/// The engine answers a full disk in two ways: after it failed to move to a new file as well, or
-/// while it wrote the head of that file.
+/// The engine reports a full disk as `TryAgain` after it tries to switch to a new file, or as an
+/// I/O error while it writes that file's header.
 fn is_full(error: &raft_engine::Error) -> bool {
     match error {
         raft_engine::Error::TryAgain(_) => true,
@@ -435,11 +434,11 @@ fn open_engine(dir: &Path, fs: &GuardedFs) -> Result<Engine<GuardedFs>, OpenLogE
         // One thread replays the files in order; several would merge parts that were replayed
         // without the compactions of the other parts.
         recovery_threads: 1,
-        // A batch stays readable by eye and its state record can be found by search.
+        // Disable compression, so that state records can be found by a byte search.
         batch_compression_threshold: ReadableSize(0),
         target_file_size: ReadableSize(FILE_BYTES),
         purge_threshold: ReadableSize(PURGE_BYTES),
-        // A recycled file holds old batches behind the new ones.
+        // A recycled file would hold old batches after the new ones.
         enable_log_recycle: false,
         ..Config::default()
     };
@@ -473,9 +472,8 @@ fn read_checked(
     Ok((state, loaded))
 }
 
-/// Reads state and entries on a thread of its own: the engine caches the last block it read in a
-/// thread-local that it finds by file position only, so that two logs read on one thread could see
-/// each other's bytes.
+/// Reads the log on a new thread. The engine's thread-local block cache is keyed only by file
+/// position, so two logs read on one thread could see each other's data.
 fn read_all(
     engine: &Engine<GuardedFs>,
     config: &EngineLogConfig,

@@ -1,8 +1,8 @@
-//! File access of the log engine: the real file system, with syncs watched.
+//! The file system wrapper that intercepts raft-engine's syncs.
 //!
-//! The engine panics when a sync fails. A panic inside its write path would leave its locks in an
-//! unknown state, so the failure is latched here, the engine is told that all is well, and the log
-//! looks at the latch before it acknowledges anything. The latch is never cleared.
+//! The engine panics when a sync fails, which would leave its locks in an unknown state. The
+//! wrapper therefore reports success and sets a permanent flag, which the log checks before it
+//! acknowledges a write.
 //!
 //! Tests make the disk fail through [`DiskFaults`]; in production nothing sets them.
 
@@ -31,7 +31,7 @@ struct Flags {
 }
 
 impl DiskFaults {
-    /// From now on every write reports that the disk is full, or no longer does.
+    /// Sets whether writes fail as on a full disk.
     pub fn set_full(&self, full: bool) {
         self.flags.full.store(full, Ordering::SeqCst);
     }
@@ -88,7 +88,7 @@ pub(super) struct GuardedWriter {
     faults: DiskFaults,
 }
 
-/// What opening a file fails with while the process or the system has too many open.
+/// The errors for too many open files in the process or the system.
 pub(super) const NO_DESCRIPTOR: [i32; 2] = [Errno::EMFILE as i32, Errno::ENFILE as i32];
 
 pub(super) fn lacks_descriptors(error: &io::Error) -> bool {
@@ -111,7 +111,7 @@ impl FileSystem for GuardedFs {
         // The engine opens the directory next, and panics if no descriptor is left for that.
         let _spare = std::fs::File::open(crate::disk::parent(path.as_ref()))?;
         let created = DefaultFileSystem.create(path).map_err(|error| {
-            // The engine's error has lost its number.
+            // The engine's error lacks the errno.
             Some(io::Error::last_os_error())
                 .filter(lacks_descriptors)
                 .unwrap_or(error)

@@ -1,6 +1,4 @@
-//! A raft log in memory, for tests: what was acknowledged survives a crash of its owner.
-//!
-//! Never touches a disk.
+//! An in-memory raft log for tests. Acknowledged writes survive a simulated crash.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

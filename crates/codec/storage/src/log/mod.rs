@@ -33,7 +33,7 @@ pub struct SnapshotMark {
     pub term: u64,
 }
 
-/// What one append makes durable, all or nothing.
+/// The content of one atomic append.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LogBatch<'a> {
     /// A snapshot received from the leader: the whole log is dropped and continues after it.
@@ -65,12 +65,12 @@ pub trait LogStore: Send {
     /// the log knows of a newer one: it may have been installed while this one was being written.
     fn truncate_prefix(&mut self, mark: SnapshotMark, keep_from: u64) -> Result<(), AppendError>;
 
-    /// Leaves nothing on the disk in clear or under a former key. After an error the log goes on as
-    /// it was, or refuses the next batch. A log without files has nothing to do.
+    /// Re-encrypts all data with the current key. After an error, the log is either unchanged or
+    /// rejects further writes. This does nothing for a log without files.
     fn reseal(&mut self) -> io::Result<()>;
 
-    /// Whether `bytes` of new entries may be accepted. Asked before accepting, so that the log goes
-    /// read-only while there is still room for hard state.
+    /// Returns whether `bytes` of new entries fit. Check this before accepting entries, so that the
+    /// log stops growing while there is still space for the hard state.
     fn has_room(&self, bytes: u64) -> bool;
 
     /// Index of the first entry, or of the next one in an empty log.
@@ -83,7 +83,8 @@ pub trait LogStore: Send {
 /// Why a batch is not durable.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// No room, or no descriptor for the next file. Nothing was changed; try again.
+    /// Disk space or file descriptors are exhausted. Nothing was changed, so the call can be
+    /// retried.
     #[error("cannot append to the raft log: the disk is full; free some space")]
     Full,
     /// A sync failed, now or earlier: the process must stop.
@@ -97,7 +98,7 @@ pub enum AppendError {
     Failed {
         /// Directory of the log.
         path: PathBuf,
-        /// What the system or the engine said.
+        /// The underlying error.
         detail: String,
     },
     /// The caller broke the contract: the process must stop.
@@ -116,12 +117,12 @@ pub enum AppendError {
 /// aside and join again as a new member.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenLogError {
-    /// The file system refused.
+    /// An I/O error occurred.
     #[error("cannot open the raft log {}: {source}", path.display())]
     Io {
         /// Directory of the log.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// Another process holds the log.
@@ -141,7 +142,7 @@ pub enum OpenLogError {
         /// Which check failed.
         detail: String,
     },
-    /// It ends before the point at which it was closed.
+    /// The log ends before its end mark.
     #[error(
         "the raft log {} was cut short: its last {writes} acknowledged writes are missing (it ends \
          at entry {found}, and ended at {expected} when this manager was stopped)", path.display()
@@ -149,7 +150,7 @@ pub enum OpenLogError {
     CutShort {
         /// Directory of the log.
         path: PathBuf,
-        /// The file that says where it ended.
+        /// The end mark's file.
         mark: PathBuf,
         /// Its last entry.
         found: u64,
@@ -158,7 +159,7 @@ pub enum OpenLogError {
         /// Batches that are missing.
         writes: u64,
     },
-    /// It is whole, and its key is not at hand.
+    /// The log is intact, but its key is not available.
     #[error("the raft log {} is encrypted with a key that is missing", path.display())]
     NoKey {
         /// Directory of the log.
@@ -172,9 +173,8 @@ pub enum OpenLogError {
     },
 }
 
-/// Checks of a batch that hold for every log: contiguity, no gap to what is there, and nothing
-/// below `first`, the entry after the snapshot: what a snapshot covers is committed and never
-/// changes.
+/// Checks that a batch is contiguous, leaves no gap, and does not start before `first`, the entry
+/// after the snapshot. Earlier entries are committed and must not change.
 fn check_order(batch: &LogBatch<'_>, first: u64, last: u64) -> Result<(), AppendError> {
     let (first, last) = match batch.installed {
         Some(mark) => (mark.index + 1, mark.index),

@@ -1,17 +1,16 @@
-//! What the log files hold that the engine must not see first: the end of the newest one, looked at
-//! before the engine may cut it off, and a header that it would follow to its death.
+//! Inspects the log files before raft-engine opens them, to distinguish torn writes from damage.
 //!
-//! The engine truncates whatever it cannot read at the end of its newest file. That is right for a
-//! torn write and wrong for damage, so this module tells them apart by two facts. A batch is begun
-//! only after the one before it was acknowledged: an unreadable batch with a later one behind it is
-//! damage. And a disk writes sectors whole: a torn write lacks at least one sector, which then
-//! reads as zeros or lies beyond the end of the file, so an unreadable last batch of which every
-//! sector is there is damage too.
+//! The engine truncates anything unreadable at the end of its newest file. That is correct for a
+//! torn write, but hides damage. Two facts distinguish them:
+//! - A batch is started only after the previous one is acknowledged. An unreadable batch followed
+//!   by a later one is therefore damaged.
+//! - A disk writes whole sectors. A torn write lacks at least one sector, which reads as zeros or
+//!   lies beyond the end of the file. An unreadable last batch with all its sectors is damaged.
 //!
-//! What stays undecided is damage to the very last batch when one of its sectors holds nothing but
-//! zeros, by its content or by the damage; it is taken for a torn write.
+//! One case is ambiguous: a damaged last batch with an all-zero sector is treated as torn.
 //!
-//! Changes a file only to put back what the engine cut off.
+//! The module also rejects file headers that would crash the engine. It writes to a file only to
+//! undo the engine's truncation.
 
 use std::fs;
 use std::io::{self, Read};
@@ -22,17 +21,17 @@ use super::codec::{self, StateRecord};
 
 /// Extension of the files that batches are appended to.
 const APPENDED: &str = "raftlog";
-/// Extension of those to which the engine moves what it keeps of files that it gives back.
+/// Extension of the files that receive the live data of purged files.
 const REWRITTEN: &str = "rewrite";
 /// The engine's file header, at its longest.
 const FILE_HEADER_BYTES: usize = 69;
-/// What it begins with.
+/// The magic bytes of the file header.
 const FILE_MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";
-/// Where in it the alignment of batches stands, to its end.
+/// The offset of the header's last field, the batch alignment.
 const ALIGNMENT_AT: usize = FILE_HEADER_BYTES - 8;
 /// The engine's batch header: length and compression type in 8 bytes, offset of its index in 8.
 const BATCH_HEADER_BYTES: usize = 16;
-/// The engine's checksum behind the state record, which is always the last item of a batch.
+/// The engine's checksum after the state record, which is always the last item of a batch.
 const BATCH_CHECKSUM_BYTES: usize = 4;
 /// The unit that every disk writes whole.
 const SECTOR_BYTES: usize = 512;
@@ -42,11 +41,11 @@ const SECTOR_BYTES: usize = 512;
 pub(super) struct NewestFile {
     path: Option<PathBuf>,
     bytes: Vec<u8>,
-    /// Every valid state record and the offset behind it.
+    /// Every valid state record, with the offset of its end.
     states: Vec<(usize, StateRecord)>,
 }
 
-/// What stands behind the last batch that the engine can read.
+/// The data after the last readable batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Tail {
     /// Nothing.
@@ -75,8 +74,8 @@ impl NewestFile {
         })
     }
 
-    /// Undoes the engine's truncation of a log that is refused. The next start would otherwise find
-    /// a clean end, and what stood behind the damage would be gone.
+    /// Undoes the engine's truncation of a rejected log. Otherwise, the next start would find a
+    /// clean end, and the data after the damage would be lost.
     pub(super) fn put_back(&self) -> io::Result<()> {
         let Some(path) = &self.path else {
             return Ok(());
@@ -89,10 +88,9 @@ impl NewestFile {
         file.sync_all()
     }
 
-    /// Judges what stands behind the batch whose state record is `readable`, the last one that the
-    /// engine returned.
+    /// Classifies the data after `readable`, the last state record that the engine returned.
     pub(super) fn tail(&self, readable: &StateRecord) -> Tail {
-        // A log without a readable batch has an identity of no meaning.
+        // The log ID is meaningless until a batch has been read.
         let same_log = |r: &StateRecord| readable.batch == 0 || r.log_id == readable.log_id;
         let mine = || self.states.iter().filter(|(_, r)| same_log(r));
         let newest = mine().map(|(_, r)| r.batch).max().unwrap_or(0);
@@ -123,7 +121,7 @@ impl NewestFile {
         ))
     }
 
-    /// Whether something stands in every sector between the two offsets.
+    /// Returns whether every sector in the range has a non-zero byte.
     fn has_sectors(&self, start: usize, end: usize) -> bool {
         let mut at = start;
         while at < end {
@@ -138,14 +136,14 @@ impl NewestFile {
     }
 }
 
-/// The first byte of a batch between the two offsets that is not zero: the length that it begins
-/// with has zeros in front, which may be all that its first sector has of it.
+/// Returns the offset of a batch's first non-zero byte. Its length prefix has leading zeros, which
+/// may be the only bytes in its first sector.
 fn first_mark(start: usize, end: usize) -> usize {
     let length = ((end - start) as u64) << 8;
     start + length.leading_zeros() as usize / 8
 }
 
-/// The files below `dir` with one of these extensions, by number: that is how they are named.
+/// Lists the files in `dir` with one of these extensions, ordered by sequence number.
 fn numbered(dir: &Path, extensions: &[&str]) -> io::Result<Vec<PathBuf>> {
     let paths: io::Result<Vec<PathBuf>> = fs::read_dir(dir)?.map(|e| Ok(e?.path())).collect();
     let mut files = paths?;
@@ -157,8 +155,8 @@ fn numbered(dir: &Path, extensions: &[&str]) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Length of the header that a file begins with. The engine makes files of its version 2, but one
-/// that a crash left without a header it begins anew in version 1, which has no alignment.
+/// Returns the length of a file's header. The engine creates version 2 files, but if a crash leaves
+/// one without a header, it writes a version 1 header, which has no alignment field.
 fn header_bytes(file: &[u8]) -> usize {
     match file.get(FILE_MAGIC.len()..ALIGNMENT_AT) {
         Some(version) if version == 1u64.to_be_bytes() => ALIGNMENT_AT,
@@ -166,10 +164,11 @@ fn header_bytes(file: &[u8]) -> usize {
     }
 }
 
-/// The first file whose header is damaged in a way that the engine does not bear. One that says
-/// that its batches are aligned, which none is, ends the process when it asks for more memory than
-/// there is. The newest file is taken for an empty one when its header is none: a torn write leaves
-/// the old sector there, which has nothing, and whatever else stands there is damage.
+/// Returns the first file with header damage that the engine would mishandle.
+///
+/// The alignment is always zero here, and a corrupt value can make the engine abort on a huge
+/// allocation. The engine also treats a newest file with an invalid header as empty, although a
+/// torn write leaves only zeros there.
 pub(super) fn garbled_file(dir: &Path) -> io::Result<Option<PathBuf>> {
     for path in numbered(dir, &[APPENDED, REWRITTEN])? {
         let mut header = Vec::with_capacity(FILE_HEADER_BYTES);
@@ -187,8 +186,7 @@ pub(super) fn garbled_file(dir: &Path) -> io::Result<Option<PathBuf>> {
     Ok(None)
 }
 
-/// Where the batch at `start` says that it ends. Part of what it says may have been in a sector
-/// that did not arrive.
+/// Returns the end of the batch at `start` according to its length prefix, which may be torn.
 fn announced_end(start: usize, batch: &[u8]) -> Option<usize> {
     let header: [u8; 8] = batch.get(..8)?.try_into().ok()?;
     let length = usize::try_from(u64::from_be_bytes(header) >> 8).ok()?;

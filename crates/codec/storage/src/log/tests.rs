@@ -84,13 +84,12 @@ fn small_log(batches: u64) -> SmallLog {
     write_log((0..batches).map(|n| vec![9; 1 + n as usize % 2]))
 }
 
-/// With a batch for each of the entries, which have so many bytes.
+/// Creates a log with one batch per entry, given the entries' sizes.
 fn small_log_of(entries_bytes: &[usize]) -> SmallLog {
     write_log(entries_bytes.iter().map(|bytes| vec![*bytes]))
 }
 
-/// What the file of an open log holds, without the room that the engine has taken behind it: two
-/// mebibytes of zeros, in which damage would say nothing.
+/// Returns the file of an open log, without the 2 MiB of preallocated zeros.
 fn written(path: &Path) -> Vec<u8> {
     const ZEROS: [u8; 4096] = [0; 4096];
     let mut bytes = fs::read(only_file(path)).unwrap();
@@ -101,7 +100,7 @@ fn written(path: &Path) -> Vec<u8> {
     bytes
 }
 
-/// Batch by batch, how many bytes each of its entries has.
+/// Creates a log from the sizes of each batch's entries.
 fn write_log(batches: impl Iterator<Item = Vec<usize>>) -> SmallLog {
     let dir = scratch();
     let path = dir.path().join("log");
@@ -137,7 +136,7 @@ fn load_changed(log: &SmallLog, bytes: &[u8]) -> Result<LoadedLog, OpenLogError>
     EngineLog::open(config(&log.path)).map(|(_, loaded)| loaded)
 }
 
-/// Opens the log with other bytes: it must hold all it held, or be refused.
+/// Opens the log from `bytes`. It must be complete, or be rejected.
 fn must_hold_all_or_be_refused(log: &SmallLog, bytes: &[u8], damage: &str) {
     let whole = &log.states.last().unwrap().1;
     match load_changed(log, bytes) {
@@ -194,7 +193,7 @@ fn every_flipped_byte_is_reported() {
 #[test]
 fn every_flipped_bit_of_a_header_is_reported_or_does_no_harm_where_the_process_was_killed() {
     let log = small_log(2);
-    // Who is killed leaves the room that was allocated ahead.
+    // A killed process leaves the preallocated space in the file.
     let mut left = log.bytes.clone();
     left.resize(log.bytes.len() + 4096, 0);
     for at in 0..100 * 8 {
@@ -204,8 +203,8 @@ fn every_flipped_bit_of_a_header_is_reported_or_does_no_harm_where_the_process_w
     }
 }
 
-/// Logs whose last batch has `entry_bytes` and begins in the last eight bytes of a sector, where
-/// its length stands; with the offset at which it begins.
+/// Returns logs whose last batch has its length prefix in the last eight bytes of a sector, each
+/// with that batch's offset.
 fn logs_with_a_batch_at_the_end_of_a_sector(entry_bytes: usize) -> Vec<(usize, SmallLog)> {
     let begins = |log: &SmallLog| log.states[log.states.len() - 2].0;
     let logs = (0..512).map(|n| small_log_of(&[n, entry_bytes]));
@@ -230,7 +229,7 @@ fn every_flipped_byte_of_a_last_batch_that_begins_at_the_end_of_a_sector_is_repo
     for (start, log) in logs {
         for at in start..log.bytes.len() {
             let mut bytes = log.bytes.clone();
-            // Not the lowest bit: it can be all that the first sector has of the batch.
+            // Spare the lowest bit, which may be the batch's only non-zero bit in its first sector.
             bytes[at] ^= 1 << 4;
             must_hold_all_or_be_refused(&log, &bytes, &format!("batch at {start}, byte {at}"));
         }

@@ -1,13 +1,13 @@
-//! The bytes of a snapshot file as they lie on this disk: as they are, or sealed block by block.
+//! The encryption layer of snapshot files. A file is either plaintext or sealed in blocks:
 //!
 //! ```text
 //! header  "SWSEAL" version 0 | key id 8 | CRC-32C u32
-//! block*  a sealed record of 64 KiB, the last one of less; its context is key id and number
+//! block*  a sealed record of up to 64 KiB; the key id and block number are its associated data
 //! ```
 //!
-//! Everything else sees the bytes in clear, and so does whoever receives the file: each manager has
-//! keys of its own. The checksum tells a damaged header from a key that is missing; blocks that are
-//! missing at the end are noticed by the trailer inside.
+//! Higher layers and receiving peers see plaintext, because each manager has its own keys. The
+//! checksum distinguishes a damaged header from a missing key. The snapshot's own trailer detects
+//! missing final blocks.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read};
@@ -40,14 +40,14 @@ pub(super) struct Reader {
     block: Cursor<Vec<u8>>,
 }
 
-/// A file that is written with the key that was current when it was begun.
+/// A file being written, with the key that was current when it was opened.
 #[derive(Debug)]
 pub(super) struct Sink {
     file: File,
     sealer: Option<Sealer>,
     /// Whole blocks so far.
     blocks: u64,
-    /// What there is of the next one.
+    /// The current, incomplete block.
     block: Vec<u8>,
     _lease: Lease,
 }
@@ -75,7 +75,7 @@ fn position(is_sealed: bool, number: u64) -> u64 {
 impl Source {
     pub(super) fn open(path: &Path, keys: &Keys) -> Result<Self, SnapshotError> {
         let failed = |e| io_error("read", path, e);
-        // The file may be replaced, and its key given up, as soon as it is open.
+        // Collect the keys before and after opening, because a key rotation may run concurrently.
         let mut known = keys.all();
         let file = File::open(path).map_err(failed)?;
         known.extend(keys.all());
@@ -102,17 +102,17 @@ impl Source {
         })
     }
 
-    /// Its length in clear.
+    /// Returns the length of the plaintext.
     pub(super) fn len(&self) -> u64 {
         self.len
     }
 
-    /// What it is sealed with.
+    /// Returns the key that encrypts the file.
     pub(super) fn key(&self) -> Option<&Key> {
         self.key.as_ref()
     }
 
-    /// So many bytes from `offset`, fewer at the end.
+    /// Reads up to `bytes_max` bytes of plaintext at `offset`.
     pub(super) fn read_at(&self, offset: u64, bytes_max: u64) -> io::Result<Vec<u8>> {
         let end = offset.saturating_add(bytes_max).min(self.len);
         let (mut bytes, mut at) = (Vec::new(), offset);
@@ -134,7 +134,7 @@ impl Source {
         }
     }
 
-    /// A block in clear; empty behind the last.
+    /// Returns a block's plaintext, which is empty past the end.
     fn block(&self, number: u64) -> io::Result<Vec<u8>> {
         let length = self.len.saturating_sub(number * BLOCK_BYTES);
         let length = length.min(BLOCK_BYTES) as usize;
@@ -169,7 +169,7 @@ impl Sink {
         Self::behind(file, lease, 0, Vec::new())
     }
 
-    /// Goes on behind the first `len` bytes of `source`, which is `file` and has the lease's key.
+    /// Resumes writing after `len` bytes. `source` must be the same file, with the lease's key.
     pub(super) fn resume(file: File, lease: Lease, source: &Source, len: u64) -> io::Result<Self> {
         debug_assert_eq!(source.key(), lease.key.as_ref());
         let blocks = len / BLOCK_BYTES;
@@ -193,12 +193,12 @@ impl Sink {
         Ok(sink)
     }
 
-    /// Bytes that it has taken.
+    /// Returns the number of plaintext bytes written.
     pub(super) fn len(&self) -> u64 {
         self.blocks * BLOCK_BYTES + self.block.len() as u64
     }
 
-    /// Makes all of them durable.
+    /// Flushes and syncs the file.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         io::Write::flush(self)?;
         self.file.sync_all()
@@ -217,7 +217,7 @@ impl io::Write for Sink {
         Ok(count)
     }
 
-    /// Writes what there is of the last block. It is written over when it has grown.
+    /// Writes the incomplete last block. A later flush overwrites it.
     fn flush(&mut self) -> io::Result<()> {
         let at = position(self.sealer.is_some(), self.blocks);
         match &mut self.sealer {

@@ -1,4 +1,4 @@
-//! Bytes of a snapshot file.
+//! The binary format of a snapshot file.
 //!
 //! ```text
 //! header   "SWSNAP" version 0
@@ -33,7 +33,7 @@ pub(super) const CHUNK_BYTES: usize = 256 << 10;
 const TRAILER_BYTES_MAX: u64 = 1 << 20;
 const TRAILER_FIXED_BYTES: usize = 24;
 
-/// What stands behind the last chunk.
+/// The trailer that follows the last chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Trailer {
     pub(super) payload_bytes: u64,
@@ -57,7 +57,7 @@ pub(super) fn chunk_checksum(number: u64, data: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, data)
 }
 
-/// Everything behind the last chunk, end marker included.
+/// Encodes the end marker, the trailer and the foot.
 pub(super) fn encode_tail(
     payload_bytes: u64,
     chunks: u64,
@@ -217,7 +217,7 @@ impl Read for SnapshotPayload {
     }
 }
 
-/// What stands at the present position of a file.
+/// The result of reading a chunk.
 pub(super) enum ChunkRead {
     /// A whole chunk, now in the buffer.
     Chunk,

@@ -4,7 +4,7 @@
 //! A file is named after the last entry it contains, `snapshot-<term>-<index>` in hexadecimal, so
 //! that names sort by age. A damaged file is renamed and reported, never deleted and never read.
 //!
-//! Never knows what a snapshot contains.
+//! The payload is opaque to this module.
 
 mod blocks;
 mod format;
@@ -31,17 +31,17 @@ pub use write::SnapshotWriter;
 /// Why a snapshot could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file system refused.
+    /// An I/O error occurred.
     #[error("cannot {action} snapshot {}: {source}", path.display())]
     Io {
         /// `read`, `write`, `list`, …
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The disk is full. Nothing was changed; try again when there is room.
+    /// The disk is full. Nothing was changed, so retry once space is freed.
     #[error(
         "cannot write snapshot {}: the disk is full; free {}",
         path.display(), space(*missing_bytes)
@@ -60,13 +60,13 @@ pub enum SnapshotError {
         /// Which check failed.
         detail: String,
     },
-    /// Its key is not at hand.
+    /// The snapshot's key is not available.
     #[error("snapshot {} is encrypted with a key that is missing", path.display())]
     NoKey {
         /// The file.
         path: PathBuf,
     },
-    /// Bytes of a transfer do not continue what is there.
+    /// Received bytes would leave a gap or exceed the file's length.
     #[error("cannot accept snapshot bytes at offset {offset}: the next expected is {expected}")]
     WrongOffset {
         /// Where the sender wants to write.
@@ -76,25 +76,25 @@ pub enum SnapshotError {
     },
 }
 
-/// What makes a snapshot file unique: two files with the same id have the same bytes in clear.
+/// Identifies a snapshot file. Two files with the same ID have the same plaintext.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId {
     /// Term of the last contained entry.
     pub term: u64,
     /// Index of the last contained entry.
     pub index: u64,
-    /// Length of the whole file in clear, in bytes.
+    /// The length of the file's plaintext, in bytes.
     pub file_bytes: u64,
     /// CRC-32C of the payload.
     pub checksum: u32,
 }
 
-/// A snapshot file that is complete by its trailer.
+/// A snapshot file with a valid trailer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotInfo {
     /// Identity of the file.
     pub id: SnapshotId,
-    /// What the log must know about it.
+    /// Its raft metadata.
     pub meta: SnapshotMeta,
     /// Where it is.
     pub path: PathBuf,
@@ -109,14 +109,14 @@ pub struct DamagedSnapshot {
     pub detail: String,
 }
 
-/// The directory of snapshot files. Clones are cheap; files keep their content once they have their
-/// name, so that clones may be used from several threads.
+/// The directory of snapshot files. Clones are cheap and may be used from several threads, because
+/// the content of a finished file never changes.
 #[derive(Debug, Clone)]
 pub struct SnapshotStore {
     dir: Arc<Path>,
     keys: Keys,
     reserve_bytes: u64,
-    /// How much room the disk has; tests bring their own disk.
+    /// Returns the free disk space. Tests replace it.
     available: fn(&Path) -> io::Result<u64>,
 }
 
@@ -134,7 +134,7 @@ const PARTIAL_PREFIX: &str = ".partial-";
 // === impl SnapshotError ===
 
 impl SnapshotError {
-    /// The error for a failed system call, with a full disk told apart.
+    /// Converts an I/O error, recognizing a full disk and damaged data.
     pub fn from_io(action: &'static str, path: &Path, source: io::Error) -> Self {
         io_error(action, path, source)
     }
@@ -143,8 +143,8 @@ impl SnapshotError {
 // === impl SnapshotStore ===
 
 impl SnapshotStore {
-    /// Opens the directory, made when absent. Files that a crash left half-written by this node are
-    /// removed; partly received ones are kept for a resume.
+    /// Opens or creates the directory. Removes the temporary files of unfinished local snapshots,
+    /// but keeps partial transfers so that they can resume.
     pub fn open(dir: &Path) -> Result<Self, SnapshotError> {
         let failed = |source| io_error("list", dir, source);
         fs::create_dir_all(dir).map_err(failed)?;
@@ -162,8 +162,8 @@ impl SnapshotStore {
         })
     }
 
-    /// The same store, which receives a snapshot only if so many bytes of the disk stay free. One
-    /// of this node lets the log shrink, so it may take half of them.
+    /// Sets the disk space that a received snapshot must leave free. A local snapshot lets the log
+    /// shrink, so it may use half of that.
     pub fn with_reserve(self, reserve_bytes: u64) -> Self {
         Self {
             reserve_bytes,
@@ -171,7 +171,7 @@ impl SnapshotStore {
         }
     }
 
-    /// The same store, which seals and opens its files with these keys.
+    /// Sets the keys that encrypt and decrypt the files.
     pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
     }
@@ -181,12 +181,12 @@ impl SnapshotStore {
         &self.dir
     }
 
-    /// Starts a new snapshot, if there is room for one as large as the last; all but the newest one
-    /// go where they are in the way. It does not exist until [`SnapshotWriter::finish`] returns.
+    /// Starts a snapshot if there is space for one of the last one's size, pruning all but the
+    /// newest if necessary. It becomes visible when [`SnapshotWriter::finish`] returns.
     pub fn create(&self, meta: SnapshotMeta) -> Result<SnapshotWriter, SnapshotError> {
         let last_bytes = self.list()?.last().map_or(0, |info| info.id.file_bytes);
         if self.missing_for_own(last_bytes) > 0 {
-            // Files before the newest serve only if that one is damaged.
+            // Older files are needed only if the newest is damaged.
             self.prune(meta.index, 1)?;
         }
         match self.missing_for_own(last_bytes) {
@@ -198,20 +198,20 @@ impl SnapshotStore {
         }
     }
 
-    /// Starts or resumes receiving a snapshot; see [`SnapshotReceiver::offset`]. Without room for
-    /// what is missing of it, what was received is dropped.
+    /// Starts or resumes receiving a snapshot; see [`SnapshotReceiver::offset`]. If the rest does
+    /// not fit on the disk, the partial file is removed.
     pub fn receive(&self, id: SnapshotId) -> Result<SnapshotReceiver, SnapshotError> {
         SnapshotReceiver::open(self, id)
     }
 
-    /// What the disk lacks for so many more bytes of a snapshot of this node.
+    /// Returns the shortfall of disk space for `bytes` of a local snapshot.
     fn missing_for_own(&self, bytes: u64) -> u64 {
         self.missing_bytes(bytes, self.reserve_bytes / 2)
     }
 
-    /// What the disk lacks for so many more bytes, if `keep_bytes` are to stay free.
+    /// Returns the shortfall of disk space for writing `bytes` and keeping `keep_bytes` free.
     fn missing_bytes(&self, bytes: u64, keep_bytes: u64) -> u64 {
-        // A file system that cannot say how full it is will say so when it is written to.
+        // If the free space is unknown, let the write report a full disk.
         let free = (self.available)(&self.dir).unwrap_or(u64::MAX);
         bytes.saturating_add(keep_bytes).saturating_sub(free)
     }
@@ -301,7 +301,7 @@ impl SnapshotStore {
         inspect(path, &Source::open(path, &self.keys)?)
     }
 
-    /// The same for a file whose every byte passes its checks.
+    /// Like [`Self::inspect`], but also verifies the whole payload.
     fn verified(&self, path: &Path) -> Result<SnapshotInfo, SnapshotError> {
         let info = self.inspect(path)?;
         let read = io::copy(&mut self.payload(&info)?, &mut io::sink());
@@ -327,13 +327,13 @@ impl SnapshotFile {
         self.id
     }
 
-    /// Up to `bytes_max` bytes of the file in clear from `offset`; empty at the end.
+    /// Reads up to `bytes_max` bytes of plaintext at `offset`. The result is empty at the end.
     pub fn read_at(&self, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
         self.source.read_at(offset, bytes_max as u64)
     }
 }
 
-/// What a person has to free.
+/// Formats the space that the operator must free.
 fn space(missing_bytes: u64) -> String {
     match missing_bytes.div_ceil(1 << 20) {
         0 => "some space".to_owned(),

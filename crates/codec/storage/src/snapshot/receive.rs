@@ -3,7 +3,7 @@
 //! The file is received byte for byte, framing included. On a resume only whole chunks whose check
 //! passes count as received.
 //!
-//! Never gives the file its name before the whole of it has been checked.
+//! The file gets its final name only after all of it is verified.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};
@@ -31,7 +31,7 @@ pub struct SnapshotReceiver {
 impl SnapshotReceiver {
     pub(super) fn open(store: &SnapshotStore, id: SnapshotId) -> Result<Self, SnapshotError> {
         let dir = store.dir();
-        // One transfer at a time: whatever else was begun is outdated.
+        // Only one transfer runs at a time, so other partial files are outdated.
         drop_partials(dir, |other| *other != id)?;
         let path = dir.join(partial_name(&id));
         let file = resume(store, &path).map_err(|e| io_error("receive", &path, e))?;
@@ -111,7 +111,7 @@ impl SnapshotReceiver {
     }
 }
 
-/// Opens a partial file behind what is good of it. One with another key begins again.
+/// Opens a partial file at the end of its valid prefix. A file with a different key starts over.
 fn resume(store: &SnapshotStore, path: &Path) -> io::Result<Sink> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(false).mode(0o600);
@@ -127,8 +127,7 @@ fn resume(store: &SnapshotStore, path: &Path) -> io::Result<Sink> {
     }
 }
 
-/// Length of the longest prefix made of the header and whole valid chunks. What stands behind the
-/// last chunk is short and simply sent again.
+/// Returns the length of the header and the valid chunks. The short trailer is always resent.
 fn good_bytes(mut reader: impl Read) -> u64 {
     let mut header = [0; HEADER.len()];
     if reader.read_exact(&mut header).is_err() || header != HEADER {

@@ -1,4 +1,4 @@
-//! Brings the snapshot files under the current key.
+//! Re-encrypts the snapshot files with the current key.
 //!
 //! A file is replaced by a whole copy, and keeps its name and its identity.
 
@@ -17,8 +17,8 @@ use crate::disk;
 static COPIES: AtomicU64 = AtomicU64::new(0);
 
 impl SnapshotStore {
-    /// Leaves no file in clear or under a former key. Returns `false`, and has done nothing, while
-    /// one that was begun before the key changed is still being written.
+    /// Re-encrypts all files with the current key. Does nothing and returns `false` while a file is
+    /// still being written with an old key.
     pub fn reseal(&self) -> Result<bool, SnapshotError> {
         if self.keys.has_outdated_lease() {
             return Ok(false);
@@ -38,7 +38,7 @@ impl SnapshotStore {
 
     fn reseal_file(&self, name: &str) -> Result<(), SnapshotError> {
         let is_finished = name.starts_with(PREFIX);
-        // What this node is writing has the current key, and may not have its header yet.
+        // A temporary file uses the current key, and may not have its header yet.
         if !is_finished && !name.starts_with(PARTIAL_PREFIX) {
             return Ok(());
         }
@@ -46,7 +46,7 @@ impl SnapshotStore {
         let remove = || fs::remove_file(&path).map_err(|e| io_error("remove", &path, e));
         let copied = match Source::open(&path, &self.keys) {
             Ok(source) if source.key() == self.keys.current().as_ref() => return Ok(()),
-            // A transfer begins again.
+            // Restart a partial transfer instead of copying it.
             _ if !is_finished => return remove(),
             source => source.and_then(|source| self.copy(source, &path)),
         };

@@ -13,7 +13,7 @@ use super::format::{self, CHUNK_BYTES, HEADER};
 use super::{SnapshotError, SnapshotInfo, SnapshotStore, TEMPORARY_PREFIX, file_name, io_error};
 use crate::disk;
 
-/// Takes the payload in any portions. Dropped without [`finish`](Self::finish), it leaves nothing.
+/// Writes a snapshot's payload. Dropping it before [`finish`](Self::finish) removes the file.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     store: SnapshotStore,
@@ -73,7 +73,8 @@ impl SnapshotWriter {
         if self.chunk.is_empty() {
             return Ok(());
         }
-        // It may be larger than the last one was: the log and the tasks need the rest of the disk.
+        // This snapshot may be larger than the last, and must leave space for the log and the
+        // tasks.
         if self.store.missing_for_own(self.chunk.len() as u64) > 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }

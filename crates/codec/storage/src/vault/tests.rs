@@ -1,4 +1,4 @@
-//! Locking, following tables, and crashes between the steps of a change of keys.
+//! Autolock, reconciling with the cluster state, and crashes during key rotation.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -92,7 +92,7 @@ fn no_key_is_given_up_for_a_resealing_that_was_overtaken() {
     assert_eq!((vault.keys().all().len(), vault.resealing()), (1, None));
 }
 
-/// What a manager does to its disk.
+/// A disk operation of a manager.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Step {
     Write,
@@ -111,7 +111,7 @@ struct Disk {
 }
 
 impl Disk {
-    /// Starts, checks that everything is there, takes these steps and ends.
+    /// Simulates one process: opens the disk, verifies its data and performs `steps`.
     fn run(&mut self, steps: &[Step]) -> Result<(), Box<dyn std::error::Error>> {
         let vault = Vault::open(self.dir.path())?;
         self.unlock_key
@@ -174,7 +174,7 @@ impl Disk {
     }
 }
 
-/// Whether everything opens after a restart behind any of these steps, and at their end.
+/// Returns whether all data stays readable with a restart after any one of the steps.
 fn survives(steps: &[Step]) -> bool {
     (0..=steps.len()).all(|crash| {
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
@@ -198,7 +198,7 @@ fn a_restart_between_any_two_steps_of_changing_keys_loses_nothing() {
     assert!(survives(
         &[&sealed[..], &rotated_twice, &[Unlock, Write]].concat()
     ));
-    // The check can fail: each of these gives up a key too early.
+    // Negative controls: each sequence retires a key too early.
     assert!(!survives(&[Lock, Write, Lock, Snapshots, GiveUp]));
     assert!(!survives(&[Lock, Write, Lock, Log, GiveUp]));
 }

@@ -1,4 +1,4 @@
-//! Containers.
+//! Container specs.
 
 use types::container::{
     ConfigReference, ConfigTarget, ContainerSpec, CredentialSpec, DnsConfig, FileTarget,

@@ -199,7 +199,7 @@ impl TryFrom<v1::EncryptionChanged> for EncryptionNews {
 
     fn try_from(news: v1::EncryptionChanged) -> Result<Self> {
         let port = u16::try_from(news.port).map_err(|_| out_of_range("port", u16::MAX))?;
-        // A mode of a later release must not be taken for cleartext.
+        // An unknown mode from a newer release must not turn encryption off.
         let mode = v1::TrafficEncryption::try_from(news.mode);
         let mode = mode.map_or(TrafficEncryption::On, Into::into);
         Ok(Self {

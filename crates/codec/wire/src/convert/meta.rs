@@ -1,4 +1,4 @@
-//! Record facts, annotations and drivers.
+//! Object metadata, annotations and drivers.
 
 use types::meta::{Annotations, Driver, IndexEntry, Labels, Meta};
 use types::options::OptionError;
@@ -53,7 +53,7 @@ impl From<api::Annotations> for Annotations {
     }
 }
 
-/// Annotations of a spec whose labels carry options of ours, and what `take` read from them.
+/// Converts a spec's annotations, and uses `take` to extract swarmd's options from the labels.
 pub(super) fn with_options<O>(
     annotations: Option<api::Annotations>,
     take: impl Fn(&mut Labels) -> std::result::Result<O, OptionError>,
@@ -66,7 +66,7 @@ pub(super) fn with_options<O>(
     Ok((annotations, options))
 }
 
-/// Annotations whose labels carry what `put` writes.
+/// Converts annotations, and uses `put` to encode swarmd's options as labels.
 pub(super) fn carrying(
     annotations: &Annotations,
     put: impl Fn(&mut Labels),

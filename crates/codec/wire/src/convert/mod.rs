@@ -1,9 +1,9 @@
 //! Conversions between generated messages and domain types, one file per kind of object.
 //!
-//! Reading is strict where a user or a peer can be wrong: an unknown enum number, a malformed id or
-//! a missing choice is refused with the path of the field. Reading is lenient where protobuf is: an
-//! absent message is an empty one, unknown fields are skipped. Writing cannot fail. Rules about
-//! meaning (name syntax, limits, references) are not checked here.
+//! Decoding rejects an unknown enum number, a malformed ID or an unset `oneof`, and reports the
+//! path of the field. As usual in protobuf, an absent message equals an empty one, and unknown
+//! fields are skipped. Encoding cannot fail. Semantic rules (name syntax, limits, references) are
+//! checked by the `validate` crate.
 
 mod cluster;
 mod config;
@@ -36,7 +36,7 @@ pub use task::with_service_spec as task_with_service_spec;
 pub(crate) use time::moment;
 pub use time::{duration, timestamp};
 
-/// A message that no domain value corresponds to.
+/// A message cannot be converted to its domain type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConvertError {
     path: String,
@@ -46,25 +46,25 @@ pub struct ConvertError {
 /// What is wrong with a field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// The field, or one of the alternatives that it stands for, has to be set.
+    /// A required field or `oneof` is not set.
     #[error("is required and was not given")]
     Missing,
-    /// The number is no value of the field's enum, or one from a newer version.
+    /// The enum number is invalid, or comes from a newer version.
     #[error("has the unknown value {0}")]
     UnknownValue(i32),
-    /// The text is no id.
+    /// The text is not a valid ID.
     #[error("is not an id: {0}")]
     Id(#[from] ParseIdError),
     /// A negative duration, or one above 292 years, which Go programs cannot read.
     #[error("is a duration below zero or above 292 years")]
     Duration,
-    /// The text is no address.
+    /// The text is not a valid address.
     #[error("is not an address: {0:?}")]
     Address(String),
-    /// A number outside what the field can mean.
+    /// The number is out of range.
     #[error("is out of range: {0}")]
     Range(i64),
-    /// A label that carries an option of ours and cannot be read.
+    /// A label holds an invalid swarmd option.
     #[error("{0}")]
     Option(String),
 }
@@ -82,12 +82,12 @@ impl ConvertError {
         &self.path
     }
 
-    /// What is wrong with it.
+    /// Returns the problem with the field.
     pub fn problem(&self) -> &Problem {
         &self.problem
     }
 
-    /// The same error as seen from a message that has the converted one in `field`.
+    /// Prepends `field` to the error's path.
     #[must_use]
     pub fn inside(mut self, field: &str) -> Self {
         self.path = format!("{field}.{}", self.path);
@@ -111,7 +111,7 @@ impl From<Infallible> for ConvertError {
 
 type Result<T> = std::result::Result<T, ConvertError>;
 
-/// Converts what is in `field`; an absent message reads as an empty one.
+/// Converts a message field. An absent message is treated as empty.
 fn message<A, D>(field: &str, value: Option<A>) -> Result<D>
 where
     A: Default,
@@ -121,7 +121,7 @@ where
     inner(field, value.unwrap_or_default())
 }
 
-/// Converts what is in `field`, if anything.
+/// Converts an optional field.
 fn optional<A, D>(field: &str, value: Option<A>) -> Result<Option<D>>
 where
     D: TryFrom<A>,
@@ -130,7 +130,7 @@ where
     value.map(|value| inner(field, value)).transpose()
 }
 
-/// Converts what must be in `field`.
+/// Converts a required field.
 fn required<A, D>(field: &str, value: Option<A>) -> Result<D>
 where
     D: TryFrom<A>,
@@ -178,7 +178,7 @@ where
     A::from(value).into()
 }
 
-/// Reads an id that must be there.
+/// Parses a required ID.
 fn id<T>(field: &str, text: &str) -> Result<T>
 where
     T: std::str::FromStr<Err = ParseIdError>,

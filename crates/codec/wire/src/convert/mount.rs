@@ -65,7 +65,7 @@ fn consistency_name(number: i32) -> Result<String, ConvertError> {
     Ok(name.to_owned())
 }
 
-/// The hint only matters to Docker Desktop; a name that it does not know means its default.
+/// Only Docker Desktop uses this hint. An unknown name maps to the default.
 fn consistency_number(name: &str) -> i32 {
     let consistency = match name {
         "consistent" => Consistency::Consistent,

@@ -64,7 +64,7 @@ impl From<&NodeSpec> for api::NodeSpec {
     }
 }
 
-/// Raft facts in `manager_status` belong to the reader of a node and are not stored.
+/// Ignores `manager_status`, which is filled in when a node is read and is never stored.
 impl TryFrom<api::Node> for Node {
     type Error = ConvertError;
 

@@ -1,4 +1,4 @@
-//! What nodes are told of their networks.
+//! The network updates that managers send to nodes.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ fn addr_text(addr: Option<impl ToString>) -> String {
     addr.map(|addr| addr.to_string()).unwrap_or_default()
 }
 
-/// Reads the address of a node, which is in the field of its family.
+/// Parses a node's address from whichever of the two fields is set.
 fn host(ipv4: &str, ipv6: &str) -> Result<Option<IpAddr>> {
     let text = [ipv4, ipv6].into_iter().find(|text| !text.is_empty());
     text.map(|text| addr("host", text)).transpose()
@@ -229,7 +229,7 @@ fn reservation((service, names): &Reservation) -> names_reserved::Service {
     }
 }
 
-/// Reads news; `None` where a message only says that nothing more follows.
+/// Converts a network update. Returns `None` for a message that only marks the end of a batch.
 ///
 /// # Errors
 /// If a field cannot be read.

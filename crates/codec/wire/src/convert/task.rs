@@ -1,7 +1,7 @@
 //! Tasks and their statuses.
 //!
-//! A task on the wire carries its own copy of the spec; in memory it shares the spec of its
-//! service. Writing copies, reading makes a service spec that holds what the wire told.
+//! A task message carries its own copy of the spec, while a task in memory shares its service's
+//! spec. Encoding copies the spec, and decoding builds a service spec from the message.
 
 use std::sync::Arc;
 
@@ -47,8 +47,8 @@ impl From<TaskState> for api::TaskState {
 
 /// Reads a task together with the spec it carries.
 ///
-/// The wire does not say the service's mode. As everywhere in SwarmKit, slot 0 means that the node
-/// stands for the slot, and a job iteration that the task runs to completion.
+/// The message does not include the service mode, so it is inferred as in SwarmKit: slot 0 means a
+/// global task, and a job iteration means a job.
 impl TryFrom<api::Task> for Task {
     type Error = ConvertError;
 
@@ -74,8 +74,8 @@ impl TryFrom<api::Task> for Task {
     }
 }
 
-/// Reads a task whose service spec the caller has, for example because many tasks share it; the
-/// spec that the message carries is not looked at.
+/// Converts a task using a service spec that the caller already has, so that many tasks can share
+/// it. The spec in the message is ignored.
 ///
 /// # Errors
 ///
@@ -119,7 +119,7 @@ impl From<&Task> for api::Task {
     }
 }
 
-/// A task without spec, networks and endpoint, which make up most of it.
+/// Converts a task without its largest fields: the spec, the networks and the endpoint.
 pub fn task_summary(task: &Task) -> api::Task {
     let annotations = task.annotations.as_deref();
     api::Task {

@@ -1,4 +1,4 @@
-//! Moments and durations.
+//! Timestamps and durations.
 //!
 //! Go programs refuse a whole message when a duration in it exceeds an `int64` of nanoseconds, so
 //! nothing longer is accepted or written.
@@ -11,7 +11,7 @@ use super::{ConvertError, Problem, Result};
 
 const DURATION_MAX: Duration = Duration::from_nanos(i64::MAX as u64);
 
-/// Writes a moment; one that is not set is left out.
+/// Converts a timestamp. Returns `None` if it is unset.
 pub fn timestamp(moment: Timestamp) -> Option<prost_types::Timestamp> {
     moment.is_set().then(|| prost_types::Timestamp {
         seconds: i64::try_from(moment.secs()).unwrap_or(i64::MAX),
@@ -19,7 +19,7 @@ pub fn timestamp(moment: Timestamp) -> Option<prost_types::Timestamp> {
     })
 }
 
-/// Reads a moment; an absent one and one before 1970 are "not set".
+/// Reads a timestamp. One that is absent or earlier than 1970 is treated as unset.
 pub(crate) fn moment(value: Option<prost_types::Timestamp>) -> Timestamp {
     value.map_or(Timestamp::ZERO, |t| {
         Timestamp::from_parts(t.seconds, t.nanos)

@@ -1,4 +1,4 @@
-//! Cluster volumes.
+//! Cluster (CSI) volumes.
 
 use types::SecretId;
 use types::meta::Labels;

@@ -1,4 +1,4 @@
-//! Random domain objects with every field in play, for tests. One seed gives one object.
+//! Generates random domain objects for tests. The same seed always produces the same objects.
 
 mod access;
 mod ingress;
@@ -36,22 +36,22 @@ use types::{
 pub struct Gen(pub(super) SeededEntropy);
 
 impl Gen {
-    /// The source of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(SeededEntropy::new(seed))
     }
 
-    /// The entropy behind it, for ids.
+    /// Returns the underlying entropy, for generating IDs.
     pub fn entropy(&mut self) -> &mut dyn Entropy {
         &mut self.0
     }
 
-    /// Yes or no.
+    /// A boolean.
     pub fn flip(&mut self) -> bool {
         self.0.below(2) == 1
     }
 
-    /// A number, small as often as large.
+    /// A number that is equally likely to be small or large.
     pub fn number(&mut self) -> u64 {
         match self.0.below(4) {
             0 => 0,
@@ -73,7 +73,7 @@ impl Gen {
         self.half().cast_signed()
     }
 
-    /// A text, empty at times, not only ASCII.
+    /// A string that may be empty or contain non-ASCII characters.
     pub fn text(&mut self) -> String {
         const PIECES: [&str; 8] = ["a", "web", "-", "0", " ", "ü", "日本", "\n"];
         let length = self.0.below(5);
@@ -98,12 +98,12 @@ impl Gen {
         (0..self.0.below(4)).map(|_| item(self)).collect()
     }
 
-    /// Something or nothing.
+    /// An optional value.
     pub fn maybe<T>(&mut self, item: impl FnOnce(&mut Self) -> T) -> Option<T> {
         self.flip().then(|| item(self))
     }
 
-    /// One of some values.
+    /// One of `values`.
     pub fn pick<T: Clone>(&mut self, values: &[T]) -> T {
         values[self.0.below(values.len() as u64) as usize].clone()
     }
@@ -117,7 +117,7 @@ impl Gen {
         Duration::from_nanos(self.number() >> 1)
     }
 
-    /// A moment, often not set.
+    /// A timestamp, which is often unset.
     pub fn moment(&mut self) -> Timestamp {
         Timestamp(self.number())
     }
@@ -414,7 +414,7 @@ impl Gen {
         ])
     }
 
-    /// What a node says of itself.
+    /// A node description.
     pub fn description(&mut self) -> NodeDescription {
         NodeDescription {
             hostname: self.text(),

@@ -135,7 +135,7 @@ impl Gen {
         }
     }
 
-    /// A way of ranking nodes.
+    /// A scheduling strategy.
     pub(super) fn strategy(&mut self) -> Strategy {
         self.pick(&[Strategy::Spread, Strategy::Binpack, Strategy::Random])
     }

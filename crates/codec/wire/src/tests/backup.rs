@@ -1,4 +1,4 @@
-//! Backups: whole or refused.
+//! Round trips of state backups, and rejection of damaged files.
 
 use proptest::prelude::*;
 use types::Timestamp;
@@ -86,7 +86,7 @@ fn that_of_a_locked_cluster_opens_only_with_its_key_and_as_it_was_written() {
     assert!(matches!(read(&whole[..], None), Err(BackupError::Sealed)));
     let wrong = read(&whole[..], Some(&seal::Key::generate()));
     assert!(matches!(wrong, Err(BackupError::WrongKey)));
-    // The checksum is no protection against whoever means it.
+    // Deliberate tampering can fix up the checksum, so authentication must detect it.
     let content = &whole[..whole.len() - 4];
     for at in 0..content.len() {
         let mut changed = content.to_vec();

@@ -1,4 +1,4 @@
-//! Round trips of every kind through bytes, refusals with their field, garbage.
+//! Round trips of API messages, field paths in errors, and malformed input.
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Nothing is stored that has no feature level.
+//! Checks that every stored field has a feature level.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,7 @@ const LEVELS: [&str; types::level::NEWEST as usize] = [
     include_str!("../../levels/3.txt"),
 ];
 
-/// Adds the fields of a message and of all that it can hold.
+/// Adds the fields of a message and of its nested messages.
 fn walk(message: &MessageDescriptor, lines: &mut BTreeSet<String>) {
     for field in message.fields() {
         let kind = field.kind();

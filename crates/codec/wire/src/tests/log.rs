@@ -1,4 +1,4 @@
-//! Log entries: nothing lost, bulk is small, what is not understood is an error.
+//! Round trips and sizes of log entries, and rejection of unknown content.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -167,7 +167,7 @@ fn action(g: &mut Gen, service: ServiceId) -> Action {
 fn transaction(seed: u64) -> Transaction {
     let mut g = Gen::new(seed);
     let service = ServiceId::random(g.entropy());
-    // Doubled, so that there are runs to be joined.
+    // Duplicate each action to create runs.
     let actions = g.list(|g| g.list(|g| action(g, service)));
     let actions = actions.into_iter().flatten().flat_map(|a| [a.clone(), a]);
     Transaction {

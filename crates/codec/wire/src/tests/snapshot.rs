@@ -1,4 +1,4 @@
-//! Snapshots: nothing lost, frames bounded, equal parts shared, damage noticed.
+//! Round trips of snapshots, frame sizes, sharing, and detection of damage.
 
 use std::sync::Arc;
 

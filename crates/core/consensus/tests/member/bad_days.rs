@@ -1,4 +1,4 @@
-//! Leaders that hang or die, and members that were forced.
+//! Stalled and dead leaders, and removal notices after a forced new cluster.
 
 use consensus::{LogPosition, STALL_TICKS, Stall, Status};
 

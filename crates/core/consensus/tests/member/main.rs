@@ -1,4 +1,4 @@
-//! Claims about a single member and small clusters, where every effect is looked at.
+//! Deterministic tests of the effects of single members and small clusters.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, mpsc};
@@ -37,7 +37,7 @@ struct Node {
     reads: Vec<ReadId>,
     refused: Vec<MessageRefused>,
     outbox: VecDeque<Message>,
-    /// What never comes to an end.
+    /// The component whose work never completes.
     hangs: Option<consensus::Stall>,
 }
 
@@ -64,7 +64,7 @@ impl Node {
         Self::start(1, bootstrap(&member(1)).0)
     }
 
-    /// A founder that leads and is ready.
+    /// A single-member cluster whose leader is ready.
     fn leader() -> Self {
         let mut node = Self::founder();
         node.tick_until(|s| s.ready_term.is_some());
@@ -122,7 +122,7 @@ impl Node {
         self.consensus.status().term
     }
 
-    /// Names of the writes that were answered.
+    /// Returns the IDs of the committed proposals.
     fn answered(&self) -> Vec<u64> {
         let writes = self
             .applied
@@ -160,7 +160,7 @@ impl Node {
     }
 }
 
-/// What a write does to a disk.
+/// Applies a write to the simulated disk.
 fn write(disk: &mut Restored, persist: Persist) {
     if let Some(snapshot) = persist.snapshot {
         disk.snapshot = Some(snapshot);
@@ -177,7 +177,7 @@ fn write(disk: &mut Restored, persist: Persist) {
 struct Cluster {
     nodes: BTreeMap<u64, Node>,
     cut: Vec<u64>,
-    /// Nothing that has a part of the log arrives.
+    /// Drops all messages that carry entries or a snapshot.
     loses_log: bool,
 }
 
@@ -202,8 +202,7 @@ impl Cluster {
         self.ticks(2);
     }
 
-    /// Lets only this member's clock go on, and returns whom the others want told that they were
-    /// removed.
+    /// Ticks only member `n`, and returns the members that its peers want to notify of a removal.
     fn told_to(&mut self, n: u64, ticks: usize) -> Vec<RaftId> {
         let mut told = Vec::new();
         for _ in 0..ticks {
@@ -605,7 +604,7 @@ fn a_leader_is_removed_after_it_gave_leadership_away_and_learns_of_it() {
             .members
             .contains_key(&id(1))
     );
-    // It hears no more of the others, asks for votes, and is told.
+    // It stops hearing from the others, campaigns, and is notified.
     let told = cluster.told_to(1, 3 * ELECTION_TICKS);
     assert!(told.contains(&id(1)));
     let removed = cluster.nodes.get_mut(&1).unwrap();
@@ -664,7 +663,7 @@ fn a_learner_that_has_nothing_of_the_log_yet_is_not_promoted() {
     assert_eq!(cluster.change(MemberChange::Promote(id(2))), None);
 }
 
-/// It may have been made a voter since: whom it acknowledged its log to counts on it.
+/// It may have been promoted since, and the leader relies on what it acknowledged.
 #[test]
 fn a_member_that_does_not_know_whether_its_log_is_committed_never_gives_up() {
     let mut cluster = Cluster::new(2);
@@ -947,7 +946,8 @@ fn entries_of(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// A peer can make a member wrong, which authentication is for, but never make it panic.
+    /// A peer can corrupt a member's state, which is why peers are authenticated, but must never
+    /// cause a panic.
     #[test]
     fn no_message_makes_a_member_panic(
         messages in proptest::collection::vec((any_message(), 0usize..12), 1..40),
@@ -965,7 +965,6 @@ proptest! {
         }
     }
 
-    /// Joining writes gives the disk that doing them one by one gives.
     #[test]
     fn joined_writes_leave_the_disk_as_separate_ones_do(
         writes in proptest::collection::vec((1u64..6, 0u64..4, any::<bool>()), 1..8),

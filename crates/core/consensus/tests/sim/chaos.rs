@@ -27,7 +27,7 @@ impl World {
             .map(|h| h.id)
             .collect();
         let leaders = self.leaders();
-        // Mostly leaders, sometimes somebody who has to refuse.
+        // Mostly pick a leader, and sometimes a member that must reject the request.
         let chosen = if self.rng.chance(9_000) {
             self.rng.pick(&leaders)
         } else {
@@ -37,7 +37,7 @@ impl World {
         if self.rng.chance(3_000) {
             self.read(id);
         }
-        // While an old leader does not know better, its clients ask it as well.
+        // Clients also read from a deposed leader that has not noticed yet.
         for stale in leaders.iter().copied().filter(|_| leaders.len() > 1) {
             self.mark("two believe to lead");
             self.read(stale);
@@ -101,7 +101,7 @@ impl World {
         if self.calm {
             return;
         }
-        // A cluster grows fast until it has its size once, and changes slowly afterwards.
+        // The cluster grows quickly until it first reaches its target size, then changes slowly.
         let is_grown = self.oracle.membership.voters.len() as u64 >= self.params.members_target;
         self.grown |= is_grown;
         let ms_max = if self.grown {
@@ -155,7 +155,7 @@ impl World {
         status.membership.members[&id].clone()
     }
 
-    /// A host that is no member yet, or a new one.
+    /// Adds a host that is not yet a member, creating one if needed.
     fn join(&mut self, members: &[RaftId]) -> Option<MemberChange> {
         let removed = self.oracle.membership.removed.clone();
         let known = |id: &RaftId| members.contains(id) || removed.contains(id);
@@ -202,7 +202,7 @@ impl World {
         }
     }
 
-    /// Clocks leap over an election timeout, on most hosts at the same moment.
+    /// Advances all clocks at once, most of them by more than an election timeout.
     fn leap(&mut self, ids: &[RaftId]) {
         self.mark("clock leap");
         for id in ids {
@@ -211,7 +211,7 @@ impl World {
         }
     }
 
-    /// Who believes to lead and gets time to do so.
+    /// Returns the unpaused members that consider themselves leader.
     fn leaders(&self) -> Vec<RaftId> {
         let leads = |h: &&Host| h.leads_ready().is_some() && h.paused_until <= self.now;
         self.hosts.values().filter(leads).map(|h| h.id).collect()

@@ -14,7 +14,7 @@ pub(crate) struct Disk {
     pub entries: Vec<Entry>,
     /// Snapshot files by index and term.
     pub files: BTreeMap<(u64, u64), Machine>,
-    /// Writes that a disk which lies has not done yet.
+    /// Writes that were acknowledged without a sync.
     pub unsynced: VecDeque<Persist>,
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Host {
     pub start: u64,
     /// Until then the process gets no time, as if it were stopped.
     pub paused_until: u64,
-    /// Cut off for good: it stays as it is when everything else heals.
+    /// Permanently failed, even after all other faults heal.
     pub broken: bool,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Process {
     pub waiting: VecDeque<Persist>,
     pub writing: Option<Persist>,
     pub making_snapshot: bool,
-    /// Proposals in flight, by the name their client gave them.
+    /// Proposals in flight.
     pub proposals: BTreeSet<ProposalId>,
     /// Reads in flight, and the index that each must see.
     pub reads: BTreeMap<ReadId, u64>,
@@ -160,7 +160,7 @@ fn replay_early(machine: &mut Machine, restored: &consensus::Restored) {
     }
 }
 
-/// Content of a snapshot file and what it is called.
+/// A snapshot's metadata and content.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFile {
     pub meta: SnapshotMeta,

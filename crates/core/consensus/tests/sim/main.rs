@@ -1,8 +1,8 @@
 //! A whole cluster of real members in simulated time, from one seed.
 //!
-//! Each run has three phases: faults of every kind while the invariants are checked at each step;
-//! then everything heals and the cluster must converge, take fresh writes and still hold every
-//! acknowledged one; then a minority is taken away for good and the rest must go on.
+//! Each run has three phases. First, faults are injected while invariants are checked at each step.
+//! Then all faults heal, and the cluster must converge, accept new writes and keep every
+//! acknowledged one. Finally, a minority fails permanently, and the rest must continue.
 //!
 //! `SIM_SEEDS=n` runs n seeds, `SIM_SEED=s` with the test `one_seed` runs one. A failure names the
 //! seed.
@@ -24,7 +24,7 @@ use world::{CONVERGED_WITHIN_MS, Event, LEADER_WITHIN_MS, Marks, World};
 /// Seeds of a normal test run: some ten simulated minutes, in a few seconds.
 const SEEDS: u64 = 120;
 
-/// What a run leaves behind.
+/// The result of a run.
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
     trace: u64,
@@ -46,7 +46,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Outcome {
     }
 }
 
-/// A leader, fresh writes, a read, and everything on every member, each within its bound.
+/// Checks that the cluster elects a leader, commits writes and converges within the time limits.
 fn prove_alive(world: &mut World, when: &str) {
     let leader = leader_within(world, LEADER_WITHIN_MS, when);
     let serials: Vec<u64> = (0..5).map(|_| world.write(leader)).collect();
@@ -56,7 +56,7 @@ fn prove_alive(world: &mut World, when: &str) {
         world.run_until(world.now + 100);
         let leader = leader_within(world, LEADER_WITHIN_MS, when);
         let done = converged(world, leader);
-        // A write that a deposed leader took is made again.
+        // Retry if a deposed leader accepted the writes.
         if done && serials.iter().any(|s| world.oracle.acked.contains_key(s)) {
             break;
         }
@@ -149,7 +149,7 @@ fn every_invariant_holds_under_faults_and_the_cluster_recovers() {
     }
 }
 
-/// Situations that a batch of runs must have seen to mean anything.
+/// Situations that a batch of runs must cover.
 const REACHED: [&str; 23] = [
     "busy",
     "change refused",

@@ -1,9 +1,8 @@
-//! What must always hold, checked against what every member did.
+//! Checks the raft invariants against the actions of every member.
 //!
-//! The first member that applies an index defines the one true history; all others, before and
-//! after restarts, must agree with it. What holds in every cluster is judged by `invariants`; here
-//! is what only these members do: they write serials and read them. Names of invariants are those
-//! of `design/consensus.md`.
+//! The first member to apply an index defines the history, and all others must agree with it. The
+//! `invariants` crate has the generic checks; this module adds those for the test's workload, which
+//! writes and reads serial numbers. `design/consensus.md` lists the invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -66,7 +65,7 @@ fn upheld(verdict: Verdict) {
 // === impl Machine ===
 
 impl Machine {
-    /// Applies an entry; what the history says about it is for the oracle.
+    /// Applies an entry without checking it against the history.
     pub(crate) fn apply(&mut self, entry: &Committed) {
         let tag = tag_of(&entry.payload);
         self.applied = entry.index;

@@ -1,11 +1,11 @@
-//! What a run is like, all from its seed: sizes, delays, rates of faults. And the bugs that can be
-//! planted in the driver to prove that the invariants see them.
+//! The parameters of a run, derived from its seed, and the bugs that can be planted in the driver
+//! to show that the invariants detect them.
 
 use consensus::Limits;
 
 use crate::rng::Rng;
 
-/// A bug of the driver or of what it stands on. The member itself is always the real one.
+/// A planted bug in the driver or its storage. The member is always the real implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bug {
     /// Writes are reported durable before they are.
@@ -20,17 +20,17 @@ pub(crate) enum Bug {
     ApplyTwice,
     /// Committed entries are skipped while a snapshot is being made.
     SkipApply,
-    /// Whoever believes to lead answers reads at once.
+    /// A leader answers reads without confirming its leadership.
     StaleRead,
-    /// Snapshots carry the membership of the beginning.
+    /// Snapshots omit learners and removed members.
     SnapshotWithoutMembership,
     /// A received snapshot is accepted and its content is not loaded.
     IgnoreSnapshotContent,
     /// A snapshot claims an index that its content does not have yet.
     SnapshotTooEarly,
-    /// An unknown outcome is told to the client as a failure.
+    /// An unknown outcome is reported to the client as a failure.
     UnknownIsFailure,
-    /// A member whose disk was lost goes on under its old id.
+    /// A member that lost its disk restarts under its old ID.
     ReuseRaftId,
     /// Writes that contain entries leave the hard state out.
     DropHardState,
@@ -52,7 +52,7 @@ pub(crate) const BUGS: [Bug; 13] = [
     Bug::DropHardState,
 ];
 
-/// Rates are in ten thousand, times in milliseconds.
+/// Rates are per 10,000, and times are in milliseconds.
 #[derive(Debug, Clone)]
 pub(crate) struct Params {
     pub members_target: u64,

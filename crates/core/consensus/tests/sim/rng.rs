@@ -21,12 +21,12 @@ impl Rng {
         self.next() % end.max(1)
     }
 
-    /// From `low` to `high`, both possible.
+    /// Returns a number in `low..=high`.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// True so many times in ten thousand.
+    /// Returns true with a probability of `in_ten_thousand / 10_000`.
     pub(crate) fn chance(&mut self, in_ten_thousand: u64) -> bool {
         self.below(10_000) < in_ten_thousand
     }

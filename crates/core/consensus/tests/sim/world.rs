@@ -1,6 +1,6 @@
-//! The simulated cluster: hosts, network, clients, operators and faults, driven by one queue of
-//! events in simulated time. The driver around each member does its duties as the crate lists
-//! them, and can die between any two.
+//! The simulated cluster: hosts, network, clients, operators and faults, driven by one event queue
+//! in simulated time. Each member's driver performs the effects in the documented order, and can
+//! crash between any two.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,12 @@ use crate::oracle::{Machine, Oracle, serial_of};
 use crate::params::{Bug, Params};
 use crate::rng::{Rng, fold};
 
-/// Names of membership changes and transfers, so that they are never taken for writes.
+/// The first request ID of membership changes and transfers, which keeps them apart from writes.
 pub(crate) const ADMIN_IDS: u64 = 1 << 40;
 /// Simulated time from the end of all faults to a leader: ten of the longest election timeouts.
 pub(crate) const LEADER_WITHIN_MS: u64 = 10 * 2 * consensus::ELECTION_TICKS as u64 * TICK_MS;
-/// Simulated time from the end of all faults until every member has everything: as long again, for
-/// logs and snapshots over slow links and disks.
+/// The time limit for convergence after all faults heal. It allows for logs and snapshots over slow
+/// links and disks.
 pub(crate) const CONVERGED_WITHIN_MS: u64 = 3 * LEADER_WITHIN_MS;
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) enum Event {
         host: RaftId,
         start: u64,
     },
-    /// A disk that lies does a write at last.
+    /// A write that was acknowledged without a sync reaches the disk.
     Synced {
         host: RaftId,
         start: u64,
@@ -96,7 +96,7 @@ pub(crate) struct World {
     pub next_id: u64,
     pub next_serial: u64,
     pub quiet_until: u64,
-    /// Whether the cluster has had its size once.
+    /// Whether the cluster has ever reached its target size.
     pub grown: bool,
 }
 
@@ -154,7 +154,7 @@ impl World {
         world
     }
 
-    /// Runs until a moment of simulated time.
+    /// Runs until the simulated time `end`.
     pub(crate) fn run_until(&mut self, end: u64) {
         while let Some(next) = self.queue.first_entry() {
             if next.key().0 > end {
@@ -183,8 +183,7 @@ impl World {
         down.into_iter().for_each(|id| self.boot(id));
     }
 
-    /// Takes a minority of the voters away for good: they crash, or hear nothing any more, or are
-    /// heard no more.
+    /// Permanently fails a minority of the voters, by a crash or a one-way partition.
     pub(crate) fn break_minority(&mut self) {
         let voters: Vec<RaftId> = self.oracle.membership.voters.iter().copied().collect();
         for _ in 0..(voters.len() - 1) / 2 {
@@ -340,7 +339,7 @@ impl World {
             Event::Client => self.client(),
             Event::Admin => self.admin(),
             Event::Fault => self.fault(),
-            _ => {} // For a process that is no more.
+            _ => {} // The process has exited.
         }
     }
 
@@ -360,7 +359,7 @@ impl World {
         self.check_order(id);
     }
 
-    /// The duties of the caller, in their order.
+    /// Performs the effects in the documented order.
     fn perform(&mut self, id: RaftId, effects: Effects) {
         if self.maybe_crash(id) {
             return;

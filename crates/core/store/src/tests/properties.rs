@@ -1,4 +1,4 @@
-//! Random transactions: what holds after any of them.
+//! Invariants that hold after any sequence of random transactions.
 
 use std::sync::Arc;
 

@@ -1,54 +1,54 @@
-//! Where each member is, as far as this one knows.
+//! The best known address of each raft member.
 //!
-//! The membership names an address for every member. A member that came back at another one says so
-//! with each call and is answered there from then on, before the log has recorded it: without that
-//! two managers of which one has moved could never agree on anything again. A member that has just
-//! joined, or was restarted before it knew the membership, learns addresses from its callers.
+//! The membership has an address for every member. A member that restarts at a new address
+//! advertises it with each call, and peers use it before the log records it. Otherwise, two
+//! managers could never regain quorum after one has moved. A member that does not know the
+//! membership yet learns addresses from its callers.
 //!
-//! Never judges who calls: that is proven before anything is written here.
+//! Callers are authenticated before their addresses are recorded here.
 
 use std::collections::BTreeMap;
 
 use consensus::{Membership, RaftId};
 
-/// Callers remembered beyond the membership. They are managers with a certificate of the cluster;
-/// the bound only stops a bug from growing the table.
+/// The maximum number of remembered callers outside the membership. They are authenticated
+/// managers, so the limit only guards against bugs.
 const LEARNED_MAX: usize = 256;
 
 /// Addresses by member.
 pub type Addresses = BTreeMap<RaftId, String>;
 
-/// What is known of addresses, and from whom.
+/// The known addresses, by source.
 #[derive(Debug, Default)]
 pub(super) struct Book {
-    /// By the membership.
+    /// Addresses from the membership.
     members: Addresses,
-    /// Members by their own word, where it differs from the membership.
+    /// Addresses that members advertise, where they differ from the membership.
     moved: Addresses,
-    /// Members by the word of others, for one that nobody answers.
+    /// Addresses from third parties, used while this member cannot reach its peers.
     heard: Addresses,
-    /// Callers that the membership does not name.
+    /// Addresses of callers that are not in the membership.
     learned: Addresses,
 }
 
 impl Book {
-    /// Where a member is.
+    /// Returns the best known address of a member.
     pub(super) fn find(&self, member: RaftId) -> Option<&String> {
         let known = [&self.moved, &self.heard, &self.members, &self.learned];
         known.into_iter().find_map(|addrs| addrs.get(&member))
     }
 
-    /// Members that say that they are elsewhere than the membership has them.
+    /// Returns the advertised addresses that differ from the membership.
     pub(super) fn moved(&self) -> &Addresses {
         &self.moved
     }
 
-    /// Whether anything is known of a member.
+    /// Returns whether a member has a known address.
     pub(super) fn knows(&self, member: RaftId) -> bool {
         self.find(member).is_some()
     }
 
-    /// Remembers where a member is that the membership may not name yet.
+    /// Records the address of a caller that may not be in the membership yet.
     pub(super) fn learn(&mut self, member: RaftId, addr: &str) {
         let known = self.learned.contains_key(&member);
         if known || self.learned.len() < LEARNED_MAX {
@@ -56,7 +56,7 @@ impl Book {
         }
     }
 
-    /// A member of the log says itself where it is.
+    /// Records the address that a member advertises.
     pub(super) fn told(&mut self, member: RaftId, addr: &str) {
         match self.members.get(&member) {
             Some(known) if known == addr => drop(self.moved.remove(&member)),
@@ -65,15 +65,15 @@ impl Book {
         }
     }
 
-    /// Others say where a member of the log is.
+    /// Records a member's address as reported by a third party.
     pub(super) fn heard(&mut self, member: RaftId, addr: &str) {
         if self.members.contains_key(&member) {
             self.heard.insert(member, addr.to_owned());
         }
     }
 
-    /// The membership from here on. A new address in it is newer than what its member said before,
-    /// and whoever hears of a new membership is answered.
+    /// Applies a new membership. A changed address overrides an advertised one. Hints are dropped,
+    /// because receiving a membership shows that the peers are reachable.
     pub(super) fn follow(&mut self, membership: &Membership) {
         let addr_of = |(id, member): (&RaftId, &consensus::Member)| (*id, member.addr.clone());
         let members: Addresses = membership.members.iter().map(addr_of).collect();
@@ -122,7 +122,7 @@ mod tests {
         book.follow(&membership(&[(1, "a"), (2, "b")]));
         book.told(id(2), "c");
         assert_eq!(found(&book, 2), Some("c"));
-        // A change of others says nothing of this one.
+        // A change of another member's address does not affect this one.
         book.follow(&membership(&[(1, "x"), (2, "b")]));
         assert_eq!(found(&book, 2), Some("c"));
         assert_eq!(book.moved().len(), 1);

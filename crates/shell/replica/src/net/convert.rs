@@ -1,7 +1,4 @@
-//! Consensus messages as they travel.
-//!
-//! The only place where wire types become consensus types: what a peer may not send is refused
-//! here, before it reaches consensus.
+//! Converts raft messages to and from protobuf, and rejects malformed ones.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +23,7 @@ pub enum ConvertError {
     Twice(RaftId),
 }
 
-/// Bytes of the entries in a message, to bound what travels together.
+/// Returns the size of a message's entries, for limiting batches.
 pub fn payload_bytes(message: &Message) -> usize {
     message.entries.iter().map(|e| e.data.len()).sum()
 }

@@ -1,7 +1,7 @@
-//! Who is talking to whom: metadata that every raft call carries, and the check of it.
+//! The gRPC metadata of raft calls and errors: cluster, sender, receiver and removal notices.
 //!
-//! Never authenticates: that the caller is a manager of this cluster is proven by its certificate
-//! before a call gets here.
+//! This is not authentication. The caller's manager certificate is verified before a call gets
+//! here.
 
 use consensus::{LogPosition, RaftId};
 use tonic::metadata::errors::InvalidMetadataValue;
@@ -19,7 +19,7 @@ const REMOVED: &str = "swarm-removed";
 const FORK: &str = "swarm-forced-after";
 const ORIGINAL: &str = "swarm-original";
 
-/// The two ends of a call, as the caller sees them.
+/// The sender and the receiver of an outgoing call.
 #[derive(Debug, Clone)]
 pub(super) struct Ends {
     cluster_id: MetadataValue<Ascii>,
@@ -43,7 +43,7 @@ impl Ends {
         })
     }
 
-    /// Marks a request of the caller.
+    /// Builds a request with this metadata.
     pub(super) fn mark<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         let metadata = request.metadata_mut();
@@ -55,7 +55,7 @@ impl Ends {
     }
 }
 
-/// Who calls, if it is a member of this cluster.
+/// Returns the caller's raft ID, after checking that it belongs to this cluster.
 pub(super) fn caller(metadata: &MetadataMap, cluster_id: &str) -> Result<RaftId, Status> {
     let cluster = metadata.get(CLUSTER).and_then(|v| v.to_str().ok());
     if cluster != Some(cluster_id) {
@@ -76,13 +76,13 @@ pub(super) fn check_receiver(metadata: &MetadataMap, own: RaftId) -> Result<(), 
     Ok(())
 }
 
-/// Where the caller can be answered; empty if it does not say.
+/// Returns the caller's advertised address, or an empty string.
 pub(super) fn addr(metadata: &MetadataMap) -> &str {
     let addr = metadata.get(ADDR).and_then(|v| v.to_str().ok());
     addr.unwrap_or_default()
 }
 
-/// What a refusal by member `by` says of the caller itself.
+/// Parses a removal or duplicate notice from an error that member `by` returned.
 pub(super) fn verdict(status: &Status, by: RaftId) -> Option<Event> {
     let text = |name| status.metadata().get(name)?.to_str().ok();
     let fork = || {
@@ -101,7 +101,7 @@ pub(super) fn verdict(status: &Status, by: RaftId) -> Option<Event> {
     }
 }
 
-/// The answer to a caller whose member answers at another address.
+/// Returns the error for a caller that duplicates the member running at `original`.
 pub(super) fn duplicate(original: &str) -> Status {
     let mut status = Status::already_exists(format!("this member runs at {original}"));
     if let Ok(original) = original.parse() {
@@ -110,14 +110,14 @@ pub(super) fn duplicate(original: &str) -> Status {
     status
 }
 
-/// The answer to a removed member that must not hear of it yet: it stays as long as it does not see
-/// the mark of [`removed`].
+/// Returns the error for a removed member that must not stop yet. It lacks the metadata of
+/// [`removed`].
 pub(super) fn leaving() -> Status {
     Status::not_found("this member is being removed from the cluster")
 }
 
-/// The answer to a removed member, which then stops for good. Only for those of which consensus
-/// says so.
+/// Returns the removal notice, which stops the caller permanently. Use it only for members in
+/// `Effects::notify_removed`.
 pub(super) fn removed(fork: Option<&LogPosition>) -> Status {
     let mut metadata = MetadataMap::new();
     if let Some(Ok(fork)) = fork.map(|at| format!("{}/{}", at.term, at.index).parse()) {

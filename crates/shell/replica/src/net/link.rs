@@ -17,17 +17,17 @@ use super::guard::{self, Ends};
 use super::{Dial, convert};
 use crate::handle::PeerReports;
 
-/// Messages waiting for one peer. Raft has at most a few hundred appends in flight to a member;
-/// this leaves room for the answers and heartbeats beside them.
+/// The capacity of a peer's queue. Raft has at most a few hundred appends in flight to a member,
+/// which leaves space for responses and heartbeats.
 pub(super) const QUEUE_MESSAGES: usize = 4_096;
-/// Batches handed to the stream and not yet taken by the connection. Small, so that what waits,
-/// waits in the queue, where a lost connection drops it.
+/// The number of batches buffered in the stream. It is small, so that any backlog stays in the
+/// queue, which is cleared when the connection is lost.
 const STREAM_BATCHES: usize = 4;
 /// Entries of a batch stay below this unless one message alone is larger.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_MESSAGES: usize = 256;
 
-/// How long a closed link tries to deliver what it already took.
+/// How long a closed link tries to flush its remaining messages.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// What a link needs besides its queue.
@@ -42,7 +42,7 @@ pub(super) struct LinkContext {
 /// Runs until the queue is closed.
 pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>) {
     let mut backoff = Backoff::new();
-    // A new link calls at once, with or without a message.
+    // A new link connects immediately, even without a message.
     let mut first = None;
     loop {
         match connect_and_send(&context, first, &mut queue, &mut backoff).await {
@@ -51,7 +51,7 @@ pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>
         }
         context.reports.unreachable(context.ends.to);
         tokio::time::sleep(backoff.next_delay()).await;
-        // What piled up meanwhile is outdated; the newest messages come again by themselves.
+        // Drop the outdated backlog. Raft resends what is still needed.
         while queue.try_recv().is_ok() {}
         first = queue.recv().await;
         if first.is_none() {
@@ -126,7 +126,7 @@ fn lost(context: &LinkContext, answer: Answer) -> Ended {
     Ended::Lost
 }
 
-/// Takes what else is waiting, in order.
+/// Builds a batch from `first` and the queued messages, in order.
 fn fill_batch(first: Message, queue: &mut mpsc::Receiver<Message>) -> RaftMessageBatch {
     let mut bytes = convert::payload_bytes(&first);
     let mut messages = vec![convert::to_wire(first)];

@@ -1,7 +1,7 @@
 //! Raft traffic over gRPC: one ordered stream to each peer, snapshot files with resume, and the
 //! server side of both.
 //!
-//! Never knows how a connection is secured: the caller dials and accepts.
+//! The caller dials and accepts connections, and is responsible for TLS.
 
 mod backoff;
 mod book;
@@ -20,10 +20,10 @@ pub use book::Addresses;
 pub use peers::{GrpcPeers, Identity};
 pub use server::{Forks, NodeOf, RaftService};
 
-/// A failed dial, for a person to read.
+/// The error of a failed connection attempt.
 pub type DialError = Box<dyn std::error::Error + Send + Sync>;
 
-/// How a connection to another manager is made. The implementation owns TLS and its certificates.
+/// Connects to other managers. The implementation owns TLS and its certificates.
 pub trait Dial: Send + Sync + 'static {
     /// Connects to `addr` (host and port). Must give up within a few seconds.
     fn dial(

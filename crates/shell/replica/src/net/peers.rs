@@ -1,6 +1,6 @@
 //! The links to all peers.
 //!
-//! Never blocks: the raft thread hands messages over and goes on.
+//! No call blocks the raft thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -32,10 +32,10 @@ pub struct GrpcPeers {
     dismissed: watch::Sender<BTreeSet<RaftId>>,
 }
 
-/// Who this member is to its peers.
+/// The identity that this member presents to its peers.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// The cluster; plain text, as ids are.
+    /// The cluster ID.
     pub cluster_id: String,
     /// This member.
     pub raft_id: RaftId,
@@ -47,7 +47,7 @@ pub struct Identity {
 struct Table {
     book: Book,
     links: BTreeMap<RaftId, Link>,
-    /// Where a copy of a member was refused last.
+    /// The address of each member's last rejected duplicate, which avoids repeated log lines.
     copies: Addresses,
 }
 
@@ -83,17 +83,17 @@ impl GrpcPeers {
         })
     }
 
-    /// Remembers where a member is that the membership may not name yet.
+    /// Records the address of a caller that may not be in the membership yet.
     pub(super) fn learn(&self, member: RaftId, addr: &str) {
         self.table().book.learn(member, addr);
     }
 
-    /// Who this member is.
     pub(super) fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Where a member still runs, if the caller that says it has moved to `addr` is a copy of it.
+    /// Checks a caller that advertises the new address `addr`. If the member still runs at its old
+    /// address, the caller is a duplicate, and that old address is returned.
     pub(super) async fn original(&self, member: RaftId, addr: &str) -> Option<String> {
         let known = self
             .table()
@@ -119,7 +119,7 @@ impl GrpcPeers {
         Some(known)
     }
 
-    /// The stream from a member has ended. Tells consensus if its process has.
+    /// Probes a member whose stream has ended, and reports it if its process has exited.
     pub(super) fn look_for(&self, member: RaftId) {
         let addr = self.table().book.find(member).cloned();
         let (Some(addr), Some(reports)) = (addr, self.reports.get().cloned()) else {
@@ -133,31 +133,31 @@ impl GrpcPeers {
         });
     }
 
-    /// A member of the log says itself where it is.
+    /// Records the address that a member advertises.
     pub(super) fn told(&self, member: RaftId, addr: &str) {
         let mut table = self.table();
         table.book.told(member, addr);
         self.show_moved(&table);
     }
 
-    /// Others say where a member of the log is.
+    /// Records a member's address as reported by a third party.
     pub(super) fn heard(&self, member: RaftId, addr: &str) {
         self.table().book.heard(member, addr);
     }
 
-    /// Members that say that they are elsewhere than the membership has them, and every change of
-    /// it: what the leader is to record.
+    /// Subscribes to the advertised addresses that differ from the membership. The leader writes
+    /// them to the log.
     pub fn moved(&self) -> watch::Receiver<Addresses> {
         self.moved.subscribe()
     }
 
-    /// Removed members that may be told so. No other must hear of it, whatever the membership says:
-    /// its vote may still be needed.
+    /// Subscribes to the removed members that may be notified. Other removed members must not be,
+    /// because their votes may still be needed.
     pub(super) fn dismissed(&self) -> watch::Receiver<BTreeSet<RaftId>> {
         self.dismissed.subscribe()
     }
 
-    /// Under the lock of the table, so that the newest is shown last.
+    /// Takes the locked table, so that updates are published in order.
     fn show_moved(&self, table: &Table) {
         self.moved.send_if_modified(|shown| {
             let differs = shown != table.book.moved();
@@ -168,8 +168,8 @@ impl GrpcPeers {
         });
     }
 
-    /// Runs `act` on the link to `to`, which is made, or replaced when the address changed.
-    /// Without an address the member counts as unreachable.
+    /// Runs `act` on the link to `to`, creating the link if it is missing or the address has
+    /// changed. Returns `false` if the member has no known address.
     fn with_link(&self, to: RaftId, act: impl FnOnce(&mut Link)) -> bool {
         let Some(reports) = self.reports.get() else {
             return false;
@@ -211,8 +211,7 @@ impl GrpcPeers {
 
 impl Peers for GrpcPeers {
     fn attach(&self, reports: PeerReports) {
-        // A second replica on the same peers would send under the wrong id; it gets no reports and
-        // therefore no links.
+        // Only the first raft node is attached. A second one would send under the wrong ID.
         let _first = self.reports.set(reports);
     }
 
@@ -280,13 +279,13 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // The task of the messages ends by itself once its queue is closed and empty, so that the
-        // last message to a removed member (which tells it of its removal) still leaves.
+        // The message task exits once its queue is closed and empty, so a removed member still
+        // receives the last message, which commits its removal.
         if let Some(snapshot) = self.snapshot.take()
             && !snapshot.is_finished()
         {
             snapshot.abort();
-            // The member gets nothing else until consensus knows how its snapshot fared.
+            // Raft sends the member nothing else until it knows the snapshot's outcome.
             self.context.reports.snapshot(self.context.ends.to, false);
         }
     }
@@ -307,7 +306,7 @@ mod tests {
     use crate::net::DialError;
     use crate::snapshotter;
 
-    /// Reaches nobody and does not give up.
+    /// A dialer that never completes.
     struct Dark;
 
     impl Dial for Dark {

@@ -1,4 +1,4 @@
-//! Asks an address which member answers there.
+//! Finds out which raft member is running at an address.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use wire::swarm::v1::{RaftIdentifyRequest, RaftIdentity};
 
 use super::Dial;
 
-/// A member that has really moved is kept waiting for this long where its old address is silent.
+/// The probe timeout. It delays a member that has moved if its old address does not respond.
 const PROBE_MAX: Duration = Duration::from_secs(2);
 
-/// What is at an address.
+/// The result of a probe.
 pub(super) enum Found {
     Member(RaftIdentity),
     /// No connection can be made.
     Nobody,
-    /// Silence, or a program that does not say.
+    /// The probe timed out, or the server does not support it.
     Unknown,
 }
 

@@ -1,6 +1,4 @@
-//! Sending a snapshot file to one peer, in chunks, continuing after a broken stream.
-//!
-//! Never reads the payload: the file travels as it is.
+//! Sends a snapshot file to a peer in chunks, and resumes after a broken stream.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,12 +16,12 @@ use super::convert;
 use super::guard;
 use super::link::LinkContext;
 
-/// Bytes of one chunk on the wire, well below the message limit. A chunk of the file fits into it
-/// with its framing: a stream that breaks after one has brought the peer further.
+/// The size of a chunk on the wire, well below the message limit. It holds one file chunk with its
+/// framing, so every delivered chunk advances the receiver.
 const CHUNK_BYTES: usize = 260 << 10;
 const CHUNKS_AHEAD: usize = 4;
-/// Broken streams in a row, without a byte of progress, before the transfer counts as failed and
-/// consensus decides anew (it may have a newer snapshot by then).
+/// Consecutive attempts without progress after which the transfer fails. Raft then starts over,
+/// possibly with a newer snapshot.
 const ATTEMPTS_WITHOUT_PROGRESS: u32 = 8;
 /// A peer that takes no chunk for this long is stuck.
 const STALL: Duration = Duration::from_secs(10);
@@ -40,17 +38,17 @@ pub(super) async fn run(context: LinkContext, message: Message, file: SnapshotFi
     context.reports.snapshot(peer, installed);
 }
 
-/// How a transfer goes over all its streams.
+/// The progress of a transfer across its attempts.
 struct Course {
     backoff: Backoff,
-    /// How much of the file the peer had at most.
+    /// The highest offset that the peer has reported.
     furthest: Option<u64>,
     /// Broken streams since then.
     failures: u32,
 }
 
 impl Course {
-    /// The peer has this much of the file.
+    /// Records the peer's offset. Progress resets the failure count.
     fn reached(&mut self, offset: u64) {
         if Some(offset) > self.furthest {
             self.furthest = Some(offset);
@@ -84,7 +82,7 @@ async fn transfer(context: &LinkContext, message: RaftMessage, file: Arc<Snapsho
     false
 }
 
-/// One stream, from where the peer is. Returns whether the peer has installed the file.
+/// Sends the file from the peer's offset on one stream. Returns whether the peer installed it.
 async fn attempt(
     context: &LinkContext,
     message: &RaftMessage,
@@ -178,7 +176,7 @@ mod tests {
     use crate::handle::PeerReports;
     use crate::net::{Dial, DialError, Identity};
 
-    /// More than may break in a row without progress.
+    /// Exceeds `ATTEMPTS_WITHOUT_PROGRESS`.
     const BREAKS: u32 = 10;
 
     /// A peer whose first streams break after one chunk each.

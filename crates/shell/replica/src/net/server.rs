@@ -1,9 +1,8 @@
-//! The receiving side: messages are stepped in order, snapshot files are received, checked and
-//! handed to consensus.
+//! The gRPC server that receives raft messages and snapshot files.
 //!
-//! Never accepts a message whose sender, receiver or cluster differs from what its call claims, nor
-//! a call for a member of the log by another node than that member's. Never tells a removed member
-//! of its removal before consensus says so.
+//! It rejects a message whose sender, receiver or cluster differs from the call's metadata, and a
+//! call on behalf of a member that runs on a different node. It sends a removal notice only when
+//! `consensus` allows it.
 
 use std::sync::Arc;
 
@@ -21,17 +20,18 @@ use wire::swarm::v1::{
 use super::{GrpcPeers, convert, guard};
 use crate::handle::Handle;
 
-/// Largest message on the wire. A batch holds a mebibyte of entries and at most one message more,
-/// which is no larger than an entry of two mebibytes; the rest is room.
+/// The maximum gRPC message size. A batch holds 1 MiB of entries plus one message of at most 2 MiB.
+/// The rest is headroom.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
-/// The node whose certificate a call came with, if it came with one.
+/// Returns the node ID in a call's client certificate, if it has one.
 pub type NodeOf = fn(&Extensions) -> Option<String>;
 
-/// Members that this one removed by force, each with the last entry that it had then.
+/// The members that this one removed by forcing a new cluster, each with the last entry at that
+/// time.
 pub type Forks = std::collections::BTreeMap<RaftId, consensus::LogPosition>;
 
-/// The stream from a member. It may end by being dropped with its connection.
+/// Probes the leader when its stream ends, even if the handler is dropped with the connection.
 struct Incoming<'a>(&'a RaftService, RaftId);
 
 impl Drop for Incoming<'_> {
@@ -43,7 +43,7 @@ impl Drop for Incoming<'_> {
     }
 }
 
-/// The gRPC service of one replica.
+/// The gRPC service of a raft node.
 #[derive(Clone)]
 pub struct RaftService {
     handle: Handle,
@@ -65,8 +65,8 @@ impl std::fmt::Debug for RaftService {
 }
 
 impl RaftService {
-    /// The service of `handle`, for members of `cluster_id` only. `peers` are told where callers
-    /// are. Only its own node speaks for a member of the log; which one calls, `node_of` tells.
+    /// Creates the service for members of `cluster_id`. Callers' addresses are recorded in `peers`.
+    /// `node_of` identifies the calling node, which may act only for its own raft member.
     pub fn new(handle: Handle, cluster_id: &str, peers: Arc<GrpcPeers>, node_of: NodeOf) -> Self {
         let snapshots = handle.snapshots();
         let cluster_id = cluster_id.into();
@@ -81,7 +81,7 @@ impl RaftService {
         }
     }
 
-    /// Tells these members, with their removal, how much of the log this one had.
+    /// Includes the fork position in the removal notices for these members.
     #[must_use]
     pub fn with_forks(self, forks: Forks) -> Self {
         Self {
@@ -95,8 +95,8 @@ impl RaftService {
         RaftTransportServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Others say where the member of a node is. For a replica that nobody answers because what it
-    /// knows of the others is outdated, as theirs of it: it tells them where it is by calling them.
+    /// Records a third party's report of a node's address. If this member and its peers have all
+    /// moved, that lets it call them and advertise its own address.
     pub fn heard(&self, node_id: &str, addr: &str) {
         let status = self.handle.status_now();
         let own = status.id;
@@ -106,7 +106,7 @@ impl RaftService {
         }
     }
 
-    /// Checks who calls whom; returns the caller.
+    /// Validates a call's sender and receiver, and returns the sender.
     async fn check(&self, metadata: &MetadataMap, call: &Extensions) -> Result<RaftId, Status> {
         let status = self.handle.status_now();
         let (own, membership) = (status.id, &status.membership);
@@ -116,8 +116,8 @@ impl RaftService {
         }
         let is_removed = membership.removed.contains(&from);
         if is_removed {
-            // Consensus knows whether the caller may be told, and says so when it hears of it. It
-            // might not otherwise: what the caller sends may be meant for a member that was here.
+            // `consensus` allows a removal notice when it sees a message from the removed member.
+            // Inject one, because the call may be addressed to a former member and fail below.
             let word = Message::empty(MessageKind::HeartbeatResponse, from, own, 0);
             self.step(word).await?;
         }
@@ -139,7 +139,7 @@ impl RaftService {
         Ok(from)
     }
 
-    /// The same for calls that nobody needs from a removed member.
+    /// Like [`Self::check`], but rejects every removed member.
     async fn check_member(
         &self,
         metadata: &MetadataMap,
@@ -297,7 +297,7 @@ impl RaftTransport for RaftService {
 }
 
 impl RaftService {
-    /// Whether the whole file is here already.
+    /// Returns the snapshot if the complete file is already stored.
     fn find(&self, id: storage::SnapshotId) -> Result<Option<storage::SnapshotInfo>, Status> {
         let list = self.snapshots.list().map_err(refuse)?;
         Ok(list.into_iter().find(|info| info.id == id))

@@ -1,4 +1,4 @@
-//! The disk of a member that does not run.
+//! Reads the raft directory of a stopped member, and classifies startup errors.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ use crate::api::{Applied, StateMachine};
 use crate::apply_thread;
 
 impl Storage {
-    /// Applies everything in a raft directory to `machine`, committed or not, and returns the
-    /// members after that. Appends nothing, and need not know whose log it is.
+    /// Applies all entries in a raft directory to `machine`, committed or not, and returns the
+    /// final membership. It appends nothing, and does not need the member's ID.
     pub fn replay(
         dir: &Path,
         keys: &Keys,
@@ -42,7 +42,7 @@ impl Storage {
 }
 
 impl StartError {
-    /// Whether something is sealed with a key that is not at hand.
+    /// Returns whether data is encrypted with a key that is not available.
     pub fn lacks_key(&self) -> bool {
         matches!(
             self,
@@ -50,7 +50,7 @@ impl StartError {
         )
     }
 
-    /// Whether the disk has lost something, so that another start cannot help.
+    /// Returns whether stored data is lost, so that restarting cannot help.
     pub fn is_data_loss(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! Replicas in one process over in-memory peers.
+//! Raft nodes in one process, with an in-memory transport.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use crate::machine::{PATIENCE, Recorder, Seen, TICK, has_dropped, member, raft_id, wait};
 
-/// Carries messages between the replicas of one test.
+/// Carries messages between the raft nodes of one test.
 #[derive(Clone, Default)]
 pub(crate) struct Net {
     routes: Arc<Mutex<BTreeMap<RaftId, mpsc::UnboundedSender<Message>>>>,
@@ -31,7 +31,7 @@ impl Net {
         })
     }
 
-    /// Delivers to this replica from now on.
+    /// Connects a raft node to the network.
     pub(crate) fn plug(&self, handle: &Handle) {
         let (sender, mut queue) = mpsc::unbounded_channel();
         self.routes.lock().unwrap().insert(handle.id(), sender);
@@ -49,7 +49,7 @@ impl Net {
         });
     }
 
-    /// Loses everything to and from a member, or no longer.
+    /// Partitions a member from the others, or reconnects it.
     pub(crate) fn set_cut(&self, id: u64, cut: bool) {
         let mut members = self.cut.lock().unwrap();
         if cut {
@@ -124,14 +124,14 @@ impl Peers for NetPeers {
     fn greet(&self, _: RaftId) {}
 }
 
-/// One replica of a test and its directory.
+/// One raft node of a test.
 pub(crate) struct Node {
     pub handle: Handle,
     pub seen: Seen,
     pub faults: DiskFaults,
 }
 
-/// Replicas `1..` of one cluster.
+/// A cluster of raft nodes, numbered from 1.
 pub(crate) struct Cluster {
     pub net: Net,
     pub nodes: BTreeMap<u64, Node>,
@@ -139,7 +139,7 @@ pub(crate) struct Cluster {
     dir: TempDir,
 }
 
-/// How a replica begins.
+/// How a raft node is started.
 pub(crate) enum Begin {
     Start,
     Bootstrap,
@@ -212,13 +212,13 @@ impl Cluster {
         });
     }
 
-    /// Takes in a replica that was started otherwise, with peers of [`Net::peers`].
+    /// Adds a raft node that the test started itself, with peers from [`Net::peers`].
     pub(crate) fn adopt(&mut self, node: Node) {
         self.net.plug(&node.handle);
         self.nodes.insert(node.handle.id().get(), node);
     }
 
-    /// Lets a member in and makes it a voter.
+    /// Adds a member and promotes it to a voter.
     pub(crate) async fn join(&self, id: u64) {
         let leader = self.leader().await;
         leader.add_learner(member(id, "memory")).await.unwrap();
@@ -266,8 +266,8 @@ impl Cluster {
             .expect("nobody takes a proposal")
     }
 
-    /// Proposes until the log of the leader, which keeps three snapshots, has nothing up to `index`
-    /// any more. Returns how often, and the index of the last proposal.
+    /// Proposes until the leader, which keeps three snapshots, has compacted its log past `index`.
+    /// Returns the number of proposals and the index of the last one.
     pub(crate) async fn outgrow(&self, index: u64) -> (usize, u64) {
         let outgrown = async {
             let mut count = 0;

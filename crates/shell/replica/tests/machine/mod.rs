@@ -1,4 +1,4 @@
-//! A state machine that remembers what it saw, and bounded waiting.
+//! A state machine that records its entries, and helpers that wait with a timeout.
 
 use std::io::{Read, Write};
 use std::sync::{Arc, Mutex};
@@ -8,10 +8,9 @@ use bytes::Bytes;
 use consensus::{Member, Membership, RaftId};
 use replica::{Applied, Handle, RestoreError, SnapshotSource, StateMachine, Status};
 
-/// Everything that is waited for happens within this, or the test fails.
+/// The timeout of every wait.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// A leader whose thread waits for a processor for eight of these is voted out, whatever the test
-/// is about to ask of it.
+/// A leader that gets no CPU time for eight ticks loses its leadership, so this must not be short.
 pub(crate) const TICK: Duration = Duration::from_millis(80);
 
 pub(crate) fn raft_id(id: u64) -> RaftId {
@@ -96,8 +95,8 @@ impl SnapshotSource for Capture {
     }
 }
 
-/// Whether a replica that keeps three snapshots has nothing up to `index` in its log any more: each
-/// leaves what came after the one before it, and the next one is begun after that.
+/// Returns whether a node that keeps three snapshots has compacted its log past `index`. Each
+/// snapshot truncates the log up to the previous one before the next is started.
 pub(crate) async fn has_dropped(at: &Handle, index: u64) -> bool {
     let store = at.snapshots();
     let list = tokio::task::spawn_blocking(move || store.list().unwrap());

@@ -1,8 +1,8 @@
-//! Brings a log under the current key by putting a copy in its place.
+//! Re-encrypts the log with the current key by replacing it with a copy.
 //!
-//! The engine keeps dropped and overwritten entries in its files until it likes to give them back,
-//! so only new files are known to hold nothing old. The copy has the log's id and goes on with its
-//! batch numbers: the end mark stays true.
+//! raft-engine keeps deleted and overwritten entries in its files until it purges them, so only new
+//! files are certain to hold no old data. The copy keeps the log ID and continues the batch
+//! numbers, so the end mark stays valid.
 //!
 //! | a crash leaves | the next open |
 //! |---|---|
@@ -23,19 +23,19 @@ use crate::log::{AppendError, LogStore};
 const NEXT: &str = "next";
 const OLD: &str = "old";
 
-/// The file that the engine locks; it makes one where there is none.
+/// raft-engine's lock file, which it creates if it is missing.
 const LOCK_FILE: &str = "LOCK";
 
 /// Entries of one batch of the copy; each has 1.5 MiB at most, and most have 1 KiB.
 const BATCH_ENTRIES: usize = 256;
 
-/// Ends a replacement of the log in `dir` that was cut short.
+/// Completes or rolls back an interrupted replacement of the log in `dir`.
 pub(super) fn settle(dir: &Path) -> io::Result<()> {
     let (next, old) = (dir.with_extension(NEXT), dir.with_extension(OLD));
     if !dir.exists() && old.exists() && next.exists() {
         fs::rename(&next, dir)?;
     }
-    // Without a log they may be all that is left of it.
+    // Keep these directories if the log is missing, because they may be its only remains.
     for rest in [next, old].iter().filter(|r| r.exists() && dir.exists()) {
         disk::sync_dir(disk::parent(dir))?;
         fs::remove_dir_all(rest)?;
@@ -84,7 +84,7 @@ impl EngineLog {
         for entries in entries.chunks(BATCH_ENTRIES).chain([&[][..]]) {
             copy.write_again(entries).map_err(io::Error::other)?;
         }
-        // A process that is being spawned shares the lock, which would refuse the next open.
+        // A child process that is being spawned shares the lock, which would block the next open.
         fs::remove_file(copy.config.dir.join(LOCK_FILE))?;
         Ok(copy.state.batch)
     }

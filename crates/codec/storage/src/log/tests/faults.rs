@@ -8,7 +8,7 @@ use super::*;
 
 const SECTOR: usize = 512;
 
-/// The file and what it holds after every append, the first one before any.
+/// The file's bytes and the log's content, initially and after each append.
 struct History {
     _dir: TempDir,
     path: PathBuf,
@@ -20,7 +20,7 @@ impl History {
         let dir = scratch();
         let path = dir.path().join("log");
         let (mut log, mut model) = open(&path);
-        // A batch ends with a checksum, which may end with zeros: whole sectors hold it.
+        // Round up to whole sectors, because the final checksum may end in zeros.
         let sectors = |path: &Path| {
             let mut bytes = written(path);
             bytes.resize((bytes.len() + 4).next_multiple_of(SECTOR), 0);
@@ -72,7 +72,7 @@ impl History {
             .collect()
     }
 
-    /// Opens the log with other bytes: it must hold what one of these steps left, or be refused.
+    /// Opens the log from `bytes`. It must match the state after one of `steps`, or be rejected.
     fn must_hold(&self, bytes: &[u8], steps: &[usize], fault: &str) {
         fs::write(only_file(&self.path), bytes).unwrap();
         match EngineLog::open(config(&self.path)) {

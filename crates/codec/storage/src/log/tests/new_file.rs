@@ -1,4 +1,4 @@
-//! A crash while the log begins a file: before its header is there, or with a part of it.
+//! Crashes that leave a new log file with a missing or partial header.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn append(log: &mut EngineLog, bytes: usize) {
     log.append(batch(&entries, hard_state(1, 0))).unwrap();
 }
 
-/// A log of one entry and a second file, cut so, to which the next start has appended another.
+/// Creates a log with one entry and a truncated second file, then reopens it and appends.
 fn begun_anew(path: &Path, header_bytes: usize, zeros: usize) -> PathBuf {
     append(&mut open(path).0, 9);
     let mut left = fs::read(only_file(path)).unwrap();

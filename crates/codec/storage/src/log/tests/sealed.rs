@@ -1,4 +1,4 @@
-//! Sealed logs, and their change of keys.
+//! Encrypted logs and key rotation.
 
 use seal::Key;
 
@@ -76,7 +76,7 @@ fn a_resealed_log_keeps_nothing_in_clear_and_needs_only_the_newest_key() {
 #[test]
 fn a_crash_at_any_step_of_the_replacement_leaves_the_whole_log() {
     let key = Key::generate();
-    // Where the log from before and its copy are, and whether either is only partly there.
+    // The directories of the original and of the copy, and the one that is incomplete.
     for (before, copy, partial) in [
         ("log", "log.next", Some("log.next")),
         ("log", "log.next", None),

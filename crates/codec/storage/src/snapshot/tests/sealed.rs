@@ -1,4 +1,4 @@
-//! Sealed snapshot files, and their change of keys.
+//! Encrypted snapshot files and key rotation.
 
 use seal::Key;
 
