@@ -30,7 +30,7 @@ pub struct Key {
 /// The text is not an unlock key. The error omits it, because it may be a key with a typo.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not an unlock key: expected {PREFIX} and 43 more characters")]
-pub struct NoUnlockKey;
+pub struct InvalidUnlockKey;
 
 /// Returns random bytes from the operating system.
 ///
@@ -88,14 +88,16 @@ impl Key {
 }
 
 impl std::str::FromStr for Key {
-    type Err = NoUnlockKey;
+    type Err = InvalidUnlockKey;
 
     /// Parses an unlock key, ignoring surrounding whitespace and a byte order mark.
-    fn from_str(text: &str) -> Result<Self, NoUnlockKey> {
+    fn from_str(text: &str) -> Result<Self, InvalidUnlockKey> {
         let text = text.trim_start_matches('\u{feff}').trim();
-        let encoded = text.strip_prefix(PREFIX).ok_or(NoUnlockKey)?;
-        let bytes = STANDARD_NO_PAD.decode(encoded).map_err(|_| NoUnlockKey)?;
-        Self::from_slice(&bytes).ok_or(NoUnlockKey)
+        let encoded = text.strip_prefix(PREFIX).ok_or(InvalidUnlockKey)?;
+        let bytes = STANDARD_NO_PAD
+            .decode(encoded)
+            .map_err(|_| InvalidUnlockKey)?;
+        Self::from_slice(&bytes).ok_or(InvalidUnlockKey)
     }
 }
 
@@ -119,10 +121,10 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_keys() {
+    fn rejects_malformed_unlock_keys() {
         let (longer, token) = (format!("{TEXT}AAAA"), TEXT.replace("KEY", "TKN"));
         for text in ["", PREFIX, &TEXT[..49], &TEXT[9..], &longer, &token] {
-            assert_eq!(text.parse::<Key>(), Err(NoUnlockKey), "{text}");
+            assert_eq!(text.parse::<Key>(), Err(InvalidUnlockKey), "{text}");
         }
     }
 }

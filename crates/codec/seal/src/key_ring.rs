@@ -16,6 +16,7 @@ const HEADER_BYTES: usize = 11;
 
 /// The content of the key file. An empty ring has no file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+// RENAME: KeyRing
 pub struct Ring {
     keys: Vec<Key>,
     protection: Protection,
@@ -71,7 +72,7 @@ impl Ring {
     /// Returns whether `wanted` overrides the stored configuration. A follower that is catching up
     /// passes through outdated states. A leader's state always wins, because versions can decrease
     /// when a cluster is recovered from a shorter log.
-    fn yields_to(&self, wanted: &Protection, leads: bool) -> bool {
+    fn is_superseded_by(&self, wanted: &Protection, leads: bool) -> bool {
         let held = &self.protection;
         match wanted.unlock_key == held.unlock_key {
             _ if self.keys.is_empty() => true,
@@ -113,6 +114,7 @@ impl Ring {
 
     /// Applies the configuration from this manager's cluster state, unless the stored one is newer.
     #[must_use]
+    // RENAME: reconcile
     pub fn follow(
         self,
         wanted: &Protection,
@@ -121,7 +123,7 @@ impl Ring {
         fresh: impl FnOnce() -> Key,
     ) -> Self {
         // A manager that has just been demoted must not lock itself as a worker.
-        match (has_data || !self.keys.is_empty()) && self.yields_to(wanted, leads) {
+        match (has_data || !self.keys.is_empty()) && self.is_superseded_by(wanted, leads) {
             true => self.adopt(wanted, has_data, fresh),
             false => self,
         }

@@ -1,13 +1,13 @@
 //! Encryption at rest for managers: keys, authenticated encryption of records, and key rotation.
 //!
-//! This crate does no I/O. See `design/storage.md` and `docs/guides/encryption-at-rest.md`.
+//! This crate does no I/O. See `design/recovery.md` and `docs/guides/encryption-at-rest.md`.
 
 mod key;
 mod key_ring;
 mod protection;
 mod record;
 
-pub use key::{KEY_BYTES, KEY_ID_BYTES, Key, KeyId, NoUnlockKey};
+pub use key::{InvalidUnlockKey, KEY_BYTES, KEY_ID_BYTES, Key, KeyId};
 pub use key_ring::Ring;
 pub use protection::{Protection, set_unlock_key, unlock_key};
 pub use record::{OVERHEAD_BYTES, OpenError, Opener, Sealer};

@@ -11,6 +11,7 @@ const SUBSYSTEM: &str = "swarm-manager";
 
 /// How managers must protect their data keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+// RENAME: KeyProtection
 pub struct Protection {
     /// The key that encrypts the data keys. Without it, they are stored in plaintext.
     pub unlock_key: Option<Key>,

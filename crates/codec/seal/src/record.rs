@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_opens_only_whole_with_its_key_and_in_its_place() {
+    fn a_record_opens_only_intact_with_its_key_and_context() {
         let (key, other) = (Key::generate(), Key::generate());
         let record = sealed(&mut Sealer::new(&key));
         assert_eq!(record.len(), b"secret".len() + OVERHEAD_BYTES);

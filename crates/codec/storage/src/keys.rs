@@ -6,10 +6,10 @@ use seal::Key;
 
 /// A shared handle to the data keys. Without a key, data is written in plaintext.
 #[derive(Debug, Clone, Default)]
-pub struct Keys(Arc<RwLock<Held>>);
+pub struct Keys(Arc<RwLock<KeySet>>);
 
 #[derive(Debug, Default)]
-struct Held {
+struct KeySet {
     /// The first key encrypts new data.
     keys: Vec<Key>,
     /// Shared by the leases of the first key.
@@ -61,7 +61,7 @@ impl Keys {
         held.outdated.iter().any(|leases| leases.strong_count() > 0)
     }
 
-    fn held(&self) -> RwLockReadGuard<'_, Held> {
+    fn held(&self) -> RwLockReadGuard<'_, KeySet> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -588,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_database_is_set_aside_and_the_caller_is_told() {
+    fn a_damaged_database_is_set_aside_and_reported() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("worker");
         let (db, _) = open(&path);

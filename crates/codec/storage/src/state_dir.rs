@@ -173,6 +173,7 @@ impl StateDir {
     }
 
     /// Returns the store of the data encryption keys.
+    // RENAME: key_store
     pub fn vault(&self) -> &Vault {
         &self.vault
     }

@@ -21,6 +21,7 @@ const SEALED_FORMAT: u32 = 2;
 
 /// The data keys of a state directory. Clones share their state.
 #[derive(Debug, Clone)]
+// RENAME: KeyStore
 pub struct Vault(Arc<Shared>);
 
 #[derive(Debug)]
@@ -29,7 +30,7 @@ struct Shared {
     keys: Keys,
     /// This lock is never held during I/O.
     content: Mutex<Content>,
-    turn: Mutex<()>,
+    writer: Mutex<()>,
 }
 
 #[derive(Debug, Clone)]
@@ -65,7 +66,7 @@ impl Vault {
             root: root.to_owned(),
             keys,
             content: Mutex::new(content),
-            turn: Mutex::default(),
+            writer: Mutex::default(),
         })))
     }
 
@@ -121,6 +122,7 @@ impl Vault {
 
     /// Applies the configuration from this manager's cluster state, unless the stored one is newer.
     /// Returns whether anything changed.
+    // RENAME: reconcile
     pub fn follow(&self, wanted: &Protection, leads: bool) -> io::Result<bool> {
         self.change(|ring| {
             let has_data = state_dir::has_logs(self.root());
@@ -140,7 +142,7 @@ impl Vault {
 
     /// Removes the file, locked or not. What is sealed with its keys is lost.
     pub fn remove(&self) -> io::Result<()> {
-        let _turn = self.turn();
+        let _guard = self.turn();
         let path = self.root().join(KEYS_FILE);
         for path in [disk::temporary(&path), path] {
             // On a read-only file system, removing even a missing file fails.
@@ -154,8 +156,9 @@ impl Vault {
     }
 
     /// Blocks key changes and other writers while the caller encrypts and writes a small file.
+    // RENAME: write_lock
     pub fn turn(&self) -> MutexGuard<'_, ()> {
-        lock(&self.0.turn)
+        lock(&self.0.writer)
     }
 
     fn ring(&self) -> io::Result<Ring> {
@@ -166,7 +169,7 @@ impl Vault {
     }
 
     fn change(&self, change: impl FnOnce(Ring) -> Ring) -> io::Result<bool> {
-        let _turn = self.turn();
+        let _guard = self.turn();
         let before = self.ring()?;
         let after = change(before.clone());
         if after == before {

@@ -22,9 +22,9 @@ const KILLS: u64 = 50;
 
 /// Serializes the tests that spawn processes. Until it calls `exec`, a child holds its parent's
 /// descriptors, including the lock of a log that another test has just closed.
-fn turn() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+fn serialize() -> MutexGuard<'static, ()> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn entry(index: u64) -> Entry {
@@ -113,7 +113,7 @@ fn spawn_child(dir: &Path) -> Child {
 
 #[test]
 fn fifty_kills_lose_no_acknowledged_entry() {
-    let _turn = turn();
+    let _guard = serialize();
     let dir = tempfile::tempdir().unwrap();
     let mut last = 0;
     for kill in 0..KILLS {
@@ -176,7 +176,7 @@ impl Drop for Mounted {
 
 #[test]
 fn a_really_full_file_system_stops_writes_and_recovers() {
-    let _turn = turn();
+    let _guard = serialize();
     let dir = tempfile::tempdir().unwrap();
     let mounted = Mounted::new(
         &dir.path().join("m"),
@@ -215,7 +215,7 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
         ..config(&log_dir)
     })
     .unwrap();
-    assert!(!log.has_room(1));
+    assert!(!log.has_space(1));
     append(&mut log, 1).unwrap();
     let vote = HardState {
         term: 900,
@@ -238,7 +238,7 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
 /// copy is what the device had received, as after a power cut.
 #[test]
 fn a_power_cut_loses_no_acknowledged_entry() {
-    let _turn = turn();
+    let _guard = serialize();
     let dir = tempfile::tempdir().unwrap();
     let image = dir.path().join("image");
     fs::File::create(&image).unwrap().set_len(48 << 20).unwrap();

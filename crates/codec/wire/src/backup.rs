@@ -83,21 +83,21 @@ pub fn write<E>(
         taken_at.0
     );
     let mut sealer = key.as_ref().map(Sealer::new);
-    let stored = |(number, piece): (u64, Bytes)| {
+    let stored = |(number, chunk): (u64, Bytes)| {
         let Some(sealer) = &mut sealer else {
-            return piece;
+            return chunk;
         };
-        let mut record = ((piece.len() + OVERHEAD_BYTES) as u32)
+        let mut record = ((chunk.len() + OVERHEAD_BYTES) as u32)
             .to_be_bytes()
             .to_vec();
-        sealer.seal(&context(line.as_bytes(), number), &piece, &mut record);
+        sealer.seal(&context(line.as_bytes(), number), &chunk, &mut record);
         record.into()
     };
-    let pieces = (0..).zip(snapshot::Writer::new(state)).map(stored);
+    let chunks = (0..).zip(snapshot::Writer::new(state)).map(stored);
     let mut checksum = 0;
-    for piece in std::iter::once(line.clone().into()).chain(pieces) {
-        checksum = crc32c::crc32c_append(checksum, &piece);
-        out(piece)?;
+    for chunk in std::iter::once(line.clone().into()).chain(chunks) {
+        checksum = crc32c::crc32c_append(checksum, &chunk);
+        out(chunk)?;
     }
     out(Bytes::copy_from_slice(&checksum.to_be_bytes()))
 }
@@ -130,7 +130,7 @@ pub fn read(
     let mut reader = snapshot::Reader::new();
     let fed = stream
         .chunks(snapshot::FRAME_BYTES)
-        .try_for_each(|piece| reader.feed(piece));
+        .try_for_each(|chunk| reader.feed(chunk));
     match fed.and_then(|()| reader.finish()) {
         Ok(state) => Ok((header, state)),
         Err(SnapshotError::Format { .. } | SnapshotError::Unknown) => Err(BackupError::Newer),
@@ -150,7 +150,7 @@ fn open(line: &[u8], mut records: &[u8], key: Option<&Key>) -> Result<Vec<u8>, B
         let split = rest.split_at_checked(u32::from_be_bytes(*length) as usize);
         let (record, rest) = split.ok_or(BackupError::Damaged)?;
         match opener.open(&context(line, number), record) {
-            Ok(piece) => stream.extend(piece),
+            Ok(chunk) => stream.extend(chunk),
             Err(OpenError::NoKey) => return Err(BackupError::WrongKey),
             Err(OpenError::Broken) => return Err(BackupError::Damaged),
         }
@@ -160,6 +160,7 @@ fn open(line: &[u8], mut records: &[u8], key: Option<&Key>) -> Result<Vec<u8>, B
 }
 
 /// Verifies the trailing checksum, and returns the file's content without it.
+// RENAME: verify_checksum
 pub fn checked(file: &[u8]) -> Option<&[u8]> {
     let (content, checksum) = file.split_last_chunk::<CHECKSUM_BYTES>()?;
     (crc32c::crc32c(content) == u32::from_be_bytes(*checksum)).then_some(content)

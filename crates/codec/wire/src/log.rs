@@ -97,10 +97,10 @@ pub fn decode_transaction(entry: &Bytes) -> Result<Transaction, LogError> {
 
 /// Splits actions into runs that share one message.
 fn runs(actions: &[Action]) -> impl Iterator<Item = &[Action]> {
-    actions.chunk_by(joins)
+    actions.chunk_by(same_run)
 }
 
-fn joins(a: &Action, b: &Action) -> bool {
+fn same_run(a: &Action, b: &Action) -> bool {
     match (a, b) {
         (Action::NewTask(a), Action::NewTask(b)) => {
             a.service == b.service

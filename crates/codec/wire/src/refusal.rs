@@ -65,26 +65,26 @@ impl Refusal {
     pub fn of(status: &Status) -> Option<Self> {
         match status.metadata().get(KEY) {
             Some(name) => Self::ALL.into_iter().find(|kind| name == kind.name()),
-            None => Self::of_old_form(status.code(), status.message()),
+            None => Self::from_message(status.code(), status.message()),
         }
     }
 
     /// Infers the kind from the message, because managers of 0.1.0 send no metadata.
-    fn of_old_form(code: Code, said: &str) -> Option<Self> {
+    fn from_message(code: Code, message: &str) -> Option<Self> {
         Some(match code {
-            Code::PermissionDenied if said.contains("was removed from the cluster") => {
+            Code::PermissionDenied if message.contains("was removed from the cluster") => {
                 Self::Removed
             }
             Code::FailedPrecondition | Code::PermissionDenied
-                if said.contains("is not a manager") =>
+                if message.contains("is not a manager") =>
             {
                 Self::NoManager
             }
-            Code::Unavailable if said.contains("a majority of the managers") => Self::NoQuorum,
-            _ if said.ends_with("read it again and repeat") => Self::Outdated,
-            _ if said.ends_with("try again in a moment") => Self::StillInUse,
-            _ if said.starts_with("only updates to Labels") => Self::Immutable,
-            _ if said.starts_with("warning: incomplete log stream") => Self::IncompleteLogs,
+            Code::Unavailable if message.contains("a majority of the managers") => Self::NoQuorum,
+            _ if message.ends_with("read it again and repeat") => Self::Outdated,
+            _ if message.ends_with("try again in a moment") => Self::StillInUse,
+            _ if message.starts_with("only updates to Labels") => Self::Immutable,
+            _ if message.starts_with("warning: incomplete log stream") => Self::IncompleteLogs,
             _ => return None,
         })
     }
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mark_decides_whatever_the_words_are() {
+    fn metadata_takes_precedence_over_the_message() {
         for kind in Refusal::ALL {
             let status = kind.mark(Status::aborted("read it again and repeat"));
             let answer = status.into_http::<()>();
@@ -105,9 +105,9 @@ mod tests {
     }
 
     #[test]
-    fn words_of_released_managers_count_with_their_code() {
-        let said = "node x was removed from the cluster; it has to join again with a token";
-        let of = |code| Refusal::of(&Status::new(code, said));
+    fn legacy_messages_match_only_with_their_status_code() {
+        let message = "node x was removed from the cluster; it has to join again with a token";
+        let of = |code| Refusal::of(&Status::new(code, message));
         assert_eq!(of(Code::PermissionDenied), Some(Refusal::Removed));
         assert_eq!(of(Code::InvalidArgument), None);
     }

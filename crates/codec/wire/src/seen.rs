@@ -10,30 +10,31 @@ use std::time::Duration;
 use types::Timestamp;
 
 use crate::api::{LogMessage, LogStream};
-use crate::convert::moment;
+use crate::convert::read_timestamp;
 
 /// How far one task's output may lag behind another's at an interruption. This limits how much is
 /// requested again.
-const BEHIND_MAX: Duration = Duration::from_secs(60);
+const LAG_MAX: Duration = Duration::from_secs(60);
 
 type Key = (String, bool);
 
 /// The latest timestamp seen, and the number of messages that had it.
 #[derive(Debug, Clone, Copy)]
-struct Mark {
+struct Position {
     at: Timestamp,
-    pieces: u64,
+    messages: u64,
 }
 
 /// A reader's position in the output of each task.
 #[derive(Debug, Clone)]
+// RENAME: LogCursor
 pub struct Seen {
     began: Timestamp,
     wants_all: bool,
     count: u64,
-    last: BTreeMap<Key, Mark>,
+    last: BTreeMap<Key, Position>,
     /// The positions up to which messages are skipped after an interruption.
-    repeated: Option<BTreeMap<Key, Mark>>,
+    repeated: Option<BTreeMap<Key, Position>>,
 }
 
 impl Seen {
@@ -56,7 +57,7 @@ impl Seen {
 
     /// Records a message, and returns whether it is new.
     pub fn is_new(&mut self, message: &LogMessage) -> bool {
-        let at = moment(message.timestamp);
+        let at = read_timestamp(message.timestamp);
         let task = message.context.as_ref().map(|c| c.task_id.clone());
         let key = (
             task.unwrap_or_default(),
@@ -66,11 +67,11 @@ impl Seen {
             return false;
         }
         self.count += 1;
-        let mark = self.last.entry(key).or_insert(Mark { at, pieces: 0 });
-        if at > mark.at {
-            *mark = Mark { at, pieces: 0 };
+        let position = self.last.entry(key).or_insert(Position { at, messages: 0 });
+        if at > position.at {
+            *position = Position { at, messages: 0 };
         }
-        mark.pieces += u64::from(at == mark.at);
+        position.messages += u64::from(at == position.at);
         true
     }
 
@@ -78,15 +79,15 @@ impl Seen {
         let Some(repeated) = self.repeated.as_mut() else {
             return false;
         };
-        let Some(mark) = repeated.get_mut(key) else {
+        let Some(position) = repeated.get_mut(key) else {
             let is_known = self.last.contains_key(key);
             return !is_known && !self.wants_all && at < self.began;
         };
-        if at < mark.at {
+        if at < position.at {
             return true;
         }
-        if at == mark.at && mark.pieces > 0 {
-            mark.pieces -= 1;
+        if at == position.at && position.messages > 0 {
+            position.messages -= 1;
             return true;
         }
         repeated.remove(key);
@@ -100,9 +101,9 @@ impl Seen {
 
     /// Returns the time at which the next stream must start.
     pub fn resume_from(&self) -> Timestamp {
-        let times = || self.last.values().map(|mark| mark.at);
+        let times = || self.last.values().map(|position| position.at);
         match (times().min(), times().max()) {
-            (Some(oldest), Some(newest)) => oldest.max(newest.minus(BEHIND_MAX)),
+            (Some(oldest), Some(newest)) => oldest.max(newest.minus(LAG_MAX)),
             _ => self.began,
         }
     }
@@ -117,7 +118,7 @@ mod tests {
         Timestamp::from_secs(1_000 + secs)
     }
 
-    fn piece(task: &str, secs: u64, text: &str) -> LogMessage {
+    fn message(task: &str, secs: u64, text: &str) -> LogMessage {
         LogMessage {
             context: Some(LogContext {
                 task_id: task.into(),
@@ -130,29 +131,29 @@ mod tests {
         }
     }
 
-    fn shown(seen: &mut Seen, pieces: &[LogMessage]) -> String {
-        let new = pieces.iter().filter(|p| seen.is_new(p));
+    fn shown(seen: &mut Seen, messages: &[LogMessage]) -> String {
+        let new = messages.iter().filter(|p| seen.is_new(p));
         new.map(|p| String::from_utf8_lossy(&p.data).into_owned())
             .collect()
     }
 
     #[test]
-    fn after_a_break_every_piece_is_shown_once() {
+    fn a_resumed_stream_shows_every_message_once() {
         let all = [
-            piece("a", 1, "1"),
-            piece("a", 2, "2"),
-            piece("b", 2, "x"),
-            piece("a", 2, "3"),
-            piece("a", 2, "4"),
-            piece("b", 3, "y"),
-            piece("a", 5, "5"),
+            message("a", 1, "1"),
+            message("a", 2, "2"),
+            message("b", 2, "x"),
+            message("a", 2, "3"),
+            message("a", 2, "4"),
+            message("b", 3, "y"),
+            message("a", 5, "5"),
         ];
         for broken in 0..=all.len() {
             let mut seen = Seen::new(at(0), true);
             let first = shown(&mut seen, &all[..broken]);
             seen.interrupted();
             let from = seen.resume_from();
-            let again = all.iter().filter(|p| moment(p.timestamp) >= from);
+            let again = all.iter().filter(|p| read_timestamp(p.timestamp) >= from);
             let again: Vec<_> = again.cloned().collect();
             let both = first + &shown(&mut seen, &again);
             let mut letters: Vec<_> = both.chars().collect();
@@ -166,8 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn two_breaks_repeat_nothing_either() {
-        let all = [piece("a", 1, "1"), piece("a", 1, "2"), piece("a", 1, "3")];
+    fn two_interruptions_cause_no_duplicates() {
+        let all = [
+            message("a", 1, "1"),
+            message("a", 1, "2"),
+            message("a", 1, "3"),
+        ];
         let mut seen = Seen::new(at(0), true);
         let mut text = shown(&mut seen, &all[..1]);
         seen.interrupted();
@@ -178,18 +183,18 @@ mod tests {
     }
 
     #[test]
-    fn whoever_wanted_nothing_of_the_past_gets_nothing_of_it_after_a_break() {
+    fn a_resumed_stream_skips_history_that_was_not_requested() {
         let mut seen = Seen::new(at(10), false);
         assert_eq!(seen.resume_from(), at(10));
         seen.interrupted();
-        let pieces = [piece("a", 9, "old"), piece("a", 11, "new")];
-        assert_eq!(shown(&mut seen, &pieces), "new");
+        let messages = [message("a", 9, "old"), message("a", 11, "new")];
+        assert_eq!(shown(&mut seen, &messages), "new");
     }
 
     #[test]
-    fn a_task_that_is_silent_for_long_does_not_make_all_be_read_again() {
+    fn an_idle_task_does_not_hold_back_the_resume_time() {
         let mut seen = Seen::new(at(0), true);
-        shown(&mut seen, &[piece("a", 1, "1"), piece("b", 1_000, "x")]);
+        shown(&mut seen, &[message("a", 1, "1"), message("b", 1_000, "x")]);
         assert_eq!(seen.resume_from(), at(940));
     }
 }

@@ -79,7 +79,7 @@ pub enum SnapshotError {
     Order,
     /// The stream ended early, or frames are missing.
     #[error("the snapshot is cut: {found} items are there")]
-    Cut {
+    Truncated {
         /// Items that were read.
         found: u64,
     },
@@ -134,7 +134,7 @@ impl<'a> Writer<'a> {
             ImageItem::Object(object) => {
                 let revisions = &self.revisions;
                 Item::Object(record::object_with(&object, |task| {
-                    is_kept(revisions, task)
+                    has_revision(revisions, task)
                 }))
             }
             ImageItem::Revision {
@@ -185,7 +185,7 @@ fn put_length(length: usize, out: &mut Vec<u8>) {
     let _written = prost::encode_length_delimiter(length, out);
 }
 
-fn is_kept(revisions: &BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>, task: &Task) -> bool {
+fn has_revision(revisions: &BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>, task: &Task) -> bool {
     let Some(spec) = task
         .service_id
         .zip(task.spec_version)
@@ -247,7 +247,7 @@ pub struct Reader {
     buffer: BytesMut,
     begun: bool,
     header: Option<Header>,
-    image: Image,
+    builder: Image,
     shared: SharedParts,
     items: u64,
     ended: bool,
@@ -268,8 +268,8 @@ impl Reader {
     ///
     /// # Errors
     /// Fails if the stream is corrupt or has an unknown format. The reader must then be discarded.
-    pub fn feed(&mut self, piece: &[u8]) -> Result<(), SnapshotError> {
-        self.buffer.extend_from_slice(piece);
+    pub fn feed(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
+        self.buffer.extend_from_slice(chunk);
         if !self.begun {
             let Some(magic) = self.buffer.first_chunk::<{ MAGIC.len() }>() else {
                 return Ok(());
@@ -290,12 +290,12 @@ impl Reader {
     ///
     /// When the stream ended too early.
     pub fn finish(self) -> Result<State, SnapshotError> {
-        let cut = SnapshotError::Cut { found: self.items };
+        let truncated = SnapshotError::Truncated { found: self.items };
         match self.header {
             Some(header) if self.ended && self.buffer.is_empty() => {
-                Ok(self.image.finish(header.version))
+                Ok(self.builder.finish(header.version))
             }
-            _ => Err(cut),
+            _ => Err(truncated),
         }
     }
 
@@ -335,7 +335,7 @@ impl Reader {
             }
             Frame::End(end) if self.header.is_some() && !self.ended => {
                 if end.items != self.items {
-                    return Err(SnapshotError::Cut { found: self.items });
+                    return Err(SnapshotError::Truncated { found: self.items });
                 }
                 self.ended = true;
             }
@@ -350,7 +350,7 @@ impl Reader {
             Item::Object(object) => self.shared.object(object),
             Item::Revision(revision) => self.shared.revision(revision),
         };
-        self.image
+        self.builder
             .add(item.map_err(|source| SnapshotError::Item { index, source })?)?;
         self.items += 1;
         Ok(())

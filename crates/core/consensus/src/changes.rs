@@ -14,7 +14,7 @@ use crate::types::{ChangeRefused, Member, MemberChange, Progress, ProposalId, Ra
 impl Consensus {
     /// Returns a member's replication progress, or `None` if this member is not the leader.
     pub fn progress(&self, id: RaftId) -> Option<Progress> {
-        self.lead.as_ref()?;
+        self.leadership.as_ref()?;
         let progress = self.raw.raft.prs().get(id.get())?;
         Some(Progress {
             matched: progress.matched,
@@ -37,7 +37,7 @@ impl Consensus {
             .copied()
     }
 
-    pub(crate) fn check_leads(&self) -> Result<(), Rejected> {
+    pub(crate) fn check_leader(&self) -> Result<(), Rejected> {
         if self.raw.raft.state == StateRole::Leader {
             return Ok(());
         }
@@ -52,7 +52,7 @@ impl Consensus {
         term: u64,
         data: Bytes,
     ) -> Result<(), Rejected> {
-        self.check_leads()?;
+        self.check_leader()?;
         if term != self.raw.raft.term {
             return Err(Rejected::StaleTerm {
                 current: self.raw.raft.term,
@@ -76,7 +76,7 @@ impl Consensus {
     }
 
     pub(crate) fn change(&mut self, id: ProposalId, change: &MemberChange) -> Result<(), Rejected> {
-        self.check_leads()?;
+        self.check_leader()?;
         // A change before the first commit of the term could leave two disjoint quorums.
         self.check_ready()?;
         if self.raw.raft.has_pending_conf() {
@@ -100,7 +100,7 @@ impl Consensus {
     }
 
     pub(crate) fn transfer(&mut self, to: Option<RaftId>) -> Result<(), Rejected> {
-        self.check_leads()?;
+        self.check_leader()?;
         let to = to
             .or_else(|| self.best_successor())
             .ok_or(ChangeRefused::NoCandidate)?;
@@ -214,10 +214,12 @@ impl Consensus {
 
     /// Whether a member has answered this leader within an election timeout.
     pub(crate) fn is_active(&self, id: RaftId) -> bool {
-        let Some(lead) = &self.lead else { return false };
-        let heard = lead.heard.get(&id);
+        let Some(leadership) = &self.leadership else {
+            return false;
+        };
+        let last_response = leadership.last_response.get(&id);
         id == self.config.raft_id
-            || heard.is_some_and(|tick| self.ticks - tick <= ELECTION_TICKS as u64)
+            || last_response.is_some_and(|tick| self.ticks - tick <= ELECTION_TICKS as u64)
     }
 }
 

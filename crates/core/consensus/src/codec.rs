@@ -26,7 +26,7 @@ const LEARNER: u8 = 2;
 
 /// The bytes are malformed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Unreadable;
+pub(crate) struct DecodeError;
 
 pub(crate) fn encode_change(change: &MemberChange) -> Bytes {
     let mut bytes = BytesMut::new();
@@ -40,7 +40,7 @@ pub(crate) fn encode_change(change: &MemberChange) -> Bytes {
     bytes.freeze()
 }
 
-pub(crate) fn decode_change(bytes: &[u8]) -> Result<MemberChange, Unreadable> {
+pub(crate) fn decode_change(bytes: &[u8]) -> Result<MemberChange, DecodeError> {
     let mut reader = Reader { rest: bytes };
     reader.version()?;
     let change = match reader.u8()? {
@@ -48,7 +48,7 @@ pub(crate) fn decode_change(bytes: &[u8]) -> Result<MemberChange, Unreadable> {
         UPDATE_ADDR => MemberChange::UpdateAddr(reader.member()?),
         PROMOTE => MemberChange::Promote(reader.id()?),
         REMOVE => MemberChange::Remove(reader.id()?),
-        _ => return Err(Unreadable),
+        _ => return Err(DecodeError),
     };
     reader.end()?;
     Ok(change)
@@ -73,7 +73,7 @@ pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
     bytes.freeze()
 }
 
-pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, Unreadable> {
+pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError> {
     let mut reader = Reader { rest: bytes };
     let mut membership = Membership::default();
     reader.version()?;
@@ -83,7 +83,7 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, Unreadable> 
         match role {
             VOTER => membership.voters.insert(member.raft_id),
             LEARNER => membership.learners.insert(member.raft_id),
-            _ => return Err(Unreadable),
+            _ => return Err(DecodeError),
         };
         membership.members.insert(member.raft_id, member);
     }
@@ -119,43 +119,43 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], Unreadable> {
-        let (head, rest) = self.rest.split_first_chunk().ok_or(Unreadable)?;
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let (head, rest) = self.rest.split_first_chunk().ok_or(DecodeError)?;
         self.rest = rest;
         Ok(*head)
     }
 
-    fn u8(&mut self) -> Result<u8, Unreadable> {
+    fn u8(&mut self) -> Result<u8, DecodeError> {
         self.take::<1>().map(|b| b[0])
     }
 
-    fn u32(&mut self) -> Result<u32, Unreadable> {
+    fn u32(&mut self) -> Result<u32, DecodeError> {
         self.take().map(u32::from_be_bytes)
     }
 
-    fn version(&mut self) -> Result<(), Unreadable> {
+    fn version(&mut self) -> Result<(), DecodeError> {
         if self.u8()? == VERSION {
             Ok(())
         } else {
-            Err(Unreadable)
+            Err(DecodeError)
         }
     }
 
-    fn id(&mut self) -> Result<RaftId, Unreadable> {
-        RaftId::new(self.take().map(u64::from_be_bytes)?).ok_or(Unreadable)
+    fn id(&mut self) -> Result<RaftId, DecodeError> {
+        RaftId::new(self.take().map(u64::from_be_bytes)?).ok_or(DecodeError)
     }
 
-    fn text(&mut self) -> Result<String, Unreadable> {
+    fn text(&mut self) -> Result<String, DecodeError> {
         let length = usize::from(self.take().map(u16::from_be_bytes)?);
         if length > MEMBER_TEXT_BYTES_MAX || length > self.rest.len() {
-            return Err(Unreadable);
+            return Err(DecodeError);
         }
         let (text, rest) = self.rest.split_at(length);
         self.rest = rest;
-        String::from_utf8(text.to_vec()).map_err(|_| Unreadable)
+        String::from_utf8(text.to_vec()).map_err(|_| DecodeError)
     }
 
-    fn member(&mut self) -> Result<Member, Unreadable> {
+    fn member(&mut self) -> Result<Member, DecodeError> {
         Ok(Member {
             raft_id: self.id()?,
             node_id: self.text()?,
@@ -163,11 +163,11 @@ impl Reader<'_> {
         })
     }
 
-    fn end(&self) -> Result<(), Unreadable> {
+    fn end(&self) -> Result<(), DecodeError> {
         if self.rest.is_empty() {
             Ok(())
         } else {
-            Err(Unreadable)
+            Err(DecodeError)
         }
     }
 }
@@ -210,7 +210,7 @@ mod tests {
         fn a_cut_change_is_unreadable(change in change(), cut in 1usize..60) {
             let bytes = encode_change(&change);
             let end = bytes.len().saturating_sub(cut);
-            prop_assert_eq!(decode_change(&bytes[..end]), Err(Unreadable));
+            prop_assert_eq!(decode_change(&bytes[..end]), Err(DecodeError));
         }
 
         #[test]

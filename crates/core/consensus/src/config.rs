@@ -26,16 +26,16 @@ pub const ELECTION_TICKS: usize = 8;
 pub const COMMIT_WRITE_TICKS: u64 = 5;
 
 /// Ticks between the probes with which a member asks the voters to confirm its removal.
-pub const FAREWELL_TICKS: u64 = ELECTION_TICKS as u64;
+pub const REMOVAL_PROBE_TICKS: u64 = ELECTION_TICKS as u64;
 
 /// Ticks without a leader after which a learner asks whether it was removed, and a stalled member
 /// campaigns after all. This allows for several elections.
-pub const FORGOTTEN_TICKS: u64 = 10 * ELECTION_TICKS as u64;
+pub const LEADERLESS_TICKS: u64 = 10 * ELECTION_TICKS as u64;
 
 /// Ticks without a leader after which a member with an empty log gives up joining. It may have been
 /// removed before it received an entry, and it knows no peer to ask. A minute is ample, because
 /// every leader contacts a new member immediately.
-pub const UNHEARD_TICKS: u64 = 600;
+pub const JOIN_TIMEOUT_TICKS: u64 = 600;
 
 /// The maximum lag of a learner at its promotion. With 1 KB entries it catches up in milliseconds.
 /// A lag of zero would never be reached under load.

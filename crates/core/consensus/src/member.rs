@@ -11,7 +11,8 @@ use raft::{RawNode, SnapshotStatus, StateRole};
 
 use crate::codec;
 use crate::config::{
-    COMMIT_WRITE_TICKS, Config, ELECTION_TICKS, FAREWELL_TICKS, FORGOTTEN_TICKS, UNHEARD_TICKS,
+    COMMIT_WRITE_TICKS, Config, ELECTION_TICKS, JOIN_TIMEOUT_TICKS, LEADERLESS_TICKS,
+    REMOVAL_PROBE_TICKS,
 };
 use crate::convert;
 use crate::log::MemLog;
@@ -37,7 +38,7 @@ pub struct Consensus {
     /// The membership as of the last delivered entry.
     pub(crate) membership: Arc<Membership>,
     /// Set while this member leads.
-    pub(crate) lead: Option<Lead>,
+    pub(crate) leadership: Option<LeaderState>,
     /// Ticks since the start.
     pub(crate) ticks: u64,
     pub(crate) outbox: Outbox,
@@ -46,7 +47,7 @@ pub struct Consensus {
     /// The last index that the caller has applied.
     pub(crate) applied: u64,
     /// The last index delivered to the caller for applying.
-    pub(crate) handed_out: u64,
+    pub(crate) delivered: u64,
     /// Hard state as given to the writer.
     written: HardState,
     /// Ticks for which the commit index has been newer than the written one.
@@ -55,7 +56,7 @@ pub struct Consensus {
     /// Index of the newest entry that removed a member.
     removed_until: u64,
     /// The tick of the last message from a leader.
-    pub(crate) led_at: u64,
+    pub(crate) leader_seen_at: u64,
     status: Option<Status>,
     pub(crate) watchdog: Watchdog,
     /// The last committed entry that may hold a proposal. The end of a snapshot counts as one.
@@ -64,17 +65,17 @@ pub struct Consensus {
     pub(crate) rival: Option<(RaftId, u64)>,
     diverged_at: Option<u64>,
     /// The shortened election timeout that applies after the leader's process has exited.
-    hastened: Option<usize>,
+    early_election_timeout: Option<usize>,
 }
 
 /// State that exists only while this member is the leader.
 #[derive(Debug)]
-pub(crate) struct Lead {
+pub(crate) struct LeaderState {
     pub(crate) term: u64,
     /// The index of the empty entry that began the term.
     pub(crate) start: u64,
     /// When each member last answered, in ticks.
-    pub(crate) heard: BTreeMap<RaftId, u64>,
+    pub(crate) last_response: BTreeMap<RaftId, u64>,
 }
 
 // === impl Consensus ===
@@ -102,22 +103,22 @@ impl Consensus {
             effects: Effects::default(),
             memberships: VecDeque::from([(applied, membership.clone())]),
             membership,
-            lead: None,
+            leadership: None,
             ticks: 0,
             outbox: Outbox::new(commit),
             applied,
-            handed_out: applied,
+            delivered: applied,
             written,
             commit_unwritten_ticks: 0,
             removal: Removal::No,
             removed_until: applied,
-            led_at: 0,
+            leader_seen_at: 0,
             status: None,
             watchdog: Watchdog::default(),
             newest_write,
             rival: None,
             diverged_at: None,
-            hastened: None,
+            early_election_timeout: None,
             config,
         };
         if member.membership.removed.contains(&member.config.raft_id) {
@@ -138,7 +139,7 @@ impl Consensus {
                 }
             }
             Input::ReadIndex { id } => {
-                if let Err(reason) = self.check_leads().and_then(|()| self.requests.read(id)) {
+                if let Err(reason) = self.check_leader().and_then(|()| self.requests.read(id)) {
                     self.reject(id, reason);
                 }
             }
@@ -173,19 +174,19 @@ impl Consensus {
                 );
                 self.raw.mut_store().compact(snapshot, keep_entries);
             }
-            Input::ToldRemoved { by, fork } => self.told_removed(by, fork),
-            Input::Gone(member) => self.gone(member),
+            Input::ToldRemoved { by, fork } => self.handle_removal_notice(by, fork),
+            Input::PeerExited(member) => self.handle_peer_exit(member),
         }
         self.observe();
     }
 
     /// Returns the next batch of effects. Call it until it returns `None`.
     pub fn ready(&mut self) -> Option<Effects> {
-        self.ask_for_reads();
+        self.start_read_round();
         if self.raw.has_ready() || self.commit_unwritten_ticks >= COMMIT_WRITE_TICKS {
             self.collect();
         }
-        self.give_up_on_lost();
+        self.fail_lost_proposals();
         self.effects.reads = self.requests.readable(self.applied);
         self.effects.want_snapshot |= self.wants_snapshot();
         self.effects.status = self.changed_status();
@@ -234,13 +235,16 @@ impl Consensus {
     /// Returns the current status.
     pub fn status(&self) -> Status {
         let raft = &self.raw.raft;
-        let ready = self.lead.as_ref().filter(|lead| lead.start <= self.applied);
+        let ready = self
+            .leadership
+            .as_ref()
+            .filter(|leadership| leadership.start <= self.applied);
         Status {
             raft_id: self.config.raft_id,
             role: role(raft.state),
             term: raft.term,
             leader: RaftId::new(raft.leader_id),
-            ready_term: ready.map(|lead| lead.term),
+            ready_term: ready.map(|leadership| leadership.term),
             transferring_to: raft.lead_transferee.and_then(RaftId::new),
             membership: self.membership.clone(),
             removal: self.removal,
@@ -263,12 +267,12 @@ impl Consensus {
     fn tick(&mut self) {
         self.ticks += 1;
         self.watch_progress();
-        if self.is_unheard() {
+        if self.join_timed_out() {
             self.note_removal(Removal::Done);
         }
-        let asks = self.removal == Removal::Lingering || self.is_forgotten();
-        if asks && self.ticks.is_multiple_of(FAREWELL_TICKS) {
-            self.ask_to_leave();
+        let asks = self.removal == Removal::Lingering || self.is_leaderless_learner();
+        if asks && self.ticks.is_multiple_of(REMOVAL_PROBE_TICKS) {
+            self.probe_for_removal();
         }
         let unwritten = self.raw.raft.raft_log.committed > self.written.commit;
         self.commit_unwritten_ticks = if unwritten {
@@ -279,7 +283,7 @@ impl Consensus {
         if !self.may_campaign() {
             return;
         }
-        if self.wins_alone() {
+        if self.is_sole_voter() {
             // If the campaign cannot start, the next tick retries.
             let _ = self.raw.campaign();
         } else {
@@ -290,40 +294,43 @@ impl Consensus {
     /// Starts an election early if the leader's process has exited. Followers grant votes at once,
     /// and campaign in ID order, two ticks apart. If the leader is in fact alive, the pre-vote
     /// fails.
-    fn gone(&mut self, member: RaftId) {
-        if self.raw.raft.leader_id != member.get() || self.lead.is_some() || self.hastened.is_some()
+    fn handle_peer_exit(&mut self, member: RaftId) {
+        if self.raw.raft.leader_id != member.get()
+            || self.leadership.is_some()
+            || self.early_election_timeout.is_some()
         {
             return;
         }
         let before = self.membership.voters.range(..self.config.raft_id);
         let turn = before.filter(|id| **id != member).count();
-        self.hastened = Some((ELECTION_TICKS + 1 + 2 * turn).min(2 * ELECTION_TICKS - 1));
+        self.early_election_timeout =
+            Some((ELECTION_TICKS + 1 + 2 * turn).min(2 * ELECTION_TICKS - 1));
         self.raw.raft.election_elapsed = ELECTION_TICKS;
     }
 
     /// Returns whether this member is stalled and should let others win the election. It waits for
     /// a limited time, because it may be the only one with the whole log.
-    fn stands_back(&self) -> bool {
-        self.stall().is_some() && self.ticks < self.led_at + FORGOTTEN_TICKS
+    fn avoids_leadership(&self) -> bool {
+        self.stall().is_some() && self.ticks < self.leader_seen_at + LEADERLESS_TICKS
     }
 
     /// Returns whether this learner may have missed its removal. A removed voter finds out when it
     /// campaigns, but a learner never campaigns.
-    fn is_forgotten(&self) -> bool {
+    fn is_leaderless_learner(&self) -> bool {
         let learns = self.membership.learners.contains(&self.config.raft_id);
-        learns && self.ticks >= self.led_at + FORGOTTEN_TICKS
+        learns && self.ticks >= self.leader_seen_at + LEADERLESS_TICKS
     }
 
     /// Returns whether this member has waited too long for its first entry. A member with any entry
     /// must never give up, even if it does not know the membership: it may have been promoted
     /// since. See [`Self::check_promote`].
-    fn is_unheard(&self) -> bool {
-        self.last_index() == 0 && self.ticks >= self.led_at + UNHEARD_TICKS
+    fn join_timed_out(&self) -> bool {
+        self.last_index() == 0 && self.ticks >= self.leader_seen_at + JOIN_TIMEOUT_TICKS
     }
 
     /// Returns whether this follower is the only voter, and so need not wait for an election
     /// timeout.
-    fn wins_alone(&self) -> bool {
+    fn is_sole_voter(&self) -> bool {
         let raft = &self.raw.raft;
         let voters = &self.membership.voters;
         raft.state == StateRole::Follower
@@ -352,7 +359,7 @@ impl Consensus {
     fn step(&mut self, mut message: Message) {
         let from = message.from;
         if self.membership.removed.contains(&from) {
-            if self.may_tell_removed() {
+            if self.may_notify_removed() {
                 self.effects.tell_removed.insert(from);
             }
             return;
@@ -372,10 +379,12 @@ impl Consensus {
             self.effects.refused.push((from, reason));
             return;
         }
-        if message.kind == MessageKind::TimeoutNow && (!self.may_campaign() || self.stands_back()) {
+        if message.kind == MessageKind::TimeoutNow
+            && (!self.may_campaign() || self.avoids_leadership())
+        {
             return;
         }
-        self.note_heard(&message);
+        self.record_contact(&message);
         if self.is_late_reject(&message) {
             return;
         }
@@ -390,14 +399,14 @@ impl Consensus {
     /// Returns whether this member may tell a removed member to stop. At least one voter must have
     /// the removal durably committed. Until then, the old configuration may need another election,
     /// which two voters cannot hold if one has stopped.
-    fn may_tell_removed(&self) -> bool {
+    fn may_notify_removed(&self) -> bool {
         let votes = self.membership.voters.contains(&self.config.raft_id);
         votes && self.outbox.durable_commit() >= self.removed_until
     }
 
     /// Sends a heartbeat response to every voter, to prompt a removal notice. The message is
     /// harmless to voters that do not know of a removal.
-    fn ask_to_leave(&mut self) {
+    fn probe_for_removal(&mut self) {
         let raft = &self.raw.raft;
         let (from, term, commit) = (self.config.raft_id, raft.term, raft.raft_log.committed);
         for to in self.membership.voters.clone() {
@@ -410,24 +419,24 @@ impl Consensus {
         }
     }
 
-    fn note_heard(&mut self, message: &Message) {
+    fn record_contact(&mut self, message: &Message) {
         if matches!(
             message.kind,
             MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot
         ) {
-            self.led_at = self.ticks;
-            self.hastened = None;
+            self.leader_seen_at = self.ticks;
+            self.early_election_timeout = None;
         }
         let is_answer = matches!(
             message.kind,
             MessageKind::AppendResponse | MessageKind::HeartbeatResponse
         );
-        if let Some(lead) = self
-            .lead
+        if let Some(leadership) = self
+            .leadership
             .as_mut()
             .filter(|l| is_answer && l.term == message.term)
         {
-            lead.heard.insert(message.from, self.ticks);
+            leadership.last_response.insert(message.from, self.ticks);
         }
     }
 
@@ -453,7 +462,7 @@ impl Consensus {
 
     fn applied(&mut self, index: u64) {
         assert!(
-            index <= self.handed_out,
+            index <= self.delivered,
             "entry {index} was applied before it was handed out"
         );
         if index <= self.applied {
@@ -475,33 +484,33 @@ impl Consensus {
     /// Runs after every call into raft-rs, which may have drawn a random timeout or changed role.
     fn observe(&mut self) {
         let raft = &mut self.raw.raft;
-        self.hastened = self.hastened.filter(|_| raft.leader_id != 0);
+        self.early_election_timeout = self.early_election_timeout.filter(|_| raft.leader_id != 0);
         let usual = self.config.election_timeout_ticks(raft.term);
-        let timeout = self.hastened.unwrap_or(usual);
+        let timeout = self.early_election_timeout.unwrap_or(usual);
         raft.set_randomized_election_timeout(timeout);
         let leads = (raft.state == StateRole::Leader).then_some(raft.term);
-        if leads == self.lead.as_ref().map(|lead| lead.term) {
+        if leads == self.leadership.as_ref().map(|leadership| leadership.term) {
             return;
         }
         let leader = RaftId::new(raft.leader_id);
         // A new leader's last entry is the empty one that began its term.
         let start = raft.raft_log.last_index();
-        self.lead = leads.map(|term| Lead {
+        self.leadership = leads.map(|term| LeaderState {
             term,
             start,
-            heard: BTreeMap::new(),
+            last_response: BTreeMap::new(),
         });
         for id in self.requests.forget_reads() {
             self.reject(id, Rejected::NotLeader { leader });
         }
     }
 
-    fn ask_for_reads(&mut self) {
+    fn start_read_round(&mut self) {
         let raft = &self.raw.raft;
         // raft-rs drops read requests until the leader has committed an entry of its term.
         let may_ask = raft.state == StateRole::Leader && raft.commit_to_current_term();
-        if let Some(question) = may_ask.then(|| self.requests.next_question()).flatten() {
-            self.raw.read_index(question.to_be_bytes().to_vec());
+        if let Some(round) = may_ask.then(|| self.requests.next_round()).flatten() {
+            self.raw.read_index(round.to_be_bytes().to_vec());
         }
     }
 
@@ -517,10 +526,10 @@ impl Consensus {
 
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
-        if self.stands_back() {
+        if self.avoids_leadership() {
             messages.retain(|m| m.get_msg_type() != MessageType::MsgRequestPreVote);
         }
-        self.name_committed(&mut messages);
+        self.set_commit_terms(&mut messages);
         for message in &messages {
             let bytes_max = self.config.limits.message_bytes_max;
             convert::message_from_raft(message, bytes_max, |part| {
@@ -528,8 +537,8 @@ impl Consensus {
             });
         }
         for read in ready.take_read_states() {
-            let question = read.request_ctx.try_into().map_or(0, u64::from_be_bytes);
-            self.requests.answered(question, read.index);
+            let round = read.request_ctx.try_into().map_or(0, u64::from_be_bytes);
+            self.requests.answered(round, read.index);
         }
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
@@ -537,14 +546,14 @@ impl Consensus {
             self.raw.on_persist_ready(number);
         }
         for entry in &committed {
-            self.hand_out(entry);
+            self.deliver_committed(entry);
         }
         self.observe();
     }
 
     /// Adds the term of the committed entry to heartbeats, so that a follower never commits a
     /// different entry at that index.
-    fn name_committed(&self, messages: &mut [raft::eraftpb::Message]) {
+    fn set_commit_terms(&self, messages: &mut [raft::eraftpb::Message]) {
         let log = &self.raw.raft.raft_log;
         for message in messages {
             if message.get_msg_type() == MessageType::MsgHeartbeat {
@@ -578,7 +587,7 @@ impl Consensus {
         if let Some(meta) = &snapshot {
             self.raw.mut_store().install(meta.clone());
             self.outbox.wrote_snapshot(number, meta.clone());
-            self.handed_out = meta.index;
+            self.delivered = meta.index;
             (self.newest_write, self.diverged_at) = (meta.position(), None);
             self.removed_until = meta.index;
             self.set_membership(meta.index, Arc::new(meta.membership.clone()));
@@ -594,14 +603,14 @@ impl Consensus {
         self.commit_unwritten_ticks = 0;
     }
 
-    fn hand_out(&mut self, raft_entry: &raft::eraftpb::Entry) {
+    fn deliver_committed(&mut self, raft_entry: &raft::eraftpb::Entry) {
         let entry = convert::entry_from_raft(raft_entry);
         assert_eq!(
             entry.index,
-            self.handed_out + 1,
+            self.delivered + 1,
             "entries are handed out without a hole"
         );
-        self.handed_out = entry.index;
+        self.delivered = entry.index;
         let id = self.requests.committed(entry.index, entry.term);
         let payload = match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => Payload::Empty,
@@ -659,8 +668,8 @@ impl Consensus {
     }
 
     /// Fails the uncommitted proposals of terms that this member no longer leads.
-    fn give_up_on_lost(&mut self) {
-        let leads = self.lead.as_ref().map(|lead| lead.term);
+    fn fail_lost_proposals(&mut self) {
+        let leads = self.leadership.as_ref().map(|leadership| leadership.term);
         let leader = RaftId::new(self.raw.raft.leader_id);
         for id in self.requests.forget_proposals(leads) {
             self.reject(id, Rejected::LostLeadership { leader });

@@ -76,7 +76,7 @@ impl Outbox {
     /// Adds a message to `send` if the writes that it depends on are durable, and holds it
     /// otherwise.
     pub(crate) fn post(&mut self, message: Message, send: &mut Vec<Message>) {
-        let needs = if promises_log(message.kind) {
+        let needs = if depends_on_log(message.kind) {
             self.newest
         } else {
             self.newest_vote
@@ -126,7 +126,7 @@ impl Outbox {
 /// A leader's appends do not, because it counts itself only once its own write is durable.
 /// Heartbeats and their responses depend only on the term, so a slow disk does not look like a dead
 /// member.
-fn promises_log(kind: MessageKind) -> bool {
+fn depends_on_log(kind: MessageKind) -> bool {
     match kind {
         MessageKind::Append
         | MessageKind::Heartbeat

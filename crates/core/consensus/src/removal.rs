@@ -13,7 +13,7 @@ const RIVAL_TICKS: u64 = 100;
 
 /// Ticks without a leader after which a member abandons writes that are not known to be committed.
 /// This allows for several elections.
-const DOUBT_TICKS: u64 = 6 * ELECTION_TICKS as u64;
+const UNCOMMITTED_WAIT_TICKS: u64 = 6 * ELECTION_TICKS as u64;
 
 impl LogPosition {
     /// Whether a log that ends at `end` lacks this entry.
@@ -23,9 +23,9 @@ impl LogPosition {
 }
 
 impl Consensus {
-    pub(crate) fn told_removed(&mut self, by: RaftId, fork: Option<LogPosition>) {
+    pub(crate) fn handle_removal_notice(&mut self, by: RaftId, fork: Option<LogPosition>) {
         debug_assert_ne!(by, self.config.raft_id, "others say so");
-        let believes = match fork {
+        let accepts = match fork {
             _ if self.removal != Removal::No => true,
             Some(fork) if self.newest_write.is_past(fork) => false,
             Some(fork) if self.may_yet_commit_past(fork) => return,
@@ -33,11 +33,11 @@ impl Consensus {
             None if self.raw.raft.leader_id == by.get() => true,
             // A member that really was removed soon loses its leader, campaigns, and is notified
             // again.
-            None => !self.hears_majority() && self.rival().is_none(),
+            None => !self.has_quorum_contact() && self.rival().is_none(),
         };
-        if believes {
+        if accepts {
             self.note_removal(Removal::Done);
-        } else if fork.is_some() || self.lead.is_some() {
+        } else if fork.is_some() || self.leadership.is_some() {
             self.rival = Some((by, self.ticks));
         }
     }
@@ -51,7 +51,8 @@ impl Consensus {
     /// The commit index is written lazily, so the last acknowledged write looks uncommitted after a
     /// power cut. If a quorum has the write, the next election commits it.
     fn may_yet_commit_past(&self, fork: LogPosition) -> bool {
-        let waits = self.lead.is_some() || self.ticks < self.led_at + DOUBT_TICKS;
+        let waits =
+            self.leadership.is_some() || self.ticks < self.leader_seen_at + UNCOMMITTED_WAIT_TICKS;
         waits
             && self
                 .raw
@@ -60,10 +61,10 @@ impl Consensus {
                 .is_some_and(|last| last.is_past(fork))
     }
 
-    fn hears_majority(&self) -> bool {
-        if self.lead.is_none() {
+    fn has_quorum_contact(&self) -> bool {
+        if self.leadership.is_none() {
             return self.raw.raft.leader_id != 0
-                && self.ticks < self.led_at + ELECTION_TICKS as u64;
+                && self.ticks < self.leader_seen_at + ELECTION_TICKS as u64;
         }
         let active = self
             .membership

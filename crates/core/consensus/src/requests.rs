@@ -15,13 +15,13 @@ pub(crate) struct Requests {
     /// The term that this member led at the last check for lost proposals.
     led: Option<u64>,
     /// Reads that wait for the next read-index round.
-    unasked: Vec<ReadId>,
+    queued: Vec<ReadId>,
     /// The round in flight, and its reads.
-    asked: Option<(u64, Vec<ReadId>)>,
+    in_flight: Option<(u64, Vec<ReadId>)>,
     /// Confirmed reads, by the index that must be applied first.
     confirmed: BTreeMap<u64, Vec<ReadId>>,
     /// Numbers the rounds, so that a late response cannot confirm a newer round.
-    questions: u64,
+    rounds: u64,
 }
 
 // === impl Requests ===
@@ -47,8 +47,8 @@ impl Requests {
 
     /// Gives up on proposals of terms other than the one this member leads.
     pub(crate) fn forget_proposals(&mut self, leads: Option<u64>) -> Vec<ProposalId> {
-        let leads_on = std::mem::replace(&mut self.led, leads) == leads && leads.is_some();
-        if leads_on || self.proposals.is_empty() {
+        let is_same_term = std::mem::replace(&mut self.led, leads) == leads && leads.is_some();
+        if is_same_term || self.proposals.is_empty() {
             return Vec::new();
         }
         let lost = |term: u64| Some(term) != leads;
@@ -64,42 +64,45 @@ impl Requests {
 
     /// Queues a read.
     pub(crate) fn read(&mut self, id: ReadId) -> Result<(), Rejected> {
-        let asked = self.asked.as_ref().map_or(0, |(_, reads)| reads.len());
-        if self.unasked.len() + asked >= READS_WAITING_MAX {
+        let in_flight = self.in_flight.as_ref().map_or(0, |(_, reads)| reads.len());
+        if self.queued.len() + in_flight >= READS_WAITING_MAX {
             return Err(Rejected::Busy);
         }
-        self.unasked.push(id);
+        self.queued.push(id);
         Ok(())
     }
 
     /// Starts a read-index round and returns its number, if reads are queued and no round is in
     /// flight. Reads that arrive during a round share the next one.
-    pub(crate) fn next_question(&mut self) -> Option<u64> {
-        if self.unasked.is_empty() || self.asked.is_some() {
+    pub(crate) fn next_round(&mut self) -> Option<u64> {
+        if self.queued.is_empty() || self.in_flight.is_some() {
             return None;
         }
-        self.questions += 1;
-        self.asked = Some((self.questions, std::mem::take(&mut self.unasked)));
-        Some(self.questions)
+        self.rounds += 1;
+        self.in_flight = Some((self.rounds, std::mem::take(&mut self.queued)));
+        Some(self.rounds)
     }
 
     /// Records that the quorum confirmed a round, whose reads may be served at `index`.
-    pub(crate) fn answered(&mut self, question: u64, index: u64) {
+    pub(crate) fn answered(&mut self, round: u64, index: u64) {
         assert!(
-            self.asked
+            self.in_flight
                 .as_ref()
-                .is_none_or(|(asked, _)| *asked == self.questions),
+                .is_none_or(|(in_flight, _)| *in_flight == self.rounds),
             "only the newest question is out"
         );
-        if let Some((_, reads)) = self.asked.take_if(|(asked, _)| *asked == question) {
+        if let Some((_, reads)) = self.in_flight.take_if(|(in_flight, _)| *in_flight == round) {
             self.confirmed.entry(index).or_default().extend(reads);
         }
     }
 
     /// Removes the unconfirmed reads. Confirmed reads stay valid under any leader.
     pub(crate) fn forget_reads(&mut self) -> Vec<ReadId> {
-        let mut reads = self.asked.take().map_or_else(Vec::new, |(_, reads)| reads);
-        reads.append(&mut self.unasked);
+        let mut reads = self
+            .in_flight
+            .take()
+            .map_or_else(Vec::new, |(_, reads)| reads);
+        reads.append(&mut self.queued);
         reads
     }
 

@@ -16,12 +16,12 @@ const OUTRUN_TICKS: u64 = 10;
 
 /// Counts the ticks for which pending work has made no progress.
 #[derive(Debug, Default)]
-struct Wait {
+struct StallTimer {
     done: u64,
     ticks: u64,
 }
 
-impl Wait {
+impl StallTimer {
     fn tick(&mut self, done: u64, is_idle: bool) {
         assert!(done >= self.done, "work is never undone");
         self.ticks = if is_idle || done > self.done {
@@ -35,8 +35,8 @@ impl Wait {
 
 #[derive(Debug, Default)]
 pub(crate) struct Watchdog {
-    disk: Wait,
-    apply: Wait,
+    disk: StallTimer,
+    apply: StallTimer,
     /// The end of the log when the wait began.
     last_index: u64,
     /// Ticks for which a quorum of others has had that entry.
@@ -47,10 +47,10 @@ impl Consensus {
     /// Returns the current stall. Progress clears it immediately, so a client whose write succeeded
     /// does not see it.
     pub(crate) fn stall(&self) -> Option<Stall> {
-        let dog = &self.watchdog;
+        let watchdog = &self.watchdog;
         let waits = [
-            (&dog.disk, self.outbox.durable_number(), Stall::Disk),
-            (&dog.apply, self.applied, Stall::Apply),
+            (&watchdog.disk, self.outbox.durable_number(), Stall::Disk),
+            (&watchdog.apply, self.applied, Stall::Apply),
         ];
         waits.into_iter().find_map(|(wait, done, stall)| {
             (wait.ticks >= STALL_TICKS && wait.done == done).then_some(stall)
@@ -61,19 +61,25 @@ impl Consensus {
     /// quorum.
     pub(crate) fn watch_progress(&mut self) {
         let last_index = self.last_index();
-        let dog = &mut self.watchdog;
-        dog.disk
+        let watchdog = &mut self.watchdog;
+        watchdog
+            .disk
             .tick(self.outbox.durable_number(), self.outbox.is_durable());
-        dog.apply
-            .tick(self.applied, self.applied >= self.handed_out);
-        if dog.disk.ticks.max(dog.apply.ticks) <= 1 {
-            (dog.last_index, dog.outrun_ticks) = (last_index, 0);
+        watchdog
+            .apply
+            .tick(self.applied, self.applied >= self.delivered);
+        if watchdog.disk.ticks.max(watchdog.apply.ticks) <= 1 {
+            (watchdog.last_index, watchdog.outrun_ticks) = (last_index, 0);
             return;
         }
         let is_outrun = self.is_outrun();
-        let dog = &mut self.watchdog;
-        dog.outrun_ticks = if is_outrun { dog.outrun_ticks + 1 } else { 0 };
-        if dog.outrun_ticks >= OUTRUN_TICKS && self.stall().is_some() {
+        let watchdog = &mut self.watchdog;
+        watchdog.outrun_ticks = if is_outrun {
+            watchdog.outrun_ticks + 1
+        } else {
+            0
+        };
+        if watchdog.outrun_ticks >= OUTRUN_TICKS && self.stall().is_some() {
             self.watchdog.outrun_ticks = 0;
             // A failed transfer is retried after the same delay.
             let _refused = self.transfer(None);

@@ -76,8 +76,8 @@ pub enum ForceError {
 
 /// Returns the state of a new cluster's first member. Write the [`Persist`] before starting from
 /// the [`Restored`].
-pub fn bootstrap(founder: &Member) -> (Restored, Persist) {
-    let change = MemberChange::AddLearner(founder.clone());
+pub fn bootstrap(first_member: &Member) -> (Restored, Persist) {
+    let change = MemberChange::AddLearner(first_member.clone());
     let entry = change_entry(1, 1, &change);
     let hard_state = HardState {
         term: 1,
@@ -102,17 +102,17 @@ pub fn bootstrap(founder: &Member) -> (Restored, Persist) {
 
 /// Returns the state of the first member of a cluster that starts in `term` from an imported
 /// snapshot, with an empty log.
-pub fn import(founder: &Member, term: u64) -> (SnapshotMeta, HardState) {
-    let (founded, _) = bootstrap(founder);
+pub fn import(first_member: &Member, term: u64) -> (SnapshotMeta, HardState) {
+    let (bootstrapped, _) = bootstrap(first_member);
     let snapshot = SnapshotMeta {
-        index: founded.hard_state.commit,
+        index: bootstrapped.hard_state.commit,
         term,
-        membership: last_membership(&founded),
+        membership: last_membership(&bootstrapped),
     };
-    assert!(term > 0 && snapshot.membership.is_last_voter(founder.raft_id));
+    assert!(term > 0 && snapshot.membership.is_last_voter(first_member.raft_id));
     let hard_state = HardState {
         term,
-        ..founded.hard_state
+        ..bootstrapped.hard_state
     };
     (snapshot, hard_state)
 }

@@ -244,6 +244,7 @@ pub enum Input {
         keep_entries: u64,
     },
     /// A peer reports that this member was removed. The caller has authenticated the peer.
+    // RENAME: RemovalNotice
     ToldRemoved {
         /// The peer.
         by: RaftId,
@@ -251,7 +252,7 @@ pub enum Input {
         fork: Option<LogPosition>,
     },
     /// A peer's process has exited: its connection closed, and its port refuses new ones.
-    Gone(RaftId),
+    PeerExited(RaftId),
 }
 
 /// Work for the caller, to be done in the order that the [crate] documentation gives.
@@ -272,6 +273,7 @@ pub struct Effects {
     /// Removed members that are still sending. Notify them of their removal, and never notify any
     /// others: a member that stops too early may be needed for the old configuration's last
     /// election.
+    // RENAME: notify_removed
     pub tell_removed: BTreeSet<RaftId>,
     /// A peer needs a newer snapshot. Create one now, then pass [`Input::Compact`].
     pub want_snapshot: bool,
@@ -294,8 +296,8 @@ impl Effects {
             status,
         } = self;
         let none = persist.is_none() && status.is_none() && !want_snapshot;
-        let told = rejected.is_empty() && refused.is_empty() && tell_removed.is_empty();
-        none && told && send.is_empty() && apply.is_empty() && reads.is_empty()
+        let no_replies = rejected.is_empty() && refused.is_empty() && tell_removed.is_empty();
+        none && no_replies && send.is_empty() && apply.is_empty() && reads.is_empty()
     }
 }
 
@@ -633,6 +635,7 @@ impl Message {
 
 impl Persist {
     /// Merges the next write in sequence into this one, so that they share one sync.
+    // RENAME: merge
     pub fn absorb(&mut self, later: Persist) {
         assert!(
             later.number > self.number,

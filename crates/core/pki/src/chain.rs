@@ -138,12 +138,12 @@ impl RootBundle {
             Usage::Client => KeyUsage::client_auth(),
             Usage::Server => KeyUsage::server_auth(),
         };
-        let moment = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now.secs()));
+        let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now.secs()));
         let verified = end_entity.verify_for_usage(
             webpki::ALL_VERIFICATION_ALGS,
             &self.anchors,
             intermediates,
-            moment,
+            time,
             key_usage,
             None,
             None,

@@ -28,6 +28,7 @@ const REQUEST_NAME: &str = "swarm-comeback";
 
 /// Why an expired certificate is not renewed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+// RENAME: ExpiredRenewalError
 pub enum Refused {
     /// This cluster did not issue the chain.
     #[error(transparent)]

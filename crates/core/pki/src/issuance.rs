@@ -38,9 +38,9 @@ pub enum RenewalRefused {
 ///
 /// # Errors
 /// Fails if the token is malformed or is not a current token of this cluster.
-pub fn token_role(shown: &str, tokens: &JoinTokens) -> Result<NodeRole, TokenRefused> {
-    let shown: JoinToken = shown.parse()?;
-    Ok(tokens.role_of(&shown)?)
+pub fn token_role(presented: &str, tokens: &JoinTokens) -> Result<NodeRole, TokenRefused> {
+    let presented: JoinToken = presented.parse()?;
+    Ok(tokens.role_of(&presented)?)
 }
 
 /// The role a node's next certificate gets. `node` is its committed object, `removed` whether its

@@ -95,7 +95,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     #[test]
-    fn problems_name_the_span() {
+    fn errors_include_the_duration() {
         let (from, to) = (Timestamp::from_secs(7_200), Timestamp::from_secs(10_800));
         let early = validity_problem(from, to, from.minus(HOUR)).expect("early");
         assert!(early.to_string().contains("in 1 h 0 min"), "{early}");
@@ -128,7 +128,7 @@ mod tests {
         }
 
         #[test]
-        fn from_any_moment_on_a_renewal_is_tried_until_the_certificate_ends(
+        fn retries_continue_until_the_certificate_expires(
             life_s in 1u64..8_000_000, failures in 1u32..40, randoms: [u64; 7]
         ) {
             let mut left = Duration::from_secs(life_s);

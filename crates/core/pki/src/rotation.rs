@@ -30,11 +30,11 @@ use crate::successor::{Issuer, is_same};
 use crate::token::root_digest;
 
 /// The maximum number of nodes asked to renew in one step, which spreads the load.
-const ASKED_MAX: usize = 50;
+const RENEWALS_PER_STEP: usize = 50;
 
 /// The time for a node to report its new certificate, after which it is asked again in case it lost
 /// the response. Agents of 0.1.0 and Docker Engines report at least every 20 s.
-pub const ASK_AGAIN: Duration = Duration::from_secs(30);
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The phase of a rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +64,7 @@ pub struct Signer<'a> {
     /// Its key, PEM; empty if only an external authority has it.
     pub key: &'a SecretBytes,
     /// The cross-signed certificates that are appended to each leaf, as PEM.
+    // RENAME: intermediates
     pub bridges: &'a [u8],
 }
 
@@ -105,24 +106,30 @@ impl<'a> Signer<'a> {
 /// Returns whether a certificate that was signed under `then` may be stored under `now`. A rotation
 /// that has advanced since might not wait for that node.
 #[must_use]
+// RENAME: has_same_signer
 pub fn signs_alike(then: &Roots, now: &Roots) -> bool {
     then.ca_cert == now.ca_cert && Signer::of(then) == Signer::of(now)
 }
 
 /// Returns the intermediates that link the trusted root to earlier roots.
-fn earlier_bridges(roots: &Roots) -> &[u8] {
-    let bridges = Signer::of(roots).bridges;
+fn earlier_intermediates(roots: &Roots) -> &[u8] {
+    let intermediates = Signer::of(roots).bridges;
     match phase(roots) {
-        Some(Phase::Reissue) => split_first(bridges).1,
-        Some(Phase::Settle) | None => bridges,
+        Some(Phase::Reissue) => split_first(intermediates).1,
+        Some(Phase::Settle) | None => intermediates,
     }
 }
 
-fn with_rotation(roots: &Roots, ca_cert: Vec<u8>, ca_key: SecretBytes, bridge: &str) -> Roots {
+fn with_rotation(
+    roots: &Roots,
+    ca_cert: Vec<u8>,
+    ca_key: SecretBytes,
+    intermediate: &str,
+) -> Roots {
     let root_rotation = Some(RootRotation {
         ca_cert,
         ca_key,
-        cross_signed_ca_cert: [bridge.as_bytes(), earlier_bridges(roots)].concat(),
+        cross_signed_ca_cert: [intermediate.as_bytes(), earlier_intermediates(roots)].concat(),
     });
     Roots {
         root_rotation,
@@ -133,9 +140,9 @@ fn with_rotation(roots: &Roots, ca_cert: Vec<u8>, ca_key: SecretBytes, bridge: &
 /// Starts a rotation, replacing any in progress. `intermediate` is the new root, cross-signed by
 /// the trusted one.
 #[must_use]
-pub fn begin(roots: &Roots, certificate: Vec<u8>, key: SecretBytes, bridge: &str) -> Roots {
-    debug_assert!(certificate != roots.ca_cert && !bridge.is_empty());
-    with_rotation(roots, certificate, key, bridge)
+pub fn begin(roots: &Roots, certificate: Vec<u8>, key: SecretBytes, intermediate: &str) -> Roots {
+    debug_assert!(certificate != roots.ca_cert && !intermediate.is_empty());
+    with_rotation(roots, certificate, key, intermediate)
 }
 
 /// Reverts a rotation to the trusted root.
@@ -154,8 +161,8 @@ pub fn advance(roots: &Roots, tokens: impl FnOnce(&[u8]) -> JoinTokens) -> Roots
     match (&mut next.root_rotation, phase(roots)) {
         (Some(rotation), Some(Phase::Reissue)) => {
             // Every node trusts the previous root, so older intermediates can be dropped.
-            let bridges = &mut rotation.cross_signed_ca_cert;
-            bridges.truncate(split_first(bridges).0.len());
+            let intermediates = &mut rotation.cross_signed_ca_cert;
+            intermediates.truncate(split_first(intermediates).0.len());
             next.ca_cert.clone_from(&rotation.ca_cert);
             next.ca_key = rotation.ca_key.clone();
             next.ca_cert_hash = root_digest(&next.ca_cert);
@@ -181,6 +188,7 @@ pub fn reports(node: &Node, root: &Issuer) -> bool {
 /// Returns whether `offered` is older than the root that the node trusts. A deposed leader may
 /// offer such a root, and the chain would verify against it through the intermediate.
 #[must_use]
+// RENAME: is_older_root
 pub fn is_step_back(chain: &NodeChain, trusted: &RootBundle, offered: &RootBundle) -> bool {
     let both = chain.distance_to(trusted).zip(chain.distance_to(offered));
     both.is_some_and(|(trusted, offered)| offered > trusted)
@@ -188,6 +196,7 @@ pub fn is_step_back(chain: &NodeChain, trusted: &RootBundle, offered: &RootBundl
 
 /// What a rotation is waiting for from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME: RotationBlocker
 pub enum Lack {
     /// The node has not reported its TLS information.
     Report,
@@ -205,7 +214,7 @@ pub struct Goal<'a> {
     /// The cluster's root and the signer. A node can already trust the signer if the cluster was
     /// restored from a backup taken during the rotation.
     trusted: [&'a [u8]; 2],
-    bridge: &'a [u8],
+    intermediate: &'a [u8],
     issuer: Issuer,
 }
 
@@ -217,13 +226,14 @@ impl<'a> Goal<'a> {
         Some(Self {
             phase: phase(roots)?,
             trusted: [&roots.ca_cert, signer.certificate],
-            bridge: split_first(signer.bridges).0,
+            intermediate: split_first(signer.bridges).0,
             issuer: Issuer::of(signer.certificate).ok()?,
         })
     }
 
     /// Returns what the rotation still needs from a node, or `None` if it has converged.
     #[must_use]
+    // RENAME: blocker
     pub fn lack(&self, node: &Node) -> Option<Lack> {
         let Some(tls) = node.description.as_ref().and_then(|d| d.tls_info.as_ref()) else {
             return Some(Lack::Report);
@@ -239,10 +249,10 @@ impl<'a> Goal<'a> {
     /// Returns whether the signer issued the node's stored certificate. The intermediate identifies
     /// the issuer, and a leaf without one is from the trusted root, so no signature is checked.
     fn was_issued(&self, node: &Node) -> bool {
-        let bridge = split_first(split_first(&node.certificate.certificate).1).0;
-        let is_of_signer = || Issuer::of(bridge).is_ok_and(|issuer| issuer == self.issuer);
-        bridge == self.bridge
-            || (self.phase == Phase::Settle && (bridge.is_empty() || is_of_signer()))
+        let intermediate = split_first(split_first(&node.certificate.certificate).1).0;
+        let is_of_signer = || Issuer::of(intermediate).is_ok_and(|issuer| issuer == self.issuer);
+        intermediate == self.intermediate
+            || (self.phase == Phase::Settle && (intermediate.is_empty() || is_of_signer()))
     }
 }
 
@@ -252,6 +262,7 @@ pub enum Step {
     /// Nothing.
     Wait,
     /// Asks these nodes to renew their certificates.
+    // RENAME: RequestRenewal
     Ask(Vec<NodeId>),
     /// Calls [`advance`], if all nodes are still converged when the change is written.
     Advance,
@@ -279,23 +290,23 @@ impl Rotator {
         if self.signer != signer {
             (self.signer, self.asked) = (signer.to_vec(), BTreeMap::new());
         }
-        self.asked.retain(|_, at| now.since(*at) < ASK_AGAIN);
-        let (mut all_follow, mut due) = (true, Vec::new());
+        self.asked.retain(|_, at| now.since(*at) < REPORT_TIMEOUT);
+        let (mut all_converged, mut due) = (true, Vec::new());
         for node in nodes {
-            let lack = goal.lack(node);
-            all_follow &= lack.is_none();
-            if lack != Some(Lack::Certificate) {
+            let blocker = goal.lack(node);
+            all_converged &= blocker.is_none();
+            if blocker != Some(Lack::Certificate) {
                 continue;
             }
             if node.certificate.state == IssuanceState::Rotate {
                 // The report timeout starts only once the node has renewed.
                 self.asked.insert(node.id, now);
-            } else if due.len() < ASKED_MAX && !self.asked.contains_key(&node.id) {
+            } else if due.len() < RENEWALS_PER_STEP && !self.asked.contains_key(&node.id) {
                 self.asked.insert(node.id, now);
                 due.push(node.id);
             }
         }
-        match (all_follow, due.is_empty()) {
+        match (all_converged, due.is_empty()) {
             (true, _) => Step::Advance,
             (false, true) => Step::Wait,
             (false, false) => Step::Ask(due),

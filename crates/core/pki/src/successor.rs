@@ -15,10 +15,10 @@ use crate::{CA_NAME, pem, time};
 const LIFE_MIN: Duration = Duration::from_secs(365 * 86_400);
 
 /// The minimum lifetime of a cross-signed certificate, because a rotation waits for absent nodes.
-const BRIDGE_LIFE_MIN: Duration = Duration::from_secs(30 * 86_400);
+const INTERMEDIATE_LIFE_MIN: Duration = Duration::from_secs(30 * 86_400);
 
 /// Cross-signed certificates between a root and a leaf, at most: see [`crate::rotation`].
-const BRIDGES_MAX: u32 = 2;
+const INTERMEDIATES_MAX: u32 = 2;
 
 /// Name and key of an authority, both DER.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ pub fn check_root(pem: &[u8], now: Timestamp) -> Result<(), RootError> {
         "it expires in less than a year"
     } else if now < time::from_asn1(&validity.not_before) {
         "it is not valid yet"
-    } else if depth.is_some_and(|depth| depth < BRIDGES_MAX) {
+    } else if depth.is_some_and(|depth| depth < INTERMEDIATES_MAX) {
         "its path length is limited to less than 2, so it could never be replaced"
     } else {
         return Ok(());
@@ -99,11 +99,11 @@ pub fn check_leaf(
     order: &CertificateOrder<'_>,
     root: &[u8],
 ) -> Result<String, String> {
-    let chain = NodeChain::parse(answer).map_err(words)?;
+    let chain = NodeChain::parse(answer).map_err(to_message)?;
     let leaf = chain.leaf();
-    let root = RootBundle::parse(root).map_err(words)?;
+    let root = RootBundle::parse(root).map_err(to_message)?;
     let identity = root.verify(leaf, &[], order.now, Usage::Client);
-    let identity = identity.map_err(words)?;
+    let identity = identity.map_err(to_message)?;
     let named = (identity.node_id, identity.role, identity.cluster_id);
     if named != (order.node_id, order.role, order.cluster_id) {
         return Err("the certificate names another node, role or cluster".into());
@@ -111,8 +111,8 @@ pub fn check_leaf(
     if !order.csr.is_for(leaf) {
         return Err("the certificate is for another key".into());
     }
-    let name = CA_NAME.try_into().map_err(words)?;
-    let leaf_names = EndEntityCert::try_from(leaf).map_err(words)?;
+    let name = CA_NAME.try_into().map_err(to_message)?;
+    let leaf_names = EndEntityCert::try_from(leaf).map_err(to_message)?;
     let is_authority = leaf_names.verify_is_valid_for_subject_name(&name).is_ok();
     if order.role == NodeRole::Manager && !is_authority {
         return Err(format!("the certificate lacks the name {CA_NAME}"));
@@ -124,26 +124,31 @@ pub fn check_leaf(
 ///
 /// # Errors
 /// Returns a description of the mismatch.
+// RENAME: check_cross_signed
 pub fn check_bridge(
     answer: &str,
     successor: &[u8],
     root: &[u8],
     now: Timestamp,
 ) -> Result<String, String> {
-    let chain = NodeChain::parse(answer).map_err(words)?;
-    let (bridge, root) = (
-        parse(chain.leaf()).map_err(words)?,
-        single(root).map_err(words)?,
+    let chain = NodeChain::parse(answer).map_err(to_message)?;
+    let (intermediate, root) = (
+        parse(chain.leaf()).map_err(to_message)?,
+        single(root).map_err(to_message)?,
     );
     let text = pem::certificate(chain.leaf());
-    let root = parse(&root).map_err(words)?;
-    let why = if bridge.verify_signature(Some(root.public_key())).is_err() {
+    let root = parse(&root).map_err(to_message)?;
+    let why = if intermediate
+        .verify_signature(Some(root.public_key()))
+        .is_err()
+    {
         "the certificate was not issued by this cluster's root certificate"
     } else if Issuer::of(text.as_bytes()) != Issuer::of(successor) {
         "the certificate has a different key from the new root, or spells its subject differently"
-    } else if !bridge.is_ca() {
+    } else if !intermediate.is_ca() {
         "the certificate is not an authority's; the profile \"CA\" must make it one"
-    } else if time::from_asn1(&bridge.validity().not_after) < now.plus(BRIDGE_LIFE_MIN) {
+    } else if time::from_asn1(&intermediate.validity().not_after) < now.plus(INTERMEDIATE_LIFE_MIN)
+    {
         "the certificate expires in less than 30 days"
     } else {
         return Ok(text);
@@ -151,6 +156,6 @@ pub fn check_bridge(
     Err(why.into())
 }
 
-fn words(error: impl ToString) -> String {
+fn to_message(error: impl ToString) -> String {
     error.to_string()
 }

@@ -223,10 +223,11 @@ impl JoinTokens {
     ///
     /// # Errors
     /// [`TokenMismatch`], telling another cluster's token from a rotated one.
-    pub fn role_of(&self, shown: &JoinToken) -> Result<NodeRole, TokenMismatch> {
-        let same_root = constant_time_eq(self.worker.digest.as_bytes(), shown.digest.as_bytes());
-        let manager = self.manager.same_secret(shown);
-        let worker = self.worker.same_secret(shown);
+    pub fn role_of(&self, presented: &JoinToken) -> Result<NodeRole, TokenMismatch> {
+        let same_root =
+            constant_time_eq(self.worker.digest.as_bytes(), presented.digest.as_bytes());
+        let manager = self.manager.same_secret(presented);
+        let worker = self.worker.same_secret(presented);
         match (same_root, manager, worker) {
             (false, _, _) => Err(TokenMismatch::OtherCluster),
             (true, true, _) => Ok(NodeRole::Manager),
@@ -397,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn another_clusters_token_is_told_from_a_rotated_one() {
+    fn distinguishes_a_foreign_token_from_a_rotated_one() {
         let other = JoinToken::new(b"another root", [1; 16]);
         assert_eq!(tokens().role_of(&other), Err(TokenMismatch::OtherCluster));
         let rotated = JoinToken::new(ROOT, [3; 16]);

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_pins_its_authority_and_a_damaged_one_is_no_login() {
+    fn a_token_pins_its_ca_and_a_damaged_one_is_rejected() {
         let mut entropy = SeededEntropy::new(1);
         for _ in 0..200 {
             let authority = digest(&entropy.next_u64().to_be_bytes());

@@ -8,7 +8,7 @@ use pki::{CertificateOrder, ChainError, Csr, NodeChain, PrivateKeyPem, RootCa, S
 use types::node::IssuanceState;
 use types::{ClusterId, Node, NodeId, NodeRole, NodeSpec, NodeState, Timestamp};
 
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+type TestResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 const GRACE: Duration = Duration::from_secs(30 * 86_400);
 
@@ -17,7 +17,7 @@ fn day(number: u64) -> Timestamp {
 }
 
 /// Issues a certificate for one day, and returns it with its CSR and key.
-fn issued(root: &RootCa, role: NodeRole, on: u64) -> Outcome<(NodeChain, Csr, PrivateKeyPem)> {
+fn issued(root: &RootCa, role: NodeRole, on: u64) -> TestResult<(NodeChain, Csr, PrivateKeyPem)> {
     let (csr, key) = Csr::generate()?;
     let order = CertificateOrder {
         csr: &CheckedCsr::parse(csr.pem().as_bytes())?,
@@ -38,7 +38,7 @@ fn record(role: NodeRole, chain: &NodeChain) -> Node {
 }
 
 #[test]
-fn only_a_request_made_for_it_with_the_same_key_and_root_is_proof() -> Outcome {
+fn a_proof_needs_a_marked_csr_with_the_same_key_and_root() -> TestResult {
     let new_root = || RootCa::generate(day(0), Serial::new([2; 16]));
     let root = new_root()?;
     let (chain, public, key) = issued(&root, NodeRole::Worker, 0)?;
@@ -56,7 +56,7 @@ fn only_a_request_made_for_it_with_the_same_key_and_root_is_proof() -> Outcome {
 }
 
 #[test]
-fn the_limit_holds_for_all_but_managers_and_an_old_copy_is_refused() -> Outcome {
+fn the_limit_holds_for_all_but_managers_and_an_old_copy_is_refused() -> TestResult {
     use NodeRole::{Manager, Worker};
     let root = RootCa::generate(day(0), Serial::new([2; 16]))?;
     let (chain, _, key) = issued(&root, Manager, 5)?;
@@ -78,11 +78,11 @@ fn the_limit_holds_for_all_but_managers_and_an_old_copy_is_refused() -> Outcome 
 }
 
 #[test]
-fn a_node_that_lost_the_answers_to_its_last_renewal_is_no_old_copy() -> Outcome {
+fn accepts_a_node_that_lost_its_last_renewal_response() -> TestResult {
     let root = RootCa::generate(day(0), Serial::new([2; 16]))?;
     let (chain, _, key) = issued(&root, NodeRole::Worker, 5)?;
     let proof = Proof::check(root.bundle(), &chain, request(&key)?.pem().as_bytes())?;
-    let renewed = |node: &Node, on| -> Outcome<Node> {
+    let renewed = |node: &Node, on| -> TestResult<Node> {
         let mut next = record(NodeRole::Worker, &issued(&root, NodeRole::Worker, on)?.0);
         next.status.state = NodeState::Down;
         next.certificate.state = IssuanceState::Issued;

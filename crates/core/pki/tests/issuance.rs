@@ -63,7 +63,7 @@ fn names(chain: &NodeChain) -> Vec<String> {
 }
 
 #[test]
-fn a_certificate_says_what_the_order_says() {
+fn a_certificate_matches_its_order() {
     let ca = root();
     let (chain, key) = issued(&ca, NodeRole::Worker);
     let identity = chain.verify(ca.bundle(), &key, NOW).expect("valid");
@@ -87,7 +87,7 @@ fn managers_also_answer_to_swarm_ca_and_workers_do_not() {
 }
 
 #[test]
-fn a_leaf_is_no_authority_and_serves_both_ends() {
+fn a_leaf_allows_client_and_server_auth_but_not_signing() {
     let (chain, _) = issued(&root(), NodeRole::Manager);
     let (_, certificate) = X509Certificate::from_der(&chain.certificates()[0]).expect("der");
     assert!(!certificate.is_ca());
@@ -303,7 +303,7 @@ fn a_worker_that_answers_to_a_managers_name_is_refused() {
 }
 
 #[test]
-fn garbage_is_no_identity() {
+fn rejects_a_malformed_certificate() {
     assert!(matches!(
         Identity::from_der(b"garbage"),
         Err(IdentityError::Malformed(_))

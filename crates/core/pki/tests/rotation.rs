@@ -20,7 +20,7 @@ const SEEDS: u64 = 12;
 const STEPS: usize = 2_000;
 const NODES_MAX: usize = 5;
 
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+type TestResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 /// Planted bugs that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ enum Bug {
     /// The rotation ends when trust changes, as in SwarmKit.
     NeverSettles,
     /// A second rotation drops the intermediate of the first.
-    OneBridge,
+    OneIntermediate,
     /// What was signed before a step of the rotation is stored after it.
     KeepsLateSignature,
     /// A node takes the root that a deposed leader offers.
@@ -61,7 +61,7 @@ struct Machine {
 
 struct World {
     bug: Option<Bug>,
-    dice: SeededEntropy,
+    entropy: SeededEntropy,
     now: Timestamp,
     csr: CheckedCsr,
     roots: Roots,
@@ -76,19 +76,19 @@ struct World {
     switches: usize,
 }
 
-fn new_root(dice: &mut SeededEntropy) -> Outcome<(Vec<u8>, SecretBytes)> {
-    let root = RootCa::generate(START, Serial::draw(dice))?;
+fn new_root(entropy: &mut SeededEntropy) -> TestResult<(Vec<u8>, SecretBytes)> {
+    let root = RootCa::generate(START, Serial::draw(entropy))?;
     let key = SecretBytes::new(root.key_pem().expose().as_bytes());
     Ok((root.certificate_pem().to_vec(), key))
 }
 
 impl World {
-    fn new(seed: u64, bug: Option<Bug>) -> Outcome<Self> {
-        let mut dice = SeededEntropy::new(seed);
-        let (ca_cert, ca_key) = new_root(&mut dice)?;
+    fn new(seed: u64, bug: Option<Bug>) -> TestResult<Self> {
+        let mut entropy = SeededEntropy::new(seed);
+        let (ca_cert, ca_key) = new_root(&mut entropy)?;
         let mut world = Self {
             bug,
-            dice,
+            entropy,
             now: START,
             csr: CheckedCsr::parse(Csr::generate()?.0.pem().as_bytes())?,
             former: ca_cert.clone(),
@@ -111,10 +111,10 @@ impl World {
     }
 
     fn one_in(&mut self, chances: u64) -> bool {
-        self.dice.below(chances) == 0
+        self.entropy.below(chances) == 0
     }
 
-    fn sign(&mut self) -> Outcome<Signed> {
+    fn sign(&mut self) -> TestResult<Signed> {
         let order = CertificateOrder {
             csr: &self.csr,
             node_id: NodeId::MAX,
@@ -122,7 +122,7 @@ impl World {
             cluster_id: ClusterId::MAX,
             now: START,
             validity: Duration::from_secs(86_400),
-            serial: Serial::draw(&mut self.dice),
+            serial: Serial::draw(&mut self.entropy),
         };
         let chain = pki::issue(&Signer::of(&self.roots).load()?, &order)?;
         Ok(Signed(self.roots.clone(), chain))
@@ -133,11 +133,11 @@ impl World {
     }
 
     /// Performs half of a join: either signing the certificate or storing the node.
-    fn join(&mut self) -> Outcome {
+    fn join(&mut self) -> TestResult {
         match self.joiner.take() {
             None => self.joiner = Some(self.sign()?),
             Some(signed) if self.may_store(&signed) && self.machines.len() < NODES_MAX => {
-                let mut record = Node::new(NodeId::random(&mut self.dice), NodeSpec::default());
+                let mut record = Node::new(NodeId::random(&mut self.entropy), NodeSpec::default());
                 record.certificate.certificate = signed.1.clone().into_bytes();
                 let files = Files {
                     root: signed.0.ca_cert,
@@ -158,7 +158,7 @@ impl World {
         Ok(())
     }
 
-    fn operate(&mut self) -> Outcome {
+    fn operate(&mut self) -> TestResult {
         let signer = Signer::of(&self.roots);
         let goal = (signer.certificate.to_vec(), signer.key.clone());
         let is_open = rotation::phase(&self.roots) == Some(Phase::Reissue);
@@ -177,14 +177,14 @@ impl World {
         };
         let (root, key) = match earlier.filter(is_unused) {
             Some(again) => again,
-            None => new_root(&mut self.dice)?,
+            None => new_root(&mut self.entropy)?,
         };
         let trusted = Signer::trusted(&self.roots).load()?;
-        let bridge = trusted.cross_sign(&root, Serial::draw(&mut self.dice))?;
-        if self.bug == Some(Bug::OneBridge) {
+        let intermediate = trusted.cross_sign(&root, Serial::draw(&mut self.entropy))?;
+        if self.bug == Some(Bug::OneIntermediate) {
             self.roots.root_rotation = None;
         }
-        self.roots = rotation::begin(&self.roots, root, key, &bridge);
+        self.roots = rotation::begin(&self.roots, root, key, &intermediate);
         Ok(())
     }
 
@@ -216,7 +216,7 @@ impl World {
     }
 
     /// Performs half of a renewal. Nodes also renew on their own schedule.
-    fn renew(&mut self, at: usize, is_calm: bool) -> Outcome {
+    fn renew(&mut self, at: usize, is_calm: bool) -> TestResult {
         let is_asked = self.machines[at].record.certificate.state == IssuanceState::Rotate;
         let Some(signed) = self.machines[at].renewal.take() else {
             if is_asked || (!is_calm && self.one_in(12)) {
@@ -237,7 +237,7 @@ impl World {
         Ok(())
     }
 
-    fn hear(&mut self, at: usize, root: Vec<u8>) -> Outcome {
+    fn offer_root(&mut self, at: usize, root: Vec<u8>) -> TestResult {
         let Files {
             root: trusted,
             chain,
@@ -254,7 +254,7 @@ impl World {
     }
 
     /// One half of a report: it is sent, or it arrives.
-    fn report(&mut self, at: usize) -> Outcome {
+    fn report(&mut self, at: usize) -> TestResult {
         let machine = &mut self.machines[at];
         if let Some(report) = machine.report.take() {
             let tls_info = Some(report);
@@ -274,8 +274,8 @@ impl World {
         Ok(())
     }
 
-    fn fault(&mut self, at: usize) -> Outcome {
-        let (kind, machine) = (self.dice.below(100), &mut self.machines[at]);
+    fn fault(&mut self, at: usize) -> TestResult {
+        let (kind, machine) = (self.entropy.below(100), &mut self.machines[at]);
         match kind {
             0..5 => (machine.is_up, machine.renewal) = (false, None),
             5..8 => machine.is_full = true,
@@ -283,7 +283,7 @@ impl World {
             20..35 if !machine.is_up => {
                 (machine.is_up, machine.memory) = (true, machine.disk.clone())
             }
-            35..60 if machine.is_up => self.hear(at, self.former.clone())?,
+            35..60 if machine.is_up => self.offer_root(at, self.former.clone())?,
             60..65 => self.rotator = Rotator::default(),
             65..67 => self.join()?,
             67..70 => self.operate()?,
@@ -293,15 +293,15 @@ impl World {
         Ok(())
     }
 
-    fn step(&mut self, is_calm: bool) -> Outcome {
+    fn step(&mut self, is_calm: bool) -> TestResult {
         self.now = self.now.plus(Duration::from_secs(1));
-        let at = self.dice.below(self.machines.len() as u64) as usize;
-        match self.dice.below(8) {
+        let at = self.entropy.below(self.machines.len() as u64) as usize;
+        match self.entropy.below(8) {
             0 => self.lead(),
             1 | 2 if !is_calm => self.fault(at)?,
             _ if !self.machines[at].is_up => {}
             3 | 4 => self.renew(at, is_calm)?,
-            5 => self.hear(at, self.roots.ca_cert.clone())?,
+            5 => self.offer_root(at, self.roots.ca_cert.clone())?,
             _ => self.report(at)?,
         }
         let machine = &mut self.machines[at];
@@ -311,22 +311,22 @@ impl World {
         self.check()
     }
 
-    fn accepts(&mut self, root: &[u8], chain: &str) -> Outcome<bool> {
+    fn accepts(&mut self, root: &[u8], chain: &str) -> TestResult<bool> {
         let key = (root.to_vec(), chain.to_owned());
         if let Some(known) = self.accepted.get(&key) {
             return Ok(*known);
         }
         let chain = NodeChain::parse(chain)?;
-        let (leaf, bridges) = chain.certificates().split_first().ok_or("no leaf")?;
-        assert!(bridges.len() <= 2, "chains must not grow");
+        let (leaf, intermediates) = chain.certificates().split_first().ok_or("no leaf")?;
+        assert!(intermediates.len() <= 2, "chains must not grow");
         let is_good = RootBundle::parse(root)?
-            .verify(leaf, bridges, START, Usage::Server)
+            .verify(leaf, intermediates, START, Usage::Server)
             .is_ok();
         self.accepted.insert(key, is_good);
         Ok(is_good)
     }
 
-    fn check(&mut self) -> Outcome {
+    fn check(&mut self) -> TestResult {
         let all = || self.machines.iter().flat_map(|m| [&m.memory, &m.disk]);
         let roots: BTreeSet<_> = all().map(|files| files.root.clone()).collect();
         let chains: BTreeSet<_> = all().map(|files| files.chain.clone()).collect();
@@ -345,14 +345,14 @@ impl World {
 const REFUSES: &str = "a node refuses what another one shows";
 
 /// Plays a seed, and returns how often trust changed.
-fn play(seed: u64, bug: Option<Bug>) -> Outcome<usize> {
+fn play(seed: u64, bug: Option<Bug>) -> TestResult<usize> {
     let mut world = World::new(seed, bug)?;
     (0..STEPS).try_for_each(|_| world.step(false))?;
     calm(world)
 }
 
 /// Ends all faults, and plays until the rotation has ended.
-fn calm(mut world: World) -> Outcome<usize> {
+fn calm(mut world: World) -> TestResult<usize> {
     for machine in &mut world.machines {
         (machine.is_up, machine.is_full, machine.memory) = (true, false, machine.disk.clone());
     }
@@ -385,7 +385,7 @@ fn every_planted_bug_is_found() {
     for bug in [
         IgnoresAbsent,
         NeverSettles,
-        OneBridge,
+        OneIntermediate,
         KeepsLateSignature,
         TrustsOldRoot,
         ReportsUnstored,
@@ -399,7 +399,7 @@ fn every_planted_bug_is_found() {
 }
 
 #[test]
-fn a_rotation_that_is_restored_from_a_backup_ends_although_the_nodes_are_ahead() -> Outcome {
+fn a_rotation_that_is_restored_from_a_backup_ends_although_the_nodes_are_ahead() -> TestResult {
     let mut world = World::new(0, None)?;
     world.operate()?;
     let backup = world.roots.clone();

@@ -46,7 +46,7 @@ impl State {
         self.version = tx.version;
         self.time = self.time.max(tx.at);
         let changes = Vec::with_capacity(tx.actions.len());
-        let mut step = Applying::after(&mut self, tx.at, changes);
+        let mut step = Applier::after(&mut self, tx.at, changes);
         for action in &tx.actions {
             step.run(action)?;
         }
@@ -60,13 +60,13 @@ impl State {
 }
 
 /// A transaction being applied. An error leaves the state half changed: apply to a clone.
-pub(crate) struct Applying<'a> {
+pub(crate) struct Applier<'a> {
     state: &'a mut State,
     at: Timestamp,
     changes: Vec<Change>,
 }
 
-impl<'a> Applying<'a> {
+impl<'a> Applier<'a> {
     /// Continues a transaction that has produced `changes`. `state` must already have the
     /// transaction's version.
     pub(crate) fn after(state: &'a mut State, at: Timestamp, changes: Vec<Change>) -> Self {
@@ -115,7 +115,7 @@ impl<'a> Applying<'a> {
     }
 
     fn raise(&mut self, level: u32) -> Result<(), ApplyError> {
-        let conversion = self.state.conversion(level);
+        let migration = self.state.migration(level);
         let cluster = self.state.cluster().ok_or_else(|| ApplyError::NotFound {
             kind: crate::Kind::Cluster,
             id: types::cluster::CLUSTER_NAME.to_owned(),
@@ -128,11 +128,11 @@ impl<'a> Applying<'a> {
             level,
             "the conversion writes the new forms"
         );
-        conversion.iter().try_for_each(|action| self.run(action))
+        migration.iter().try_for_each(|action| self.run(action))
     }
 
     fn changed(&mut self, change: Change) {
-        change.count(&mut self.state.digest);
+        change.update_digest(&mut self.state.digest);
         if let Change::Service(diff) = &change {
             let ports = &mut self.state.ports;
             diff.old.iter().for_each(|old| ports.remove(old));

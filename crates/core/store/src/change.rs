@@ -60,10 +60,10 @@ macro_rules! changes {
             }
 
             /// Updates the state digest with this change.
-            pub(crate) fn count(&self, digest: &mut Digest) {
+            pub(crate) fn update_digest(&self, digest: &mut Digest) {
                 match self {
                     $(Self::$kind(diff) => {
-                        diff.old.iter().for_each(|old| digest.take(&**old));
+                        diff.old.iter().for_each(|old| digest.remove(&**old));
                         diff.new.iter().for_each(|new| digest.add(&**new));
                     })+
                 }

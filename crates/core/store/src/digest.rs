@@ -25,12 +25,12 @@ impl Digest {
 
     /// Adds an object to the digest.
     pub(crate) fn add<T: Record>(&mut self, row: &T) {
-        self.0 = self.0.wrapping_add(of(row));
+        self.0 = self.0.wrapping_add(hash(row));
     }
 
     /// Removes an object from the digest.
-    pub(crate) fn take<T: Record>(&mut self, row: &T) {
-        self.0 = self.0.wrapping_sub(of(row));
+    pub(crate) fn remove<T: Record>(&mut self, row: &T) {
+        self.0 = self.0.wrapping_sub(hash(row));
     }
 }
 
@@ -40,7 +40,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-fn of<T: Record>(row: &T) -> u64 {
+fn hash<T: Record>(row: &T) -> u64 {
     let (high, low) = halves(row.id_number());
     let state = halves(row.state_number());
     let words = [
@@ -51,7 +51,7 @@ fn of<T: Record>(row: &T) -> u64 {
         state.0,
         state.1,
     ];
-    words.into_iter().fold(0, |sum, word| mixed(sum ^ word))
+    words.into_iter().fold(0, |sum, word| mix(sum ^ word))
 }
 
 fn halves(number: u128) -> (u64, u64) {
@@ -59,7 +59,7 @@ fn halves(number: u128) -> (u64, u64) {
 }
 
 /// Mixes the bits of a word with the finalizer of SplitMix64 (Steele, Lea and Flood, 2014).
-fn mixed(word: u64) -> u64 {
+fn mix(word: u64) -> u64 {
     let word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -10,6 +10,7 @@ use crate::tasks::TaskTable;
 
 /// One item of a snapshot. Revisions precede the tasks that refer to them.
 #[derive(Debug, Clone)]
+// RENAME: SnapshotItem
 pub enum ImageItem {
     /// An object, including its metadata.
     Object(Object),
@@ -34,12 +35,14 @@ pub enum LoadError {
 
 /// Rebuilds a state from snapshot items.
 #[derive(Debug, Default)]
+// RENAME: StateBuilder
 pub struct Image {
     state: State,
 }
 
 impl State {
     /// Returns all items, in an order that [`StateBuilder`] can load.
+    // RENAME: snapshot_items
     pub fn image(&self) -> impl Iterator<Item = ImageItem> {
         let tasks = self.tasks.iter().cloned().map(Object::Task);
         self.image_without_tasks()
@@ -47,6 +50,7 @@ impl State {
     }
 
     /// Returns all items except the tasks, for [`StateBuilder::finish_as`].
+    // RENAME: snapshot_items_without_tasks
     pub fn image_without_tasks(&self) -> impl Iterator<Item = ImageItem> {
         let revisions = self
             .revisions

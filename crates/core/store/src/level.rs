@@ -27,9 +27,10 @@ impl State {
 
     /// Why a task was evicted, if it was.
     pub fn eviction(&self, task: &Task) -> Option<Eviction> {
-        let told =
-            || eviction_in_words(&task.status).filter(|_| self.feature_level() < TYPED_EVICTIONS);
-        task.eviction.as_deref().copied().or_else(told)
+        let from_message = || {
+            eviction_from_message(&task.status).filter(|_| self.feature_level() < TYPED_EVICTIONS)
+        };
+        task.eviction.as_deref().copied().or_else(from_message)
     }
 
     /// Removes typed evictions and reasons from a step if the level does not support them. The
@@ -40,9 +41,9 @@ impl State {
         if actions.iter().any(evicts) && self.feature_level() < TYPED_EVICTIONS {
             actions.retain(|action| !evicts(action));
         }
-        if actions.iter().any(states_reason) && self.feature_level() < TYPED_REASONS {
-            let stating = actions.iter_mut().filter(|action| states_reason(action));
-            stating.for_each(forget_reason);
+        if actions.iter().any(has_typed_reason) && self.feature_level() < TYPED_REASONS {
+            let stating = actions.iter_mut().filter(|action| has_typed_reason(action));
+            stating.for_each(clear_typed_reason);
         }
     }
 
@@ -77,7 +78,7 @@ impl State {
             {
                 types::level::SCALING..=NEWEST
             }
-            _ if states_reason(action) => TYPED_REASONS..=NEWEST,
+            _ if has_typed_reason(action) => TYPED_REASONS..=NEWEST,
             Action::Create(Object::Node(node)) | Action::Update(Object::Node(node))
                 if !node.certificate.previous_key.is_empty() =>
             {
@@ -122,9 +123,9 @@ impl State {
 
     /// Returns the actions that migrate the state to `level`. They depend only on the state, so
     /// every manager computes the same ones.
-    pub(crate) fn conversion(&self, level: u32) -> Vec<Action> {
+    pub(crate) fn migration(&self, level: u32) -> Vec<Action> {
         let typed = |task: &Task| {
-            let cause = eviction_in_words(&task.status)?;
+            let cause = eviction_from_message(&task.status)?;
             Some(Action::Evict {
                 task: task.id,
                 cause,
@@ -148,7 +149,7 @@ fn has_data_path(object: &Object) -> bool {
     }
 }
 
-fn states_reason(action: &Action) -> bool {
+fn has_typed_reason(action: &Action) -> bool {
     match action {
         Action::Report { status, .. } => status.stated_reason.is_some(),
         Action::Create(object) | Action::Update(object) => match object {
@@ -163,7 +164,7 @@ fn states_reason(action: &Action) -> bool {
     }
 }
 
-fn forget_reason(action: &mut Action) {
+fn clear_typed_reason(action: &mut Action) {
     match action {
         Action::Report { status, .. } => status.stated_reason = None,
         Action::Create(object) | Action::Update(object) => match object {
@@ -176,11 +177,11 @@ fn forget_reason(action: &mut Action) {
         },
         _ => {}
     }
-    debug_assert!(!states_reason(action), "the old form states no reason");
+    debug_assert!(!has_typed_reason(action), "the old form states no reason");
 }
 
 /// Parses an eviction from the status message, which is its only record at level 1.
-fn eviction_in_words(status: &TaskStatus) -> Option<Eviction> {
+fn eviction_from_message(status: &TaskStatus) -> Option<Eviction> {
     let preemptor = || {
         let text = status.err.strip_prefix(DISPLACED)?.strip_prefix("task ")?;
         text.split_once(' ')?.0.parse().ok()
@@ -242,7 +243,7 @@ mod tests {
         Action::Report { task: TASK, status }
     }
 
-    fn sentence() -> Action {
+    fn eviction_message() -> Action {
         report(&format!("{DISPLACED}task {} of service web", TaskId::MAX))
     }
 
@@ -251,10 +252,10 @@ mod tests {
     }
 
     #[test]
-    fn the_old_form_is_written_until_the_rise_converts_it() {
+    fn raising_the_level_migrates_untyped_evictions() {
         let mut state = at_level(1);
-        let written = write(&mut state, &[sentence(), EVICT]).unwrap();
-        assert_eq!(written.actions, [sentence()]);
+        let written = write(&mut state, &[eviction_message(), EVICT]).unwrap();
+        assert_eq!(written.actions, [eviction_message()]);
         assert_eq!(eviction(&state), Some(CAUSE));
         write(&mut state, &[Action::Raise { level: 2 }]).unwrap();
         write(&mut state, &[report("exit status 137")]).unwrap();
@@ -262,16 +263,16 @@ mod tests {
     }
 
     #[test]
-    fn the_words_of_an_agent_evict_nothing_after_the_rise() {
+    fn a_status_message_does_not_evict_at_level_2() {
         let mut state = at_level(2);
-        write(&mut state, &[sentence()]).unwrap();
+        write(&mut state, &[eviction_message()]).unwrap();
         assert_eq!(eviction(&state), None);
         write(&mut state, &[EVICT]).unwrap();
         assert_eq!(eviction(&state), Some(CAUSE));
     }
 
     #[test]
-    fn no_new_form_gets_into_tables_of_an_old_level() {
+    fn rejects_data_above_the_feature_level() {
         let mut state = at_level(1);
         let mut task = Task::clone(state.tasks().get(TASK).unwrap());
         task.eviction = Some(Box::new(CAUSE));

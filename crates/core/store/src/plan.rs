@@ -7,7 +7,7 @@ use smallvec::{SmallVec, smallvec};
 use types::{Claim, ClaimId, Node, NodeId, Service, ServiceId, Task, TaskId, Timestamp};
 
 use crate::action::{Action, Transaction};
-use crate::apply::Applying;
+use crate::apply::Applier;
 use crate::change::{Change, Commit};
 use crate::error::ApplyError;
 use crate::state::State;
@@ -168,6 +168,7 @@ impl Guard {
 
 /// Why a step was dropped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+// RENAME: StepError
 pub enum Dropped {
     /// A guarded object has changed.
     #[error("{0:?} no longer holds")]
@@ -184,9 +185,9 @@ pub struct Draft {
     at: Timestamp,
     actions: Vec<Action>,
     changes: Vec<Change>,
-    mark: Mark,
+    savepoint: Savepoint,
     /// Set once a step has failed halfway. More may fail, so each later step gets a savepoint.
-    is_wary: bool,
+    saves_each_step: bool,
 }
 
 /// The point that a draft rolls back to when a step fails halfway. Later actions are replayed.
@@ -195,7 +196,7 @@ pub struct Draft {
 /// changes. Guards catch nearly all failures, so the savepoint stays at the start until a step
 /// fails.
 #[derive(Debug)]
-struct Mark {
+struct Savepoint {
     state: State,
     actions: usize,
     changes: usize,
@@ -210,12 +211,12 @@ impl Draft {
         state.version += 1;
         state.time = at;
         Self {
-            mark: Mark {
+            savepoint: Savepoint {
                 state: state.clone(),
                 actions: 0,
                 changes: 0,
             },
-            is_wary: false,
+            saves_each_step: false,
             state,
             at,
             actions: Vec::new(),
@@ -255,8 +256,8 @@ impl Draft {
         }
         // A single task delta cannot fail halfway, so it needs no savepoint.
         let is_atomic = matches!(&step.actions[..], [action] if action.is_task_delta());
-        if self.is_wary && !is_atomic {
-            self.mark = Mark {
+        if self.saves_each_step && !is_atomic {
+            self.savepoint = Savepoint {
                 state: self.state.clone(),
                 actions: self.actions.len(),
                 changes: self.changes.len(),
@@ -264,7 +265,7 @@ impl Draft {
         }
         if let Err(error) = run(&mut self.state, self.at, &step.actions, &mut self.changes) {
             if !is_atomic {
-                self.go_back();
+                self.roll_back();
             }
             return Err(error.into());
         }
@@ -273,13 +274,13 @@ impl Draft {
     }
 
     /// Undoes what a step did before it failed.
-    fn go_back(&mut self) {
-        self.state = self.mark.state.clone();
-        self.changes.truncate(self.mark.changes);
-        let since = &self.actions[self.mark.actions..];
+    fn roll_back(&mut self) {
+        self.state = self.savepoint.state.clone();
+        self.changes.truncate(self.savepoint.changes);
+        let since = &self.actions[self.savepoint.actions..];
         let again = run(&mut self.state, self.at, since, &mut self.changes);
         assert_eq!(again, Ok(()), "what fitted a state fits it again");
-        self.is_wary = true;
+        self.saves_each_step = true;
     }
 
     /// Returns the transaction, its changes and the resulting state.
@@ -314,7 +315,7 @@ fn run(
     actions: &[Action],
     changes: &mut Vec<Change>,
 ) -> Result<(), ApplyError> {
-    let mut applying = Applying::after(state, at, std::mem::take(changes));
+    let mut applying = Applier::after(state, at, std::mem::take(changes));
     let done = actions.iter().try_for_each(|action| applying.run(action));
     *changes = applying.into_changes();
     done

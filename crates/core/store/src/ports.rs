@@ -26,9 +26,11 @@ impl PortIndex {
 }
 
 fn entries(service: &Service) -> impl Iterator<Item = Entry> {
-    let asked = service.spec.endpoint.iter().flat_map(|e| &e.ports);
-    let given = service.endpoint.iter().flat_map(|e| &e.ports);
-    let numbered = asked.chain(given).filter(|port| port.published_port != 0);
+    let requested = service.spec.endpoint.iter().flat_map(|e| &e.ports);
+    let allocated = service.endpoint.iter().flat_map(|e| &e.ports);
+    let numbered = requested
+        .chain(allocated)
+        .filter(|port| port.published_port != 0);
     numbered.map(|port| (port.protocol, port.published_port, service.id))
 }
 

@@ -17,6 +17,7 @@ use crate::state::State;
 
 /// The result of a committed transaction.
 #[derive(Debug, Clone)]
+// RENAME: CommittedState
 pub struct Commitment {
     /// The resulting state.
     pub state: State,

@@ -85,13 +85,13 @@ impl<T: Record> Table<T> {
     fn ids_named(
         &self,
         from: &str,
-        goes_with: fn(&str, &str) -> bool,
+        matches: fn(&str, &str) -> bool,
     ) -> impl Iterator<Item = T::Id> + use<'_, T> {
-        let key = fold(from);
+        let key = fold_case(from);
         let low = T::id_from_u128(1).map(|min| (key.clone(), min));
         low.into_iter()
             .flat_map(|low| self.names.range(low..))
-            .take_while(move |(name, _)| goes_with(name, &key))
+            .take_while(move |(name, _)| matches(name, &key))
             .map(|(_, id)| *id)
     }
 
@@ -222,20 +222,20 @@ impl<T: Record> Table<T> {
 
     fn index(&mut self, row: &T) {
         if !row.name().is_empty() {
-            self.names.insert((fold(row.name()), row.id()));
+            self.names.insert((fold_case(row.name()), row.id()));
         }
     }
 
     fn unindex(&mut self, row: &T) {
         if !row.name().is_empty() {
-            let before = self.names.remove(&(fold(row.name()), row.id()));
+            let before = self.names.remove(&(fold_case(row.name()), row.id()));
             assert!(before.is_some(), "an object with a name is found by it");
         }
     }
 }
 
 /// Folds the case of a name for comparison.
-fn fold(name: &str) -> SmolStr {
+fn fold_case(name: &str) -> SmolStr {
     match name.is_ascii() {
         true => name.to_ascii_lowercase_smolstr(),
         // Convert the whole string, because the lower case of a sigma depends on its position.

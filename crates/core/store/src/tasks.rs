@@ -48,7 +48,7 @@ impl TaskTable {
 
     /// Returns the number of tasks in an observed state.
     pub fn count(&self, state: TaskState) -> usize {
-        self.by_state[place(state)]
+        self.by_state[state_index(state)]
     }
 
     /// Tasks of a service, slot by slot.
@@ -212,20 +212,20 @@ impl TaskTable {
             self.unindex_node(old);
             self.index_node(new);
         }
-        self.by_state[place(old.status.state)] -= 1;
-        self.by_state[place(new.status.state)] += 1;
+        self.by_state[state_index(old.status.state)] -= 1;
+        self.by_state[state_index(new.status.state)] += 1;
     }
 
     fn index(&mut self, task: &Task) {
         self.index_slot(task);
         self.index_node(task);
-        self.by_state[place(task.status.state)] += 1;
+        self.by_state[state_index(task.status.state)] += 1;
     }
 
     fn unindex(&mut self, task: &Task) {
         self.unindex_slot(task);
         self.unindex_node(task);
-        self.by_state[place(task.status.state)] -= 1;
+        self.by_state[state_index(task.status.state)] -= 1;
     }
 
     fn index_slot(&mut self, task: &Task) {
@@ -257,6 +257,6 @@ impl TaskTable {
     }
 }
 
-fn place(state: TaskState) -> usize {
+fn state_index(state: TaskState) -> usize {
     ALL_STATES.iter().position(|s| *s == state).unwrap_or(0)
 }

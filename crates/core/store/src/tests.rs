@@ -163,7 +163,7 @@ fn a_transaction_made_from_another_version_is_refused() {
 }
 
 #[test]
-fn record_facts_are_set_by_the_store() {
+fn the_store_sets_object_metadata() {
     let mut f = Fixture::new();
     let id = f.create_service("web");
     let mut service = Service::clone(f.state.services().get(id).unwrap());
@@ -295,7 +295,7 @@ fn neither_observed_nor_desired_state_falls() {
 }
 
 #[test]
-fn a_report_that_crosses_a_displacement_does_not_hide_it() {
+fn a_concurrent_report_keeps_the_eviction_message() {
     let mut f = Fixture::new();
     let service = f.create_service("web");
     let task = f.create_task(service, 1);
@@ -360,7 +360,7 @@ fn a_snapshot_never_changes() {
 }
 
 #[test]
-fn a_reader_that_fell_behind_is_told_to_read_afresh() {
+fn a_lagging_reader_must_resynchronize() {
     let mut f = Fixture::new();
     let mut history = History::new(0, 3);
     for n in 0..5 {
@@ -482,9 +482,9 @@ fn a_service_is_found_by_its_ports_as_long_as_it_has_them() {
         }));
         f.apply(vec![Action::Update(service.into())]).unwrap();
         assert_eq!(found(&f.state), both);
-        let mut image = Image::new();
-        f.state.image().for_each(|item| image.add(item).unwrap());
-        assert_eq!(found(&image.finish(1)), both);
+        let mut builder = Image::new();
+        f.state.image().for_each(|item| builder.add(item).unwrap());
+        assert_eq!(found(&builder.finish(1)), both);
     }
     f.apply(vec![Action::Remove(Key::Service(id))]).unwrap();
     assert_eq!(f.state.ports, State::default().ports);
@@ -513,16 +513,16 @@ fn the_leader_sees_what_is_in_flight_and_commits_in_order() {
 }
 
 #[test]
-fn a_state_is_rebuilt_from_its_image() {
+fn a_state_is_rebuilt_from_its_snapshot_items() {
     let mut f = Fixture::new();
     let service = f.create_service("web");
     let (a, _) = (f.create_task(service, 1), f.create_task(service, 2));
     f.node();
-    let mut image = Image::new();
+    let mut builder = Image::new();
     for item in f.state.image() {
-        image.add(item).unwrap();
+        builder.add(item).unwrap();
     }
-    let back = image.finish(f.state.version());
+    let back = builder.finish(f.state.version());
     assert_eq!(back.tasks().of_service(service).count(), 2);
     assert_eq!(back.revision(service, 0).unwrap().tasks, 2);
     assert_eq!(back.tasks().get(a), f.state.tasks().get(a));
@@ -530,7 +530,7 @@ fn a_state_is_rebuilt_from_its_image() {
 }
 
 #[test]
-fn the_feed_carries_what_was_and_what_is() {
+fn a_change_holds_the_old_and_the_new_object() {
     let mut f = Fixture::new();
     let service = f.create_service("web");
     let task = f.create_task(service, 1);
@@ -559,9 +559,9 @@ fn transactions_are_stamped_in_their_order_whatever_the_clocks_say() {
     draft.add(Step::unguarded(create)).unwrap();
     let (_, _, state) = draft.finish();
     // The next leader's clock is behind.
-    let mut image = Image::new();
-    state.image().for_each(|item| image.add(item).unwrap());
-    let restored = image.finish(state.version());
+    let mut builder = Image::new();
+    state.image().for_each(|item| builder.add(item).unwrap());
+    let restored = builder.finish(state.version());
     for before in [&state, &restored] {
         let (tx, _, after) = Draft::new(before, Timestamp::from_secs(40)).finish();
         assert!(tx.at > Timestamp::from_secs(100) && after.time() == tx.at);
@@ -575,7 +575,7 @@ fn transactions_are_stamped_in_their_order_whatever_the_clocks_say() {
 }
 
 #[test]
-fn the_digest_is_that_of_what_is_there_however_it_came_about() {
+fn the_digest_depends_only_on_the_content() {
     let mut f = Fixture::new();
     let empty = f.state.digest();
     let service = f.create_service("web");
@@ -588,9 +588,9 @@ fn the_digest_is_that_of_what_is_there_however_it_came_about() {
     let differ = |(i, digest)| all[..i].iter().all(|other| other != digest);
     assert!(all.iter().enumerate().all(differ), "{all:?}");
 
-    let mut image = Image::new();
-    f.state.image().for_each(|item| image.add(item).unwrap());
-    assert_eq!(image.finish(f.state.version()).digest(), state);
+    let mut builder = Image::new();
+    f.state.image().for_each(|item| builder.add(item).unwrap());
+    assert_eq!(builder.finish(f.state.version()).digest(), state);
     f.apply(vec![Action::Remove(Key::Task(task))]).unwrap();
     assert_eq!(f.state.digest(), before);
     f.apply(vec![Action::Remove(Key::Service(service))])
@@ -599,7 +599,7 @@ fn the_digest_is_that_of_what_is_there_however_it_came_about() {
 }
 
 #[test]
-fn a_proposal_says_what_the_tables_come_to_after_it() {
+fn a_proposal_carries_the_resulting_digest() {
     let mut f = Fixture::new();
     let service = f.service("web");
     let mut view = Speculative::new(1, f.state.clone());

@@ -156,6 +156,7 @@ pub enum Disk {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stopped {
     /// A shutdown was requested.
+    // RENAME: Requested
     Asked,
     /// It has failed, and the manager must stop.
     Failed(Failure),

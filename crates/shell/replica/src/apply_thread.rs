@@ -13,12 +13,12 @@ use crate::api::{Applied, Failure, RestoreError, StateMachine};
 use crate::events::{Event, EventSender};
 
 /// Answers a proposer with the index of its entry, once that is applied.
-pub(crate) type Done = Box<dyn FnOnce(u64) + Send>;
+pub(crate) type OnApplied = Box<dyn FnOnce(u64) + Send>;
 
 /// Work for the state machine.
 pub(crate) enum ApplyTask {
     /// Apply these, then answer their callers.
-    Apply(Vec<(Apply, Option<Done>)>),
+    Apply(Vec<(Apply, Option<OnApplied>)>),
     /// Capture the state.
     Capture,
 }
@@ -63,7 +63,7 @@ impl<S: StateMachine> ApplyThread<S> {
         true
     }
 
-    fn apply(&mut self, work: Vec<(Apply, Option<Done>)>) -> Result<(), RestoreError> {
+    fn apply(&mut self, work: Vec<(Apply, Option<OnApplied>)>) -> Result<(), RestoreError> {
         let (mut entries, mut bytes) = (0, 0);
         let mut run = Vec::new();
         let mut answers = Vec::new();

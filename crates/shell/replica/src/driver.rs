@@ -41,18 +41,18 @@ use crate::requests::{Requests, Waiter};
 use crate::snapshotter::{self, SnapshotPolicy};
 
 /// The maximum number of inputs drained from one queue, so that it cannot starve the others.
-const TAKE: usize = 1_024;
+const DRAIN_MAX: usize = 1_024;
 /// Proposals are rejected while more committed entries than this wait to be applied. This bounds
 /// memory when the state machine cannot keep up.
 const APPLY_LAG_ENTRIES_MAX: u64 = 65_536;
 /// With this many uncommitted entries, a leader holds new proposals until those commit or until the
 /// next tick. The batch then shares one write and one message on every member.
-const GATHER_FROM_ENTRIES: u64 = 8;
+const BATCH_FROM_ENTRIES: u64 = 8;
 /// After the state shrinks, the compacted entries kept in memory are limited to the snapshot's
 /// size, or to this if it is larger.
 const KEPT_BYTES_MIN: u64 = 1 << 20;
 /// Ticks between attempts to transfer leadership while the disk is full.
-const HAND_OVER_TICKS: u64 = 20;
+const TRANSFER_TICKS: u64 = 20;
 
 /// The queues from other threads and tasks.
 pub(crate) struct Inbox {
@@ -82,7 +82,7 @@ pub(crate) struct Driver {
     /// Whether the state has shrunk substantially since that snapshot.
     pub(crate) has_shrunk: bool,
     pub(crate) applied: u64,
-    pub(crate) handed_out: u64,
+    pub(crate) delivered: u64,
     pub(crate) ticks: u64,
     /// The last reason for rejecting each peer's messages, which avoids repeated log lines.
     pub(crate) refusals: BTreeMap<RaftId, Discriminant<MessageRefused>>,
@@ -91,7 +91,7 @@ pub(crate) struct Driver {
 /// Why the loop ended.
 pub(crate) type Ended = Result<(), Failure>;
 
-enum Woken {
+enum Wakeup {
     Tick,
     Event(Event),
     Message(Message),
@@ -109,67 +109,71 @@ impl Driver {
         let mut ticker = tokio::time::interval(self.config.tick);
         // Catching up on missed ticks after a pause would start a needless election.
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.carry_out()?;
-        self.greet();
+        self.perform_effects()?;
+        self.connect_to_voters();
         loop {
-            let gathers = self.gathers();
-            let woken = tokio::select! {
+            let is_batching = self.is_batching();
+            let wakeup = tokio::select! {
                 biased;
-                _ = ticker.tick() => Woken::Tick,
-                Some(event) = inbox.events.recv() => Woken::Event(event),
-                Some(message) = inbox.messages.recv() => Woken::Message(message),
-                control = inbox.controls.recv() => control.map_or(Woken::Closed, Woken::Control),
-                Some(proposal) = inbox.proposals.recv(), if !gathers => Woken::Proposal(proposal),
-                Some(read) = inbox.reads.recv() => Woken::Read(read),
+                _ = ticker.tick() => Wakeup::Tick,
+                Some(event) = inbox.events.recv() => Wakeup::Event(event),
+                Some(message) = inbox.messages.recv() => Wakeup::Message(message),
+                control = inbox.controls.recv() => control.map_or(Wakeup::Closed, Wakeup::Control),
+                Some(proposal) = inbox.proposals.recv(), if !is_batching => Wakeup::Proposal(proposal),
+                Some(read) = inbox.reads.recv() => Wakeup::Read(read),
             };
-            if self.take_in(woken, inbox)?.is_break() {
+            if self.handle_inputs(wakeup, inbox)?.is_break() {
                 return Ok(());
             }
-            self.carry_out()?;
+            self.perform_effects()?;
         }
     }
 
-    fn gathers(&self) -> bool {
+    fn is_batching(&self) -> bool {
         let (last, committed) = (self.consensus.last_index(), self.consensus.commit_index());
-        last >= committed + GATHER_FROM_ENTRIES && self.consensus.status().role == Role::Leader
+        last >= committed + BATCH_FROM_ENTRIES && self.consensus.status().role == Role::Leader
     }
 
     /// Connects to all voters at startup, so that a member that was removed while it was down is
     /// notified before it takes part in an election.
-    fn greet(&self) {
+    fn connect_to_voters(&self) {
         let membership = self.consensus.status().membership;
         for member in membership.voters.iter().filter(|id| **id != self.config.id) {
-            self.peers.greet(*member);
+            self.peers.connect(*member);
         }
     }
 
     /// Handles the input that woke the thread, and all other pending inputs.
-    fn take_in(&mut self, woken: Woken, inbox: &mut Inbox) -> Result<ControlFlow<()>, Failure> {
+    fn handle_inputs(
+        &mut self,
+        wakeup: Wakeup,
+        inbox: &mut Inbox,
+    ) -> Result<ControlFlow<()>, Failure> {
         let mut readers = Vec::new();
-        let takes_proposals = matches!(woken, Woken::Tick | Woken::Proposal(_));
-        match woken {
-            Woken::Tick => self.tick(),
-            Woken::Event(event) => self.event(event)?,
-            Woken::Message(message) => self.message(message),
-            Woken::Control(control) => {
+        let takes_proposals = matches!(wakeup, Wakeup::Tick | Wakeup::Proposal(_));
+        match wakeup {
+            Wakeup::Tick => self.tick(),
+            Wakeup::Event(event) => self.event(event)?,
+            Wakeup::Message(message) => self.message(message),
+            Wakeup::Control(control) => {
                 if self.control(control).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
-            Woken::Proposal(proposal) => self.propose(proposal),
-            Woken::Read(read) => readers.push(read),
-            Woken::Closed => return Ok(ControlFlow::Break(())),
+            Wakeup::Proposal(proposal) => self.propose(proposal),
+            Wakeup::Read(read) => readers.push(read),
+            Wakeup::Closed => return Ok(ControlFlow::Break(())),
         }
         while let Ok(event) = inbox.events.try_recv() {
             self.event(event)?;
         }
-        for message in take(&mut inbox.messages) {
+        for message in drain(&mut inbox.messages) {
             self.message(message);
         }
-        if takes_proposals || !self.gathers() {
-            take(&mut inbox.proposals).for_each(|proposal| self.propose(proposal));
+        if takes_proposals || !self.is_batching() {
+            drain(&mut inbox.proposals).for_each(|proposal| self.propose(proposal));
         }
-        readers.extend(take(&mut inbox.reads));
+        readers.extend(drain(&mut inbox.reads));
         if !readers.is_empty() {
             let id = self.requests.add_reads(readers);
             self.consensus.handle(Input::ReadIndex { id });
@@ -183,7 +187,7 @@ impl Driver {
         self.requests.forget_abandoned();
         if self.gauge.is_full()
             && self.consensus.status().role == Role::Leader
-            && self.ticks.is_multiple_of(HAND_OVER_TICKS)
+            && self.ticks.is_multiple_of(TRANSFER_TICKS)
         {
             // The result is ignored. Without a successor, this member remains the leader.
             let id = self.requests.anonymous();
@@ -211,7 +215,7 @@ impl Driver {
             Some(ProposeError::ChainBroken)
         } else if self.gauge.is_full() {
             Some(ProposeError::DiskFull)
-        } else if self.handed_out - self.applied > APPLY_LAG_ENTRIES_MAX {
+        } else if self.delivered - self.applied > APPLY_LAG_ENTRIES_MAX {
             Some(ProposeError::Overloaded)
         } else {
             None
@@ -286,17 +290,17 @@ impl Driver {
             },
             Event::Written { meta, result } => self.snapshot_written(meta, result),
             // The next published status includes the disk's state.
-            Event::DiskChanged => self.make_room(),
+            Event::DiskChanged => self.truncate_if_disk_full(),
             Event::Failed(failure) => return Err(failure),
             Event::Unreachable(member) => self.consensus.handle(Input::Unreachable(member)),
             Event::SnapshotSent { to, ok } => {
                 self.consensus.handle(Input::SnapshotSent { to, ok });
             }
-            Event::ToldRemoved { by, fork } => {
+            Event::RemovalNotice { by, fork } => {
                 self.consensus.handle(Input::ToldRemoved { by, fork });
             }
-            Event::Gone(member) => self.consensus.handle(Input::Gone(member)),
-            Event::ToldDuplicate { original } => {
+            Event::PeerExited(member) => self.consensus.handle(Input::PeerExited(member)),
+            Event::DuplicateNotice { original } => {
                 // Two instances that start together may both be rejected. The one at the address in
                 // the membership stays.
                 let membership = self.consensus.status().membership;
@@ -374,7 +378,7 @@ impl Driver {
 
     /// On a full disk, truncates the log to what slow followers need. This cannot wait for the next
     /// snapshot, because nothing is proposed while the disk is full.
-    fn make_room(&self) {
+    fn truncate_if_disk_full(&self) {
         let newest = self.newest.as_ref().filter(|_| self.gauge.is_full());
         let Some(SnapshotInfo { id, .. }) = newest else {
             return;
@@ -389,7 +393,7 @@ impl Driver {
     }
 
     /// Performs all pending effects, in the order that `consensus` requires.
-    fn carry_out(&mut self) -> Ended {
+    fn perform_effects(&mut self) -> Ended {
         while let Some(effects) = self.consensus.ready() {
             let Effects {
                 persist,
@@ -410,7 +414,7 @@ impl Driver {
                 // change.
                 self.publish();
             }
-            self.hand_out(apply);
+            self.deliver(apply);
             if !reads.is_empty() {
                 // Publish first, so that a reader sees its index as applied.
                 self.publish();
@@ -422,7 +426,7 @@ impl Driver {
                 self.requests.reject(id, why);
             }
             for member in tell_removed {
-                self.peers.tell_removed(member);
+                self.peers.notify_removed(member);
             }
             for (peer, why) in refused {
                 self.refused(peer, why)?;
@@ -457,7 +461,7 @@ impl Driver {
         }
     }
 
-    fn hand_out(&mut self, apply: Vec<Apply>) {
+    fn deliver(&mut self, apply: Vec<Apply>) {
         if apply.is_empty() {
             return;
         }
@@ -465,13 +469,13 @@ impl Driver {
         for apply in apply {
             let done = match &apply {
                 Apply::Entry(entry) => {
-                    self.handed_out = entry.index;
+                    self.delivered = entry.index;
                     entry
                         .id
-                        .and_then(|id| self.requests.handed_out(id, entry.index))
+                        .and_then(|id| self.requests.delivered(id, entry.index))
                 }
                 Apply::Snapshot(meta) => {
-                    self.handed_out = meta.index;
+                    self.delivered = meta.index;
                     None
                 }
             };
@@ -596,6 +600,6 @@ impl Driver {
 }
 
 /// Drains up to [`DRAIN_MAX`] items from a queue.
-fn take<T>(queue: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> + '_ {
-    std::iter::from_fn(|| queue.try_recv().ok()).take(TAKE)
+fn drain<T>(queue: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> + '_ {
+    std::iter::from_fn(|| queue.try_recv().ok()).take(DRAIN_MAX)
 }

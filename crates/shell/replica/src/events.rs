@@ -40,14 +40,14 @@ pub(crate) enum Event {
     /// A snapshot transfer is over.
     SnapshotSent { to: RaftId, ok: bool },
     /// A peer reports that this member was removed.
-    ToldRemoved {
+    RemovalNotice {
         by: RaftId,
         fork: Option<consensus::LogPosition>,
     },
     /// A peer's process has exited.
-    Gone(RaftId),
+    PeerExited(RaftId),
     /// A peer reports that this member is already running at another address.
-    ToldDuplicate { original: String },
+    DuplicateNotice { original: String },
 }
 
 /// Sending side of the queue.

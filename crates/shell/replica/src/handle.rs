@@ -94,8 +94,8 @@ impl PeerReports {
     }
 
     /// Reports a peer's notice that this member was removed from the cluster.
-    pub fn told_removed(&self, by: RaftId, fork: Option<consensus::LogPosition>) {
-        self.events.send(Event::ToldRemoved { by, fork });
+    pub fn removal_notice(&self, by: RaftId, fork: Option<consensus::LogPosition>) {
+        self.events.send(Event::RemovalNotice { by, fork });
     }
 }
 
@@ -204,7 +204,7 @@ impl Handle {
         let deadline = Instant::now() + timeout;
         loop {
             let refused = match self.change(MemberChange::Promote(learner)).await {
-                Err(ChangeError::Rejected(refused)) if is_passing(&refused) => refused,
+                Err(ChangeError::Rejected(refused)) if is_transient(&refused) => refused,
                 other => return other,
             };
             if Instant::now() >= deadline {
@@ -238,7 +238,7 @@ impl Handle {
         };
         tokio::select! {
             done = led => done,
-            refused = self.keep_asking(to) => Err(refused),
+            refused = self.request_transfer(to) => Err(refused),
             () = tokio::time::sleep(timeout) => {
                 let waiting_for = "the other member did not take over".to_owned();
                 Err(ChangeError::Timeout { waiting_for })
@@ -249,7 +249,7 @@ impl Handle {
     /// Requests a transfer repeatedly, because raft silently aborts one that the target does not
     /// answer. Returns the first attempt's rejection; later ones only mean that a transfer is
     /// running.
-    async fn keep_asking(&self, to: Option<RaftId>) -> ChangeError {
+    async fn request_transfer(&self, to: Option<RaftId>) -> ChangeError {
         let mut first = true;
         loop {
             let (reply, rejection) = oneshot::channel();
@@ -333,7 +333,7 @@ impl Handle {
 }
 
 /// Whether a refused promotion may be accepted later.
-fn is_passing(refused: &Rejected) -> bool {
+fn is_transient(refused: &Rejected) -> bool {
     matches!(
         refused,
         Rejected::NotReady

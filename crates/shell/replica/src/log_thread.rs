@@ -24,10 +24,10 @@ const FULL_POLL: Duration = Duration::from_millis(100);
 /// How often free space is checked while the log is idle. Other programs use the disk too.
 const IDLE_POLL: Duration = Duration::from_secs(1);
 /// The size at which no more writes are merged into one sync.
-const JOIN_BYTES: usize = 8 << 20;
+const MERGE_BYTES: usize = 8 << 20;
 /// The free space required to accept entries. It covers the writes that may be in flight when the
 /// raft thread stops accepting.
-const ROOM_BYTES: u64 = 16 << 20;
+const HEADROOM_BYTES: u64 = 16 << 20;
 
 /// Work for the log.
 pub(crate) enum LogTask {
@@ -68,7 +68,7 @@ struct End;
 impl LogThread {
     /// Runs until the task queue is closed or the log fails.
     pub(crate) async fn run(mut self) {
-        self.look_at_disk();
+        self.check_free_space();
         while let Some(task) = self.wait().await {
             let mut next = Some(task);
             while let Some(task) = next.take() {
@@ -82,14 +82,14 @@ impl LogThread {
     fn work(&mut self, task: LogTask, next: &mut Option<LogTask>) -> Result<(), End> {
         match task {
             LogTask::Persist(mut persist) => {
-                *next = self.join(&mut persist);
+                *next = self.merge_queued(&mut persist);
                 self.persist(persist)?;
             }
             LogTask::Truncate { mark, keep_from } => self.truncate(mark, keep_from)?,
             // The caller may have stopped waiting.
             LogTask::Reseal(reply) => drop(reply.send(self.log.reseal())),
         }
-        self.look_at_disk();
+        self.check_free_space();
         Ok(())
     }
 
@@ -103,15 +103,15 @@ impl LogThread {
             };
             match tokio::time::timeout(poll, self.tasks.recv()).await {
                 Ok(task) => return task,
-                Err(_) => self.look_at_disk(),
+                Err(_) => self.check_free_space(),
             }
         }
     }
 
     /// Merges queued writes into `persist`. Returns the first task that cannot be merged.
-    fn join(&mut self, persist: &mut Persist) -> Option<LogTask> {
+    fn merge_queued(&mut self, persist: &mut Persist) -> Option<LogTask> {
         let mut bytes: usize = persist.entries.iter().map(|e| e.data.len()).sum();
-        while bytes < JOIN_BYTES {
+        while bytes < MERGE_BYTES {
             match self.tasks.try_recv() {
                 // A received snapshot restarts the log; it gets a write of its own.
                 Ok(LogTask::Persist(later)) if later.snapshot.is_none() => {
@@ -141,16 +141,16 @@ impl LogThread {
             entries: &entries,
             hard_state,
         };
-        self.until_room(|log| log.append(batch))?;
+        self.retry_while_full(|log| log.append(batch))?;
         self.events.send(Event::Persisted { number });
         Ok(())
     }
 
     fn truncate(&mut self, mark: SnapshotMark, keep_from: u64) -> Result<(), End> {
-        self.until_room(|log| log.truncate_prefix(mark, keep_from))
+        self.retry_while_full(|log| log.truncate_prefix(mark, keep_from))
     }
 
-    fn until_room(
+    fn retry_while_full(
         &mut self,
         mut write: impl FnMut(&mut dyn LogStore) -> Result<(), AppendError>,
     ) -> Result<(), End> {
@@ -173,8 +173,8 @@ impl LogThread {
         }
     }
 
-    fn look_at_disk(&self) {
-        self.report(!self.log.has_room(ROOM_BYTES));
+    fn check_free_space(&self) {
+        self.report(!self.log.has_space(HEADROOM_BYTES));
     }
 
     fn report(&self, full: bool) {

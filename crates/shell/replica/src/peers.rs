@@ -14,7 +14,7 @@ pub trait Peers: Send + Sync + 'static {
     fn membership(&self, membership: &Membership);
 
     /// Connects to a member without sending a message, if the transport has connections.
-    fn greet(&self, member: RaftId);
+    fn connect(&self, member: RaftId);
 
     /// Sends messages to one member, in order. What cannot be sent is dropped and the member is
     /// reported unreachable.
@@ -26,7 +26,7 @@ pub trait Peers: Send + Sync + 'static {
 
     /// Sends a removal notice to a removed member that is still sending. Never notify any other
     /// member, because the cluster may still need its vote.
-    fn tell_removed(&self, member: RaftId);
+    fn notify_removed(&self, member: RaftId);
 
     /// Closes all links after the raft node has stopped.
     fn close(&self);

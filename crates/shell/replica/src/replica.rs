@@ -25,7 +25,7 @@ use crate::log_thread::{DiskGauge, LogThread};
 use crate::peers::Peers;
 use crate::requests::Requests;
 use crate::snapshotter::SnapshotPolicy;
-use crate::threads::{ThreadWork, caught};
+use crate::threads::{ThreadWork, catch_panic};
 
 /// Why a raft node cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -107,6 +107,7 @@ struct Recovered {
 
 /// Starts a raft node. A running node is used through its [`Handle`].
 #[derive(Debug)]
+// RENAME: RaftNode
 pub struct Replica;
 
 // === impl Storage ===
@@ -178,14 +179,14 @@ impl Storage {
     /// snapshot.
     pub fn import(
         mut self,
-        founder: Member,
+        first_member: Member,
         term: u64,
         state: &dyn crate::SnapshotSource,
     ) -> Result<(), StartError> {
         if !self.is_new {
             return Err(StartError::NotEmpty);
         }
-        let (meta, hard_state) = consensus::import(&founder, term);
+        let (meta, hard_state) = consensus::import(&first_member, term);
         let index = meta.index;
         crate::snapshotter::write_file(&self.snapshots, meta, state)?;
         Ok(self.log.append(LogBatch {
@@ -261,12 +262,12 @@ impl Replica {
         machine: S,
         mut storage: Storage,
         peers: Arc<dyn Peers>,
-        founder: &Member,
+        first_member: &Member,
     ) -> Result<Handle, StartError> {
         if !storage.is_new {
             return Err(StartError::NotEmpty);
         }
-        let (restored, persist) = consensus::bootstrap(founder);
+        let (restored, persist) = consensus::bootstrap(first_member);
         storage.write(&persist)?;
         run(
             config,
@@ -326,7 +327,7 @@ fn run<S: StateMachine>(
 
     let (events, event_queue) = events::channel();
     let status = watch::Sender::new(Arc::new(first_status(&config, &consensus, applied)));
-    let (handle, inbox) = entrance(
+    let (handle, inbox) = create_queues(
         config.id,
         status.subscribe(),
         snapshots.clone(),
@@ -358,7 +359,7 @@ fn run<S: StateMachine>(
         chains: Chains::default(),
         log: log_tasks,
         apply: apply_tasks,
-        handed_out: applied,
+        delivered: applied,
         ticks: 0,
         has_shrunk: false,
         refusals: Default::default(),
@@ -372,12 +373,12 @@ fn run<S: StateMachine>(
         newest,
         applied,
     };
-    put_to_work((driver, inbox), log_thread, apply_thread)?;
+    spawn_threads((driver, inbox), log_thread, apply_thread)?;
     Ok(handle)
 }
 
 /// Creates both ends of the raft thread's queues.
-fn entrance(
+fn create_queues(
     id: RaftId,
     status: watch::Receiver<Arc<Status>>,
     snapshots: SnapshotStore,
@@ -407,7 +408,7 @@ fn entrance(
 }
 
 /// Starts the three threads.
-fn put_to_work<S: StateMachine>(
+fn spawn_threads<S: StateMachine>(
     (mut driver, mut inbox): (Driver, Inbox),
     log: LogThread,
     apply: ApplyThread<S>,
@@ -421,7 +422,7 @@ fn put_to_work<S: StateMachine>(
     for (name, work) in work {
         let (events, alive) = (driver.events.clone(), alive.clone());
         let helper = async move {
-            if let Err(failure) = caught(name, work).await {
+            if let Err(failure) = catch_panic(name, work).await {
                 events.send(Event::Failed(failure));
             }
             // Drop this last, after the log is closed.
@@ -430,7 +431,7 @@ fn put_to_work<S: StateMachine>(
         threads.spawn(name, Box::pin(helper))?;
     }
     let raft = async move {
-        let ended = caught("raft", driver.run(&mut inbox)).await.flatten();
+        let ended = catch_panic("raft", driver.run(&mut inbox)).await.flatten();
         // Closing the queues fails all waiting callers.
         drop(inbox);
         driver.finish(ended, helpers).await;

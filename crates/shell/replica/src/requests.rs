@@ -6,7 +6,7 @@ use consensus::{ProposalId, ReadId, Rejected, RequestId};
 use tokio::sync::oneshot;
 
 use crate::api::{ChangeError, ProposeError, ReadError};
-use crate::apply_thread::Done;
+use crate::apply_thread::OnApplied;
 use crate::handle::ReadReply;
 
 /// The pending requests of a raft node.
@@ -52,7 +52,7 @@ impl Requests {
 
     /// Handles the commit of a request's entry. For a proposal, returns the callback that the apply
     /// thread calls. A membership change is answered by [`applied`](Self::applied).
-    pub(crate) fn handed_out(&mut self, id: ProposalId, index: u64) -> Option<Done> {
+    pub(crate) fn delivered(&mut self, id: ProposalId, index: u64) -> Option<OnApplied> {
         match self.proposals.remove(&id)? {
             // A caller that gave up has dropped its end.
             Waiter::Proposal(reply) => Some(Box::new(move |index| drop(reply.send(Ok(index))))),

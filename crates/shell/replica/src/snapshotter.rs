@@ -76,9 +76,10 @@ impl SnapshotPolicy {
     /// Returns whether to start a snapshot now, given the size of the last one. If so, the caller
     /// must report the outcome with `finished`, `missed` or `failed`.
     pub(crate) fn begin(&mut self, now: Instant, last_bytes: u64) -> bool {
-        let pays = self.entries_max < STRETCHED_FROM_ENTRIES
+        let is_worthwhile = self.entries_max < STRETCHED_FROM_ENTRIES
             || self.bytes + self.entries * ENTRY_BYTES >= last_bytes * EXPANSION;
-        let is_long = (self.entries >= self.entries_max && pays) || self.bytes >= self.bytes_max;
+        let is_long =
+            (self.entries >= self.entries_max && is_worthwhile) || self.bytes >= self.bytes_max;
         let due = self.wanted || is_long;
         if !due || self.busy || self.not_before.is_some_and(|t| now < t) {
             return false;
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_snapshots_cost_an_entry_does_not_grow_with_the_state() {
+    fn the_snapshot_cost_per_entry_is_independent_of_the_state_size() {
         let mut policy = SnapshotPolicy::new(&Config::new(RaftId::new(1).unwrap(), 0));
         let (mut last, mut written, mut at) = (0, 0, Vec::new());
         // Each entry adds 200 bytes to the state.

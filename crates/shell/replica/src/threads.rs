@@ -41,7 +41,10 @@ impl Threads for SystemThreads {
 }
 
 /// Runs the work of thread `name`, and converts a panic into a [`Failure`].
-pub(crate) async fn caught<T>(name: &str, work: impl Future<Output = T>) -> Result<T, Failure> {
+pub(crate) async fn catch_panic<T>(
+    name: &str,
+    work: impl Future<Output = T>,
+) -> Result<T, Failure> {
     let mut work = pin!(work);
     let outcome = poll_fn(
         |cx| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {

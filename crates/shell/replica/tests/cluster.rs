@@ -10,7 +10,7 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use consensus::{ChangeRefused, Membership, Rejected, Removal, Role};
 use harness::{Begin, Cluster, Node};
-use machine::{PATIENCE, Recorder, Seen, TICK, member, raft_id, wait};
+use machine::{Recorded, Recorder, TICK, TIMEOUT, member, raft_id, wait};
 use replica::{
     Applied, ChangeError, Config, Disk, Failure, Handle, ProposeError, ReadError, Replica,
     RestoreError, SnapshotSource, StartError, StateMachine, Stopped, Storage,
@@ -39,9 +39,9 @@ async fn a_thousand_concurrent_proposals_are_applied_everywhere_in_the_order_of_
     }
     assert!(indexes.is_sorted_by(|a, b| a < b));
     let entries = cluster.agree_on(*indexes.last().unwrap()).await;
-    let seen: Vec<_> = entries.iter().map(|(_, d)| d.to_vec()).collect();
+    let recorded: Vec<_> = entries.iter().map(|(_, d)| d.to_vec()).collect();
     let sent: Vec<_> = (0..1000u32).map(|n| n.to_be_bytes().to_vec()).collect();
-    assert_eq!(seen, sent);
+    assert_eq!(recorded, sent);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,7 +67,7 @@ async fn a_proposal_of_another_term_or_at_a_follower_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cluster_goes_on_without_its_leader_which_comes_back_from_its_directory() {
+async fn the_cluster_survives_a_leader_restart() {
     let mut cluster = Cluster::of(3, plain).await;
     let leader = cluster.leader().await.id().get();
     cluster.propose("before").await;
@@ -96,7 +96,7 @@ async fn everything_is_there_after_all_members_stopped() {
     let last = cluster.propose("after").await;
     assert_eq!(cluster.agree_on(last).await.len(), 121);
     assert!(
-        cluster.nodes.values().any(|n| n.seen.restored() > 0),
+        cluster.nodes.values().any(|n| n.recorded.restored() > 0),
         "no snapshot was used"
     );
 }
@@ -107,7 +107,7 @@ async fn until(is_so: impl Fn() -> bool) {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, waited).await.unwrap();
+    tokio::time::timeout(TIMEOUT, waited).await.unwrap();
 }
 
 async fn wait_for_snapshots(at: &Handle, wanted: impl Fn(&[SnapshotInfo]) -> bool) {
@@ -120,7 +120,7 @@ async fn wait_for_snapshots(at: &Handle, wanted: impl Fn(&[SnapshotInfo]) -> boo
             }
         }
     };
-    tokio::time::timeout(PATIENCE, found).await.unwrap();
+    tokio::time::timeout(TIMEOUT, found).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,10 +133,10 @@ async fn a_member_that_lags_behind_the_log_receives_a_snapshot() {
     for n in 0..100u8 {
         cluster.propose(vec![n; 1000]).await;
     }
-    let (more, last) = cluster.outgrow(stopped.status_now().last + 10).await;
+    let (more, last) = cluster.compact_past(stopped.status_now().last + 10).await;
     cluster.begin(away, Begin::Start);
     assert_eq!(cluster.agree_on(last).await.len(), 100 + more);
-    assert!(cluster.nodes[&away].seen.restored() > 0);
+    assert!(cluster.nodes[&away].recorded.restored() > 0);
     // It continues from the snapshot, even after a restart.
     cluster.stop(away).await;
     cluster.begin(away, Begin::Start);
@@ -166,13 +166,13 @@ async fn a_state_that_has_shrunk_gets_a_snapshot_and_the_log_on_disk_stays_whole
 
 /// Blocks a thread until the test releases it.
 #[derive(Default)]
-struct Stop {
+struct Latch {
     /// Whether a thread is waiting, and whether it has been released.
     state: Mutex<(bool, bool)>,
     changed: Condvar,
 }
 
-impl Stop {
+impl Latch {
     fn wait(&self) {
         let mut state = self.state.lock().unwrap();
         state.0 = true;
@@ -192,11 +192,11 @@ impl Stop {
 /// A state machine that pauses before it writes or restores a snapshot.
 struct Slow {
     machine: Recorder,
-    writing: Arc<Stop>,
-    restoring: Arc<Stop>,
+    writing: Arc<Latch>,
+    restoring: Arc<Latch>,
 }
 
-struct SlowCapture(Box<dyn SnapshotSource>, Arc<Stop>);
+struct SlowCapture(Box<dyn SnapshotSource>, Arc<Latch>);
 
 impl StateMachine for Slow {
     fn apply(&mut self, committed: &[Applied]) {
@@ -225,13 +225,13 @@ impl SnapshotSource for SlowCapture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_own_snapshot_that_is_done_after_a_newer_one_was_received_does_no_harm() {
+async fn ignores_a_local_snapshot_that_a_received_one_supersedes() {
     let mut cluster = Cluster::of(2, many_snapshots).await;
     let (storage, faults) = cluster.storage(3);
-    let seen = Seen::default();
-    let (writing, restoring) = (Arc::<Stop>::default(), Arc::<Stop>::default());
+    let recorded = Recorded::default();
+    let (writing, restoring) = (Arc::<Latch>::default(), Arc::<Latch>::default());
     let machine = Slow {
-        machine: Recorder(seen.clone()),
+        machine: Recorder(recorded.clone()),
         writing: writing.clone(),
         restoring: restoring.clone(),
     };
@@ -239,7 +239,7 @@ async fn an_own_snapshot_that_is_done_after_a_newer_one_was_received_does_no_har
     let handle = Replica::start(cluster.config(3), machine, storage, peers).unwrap();
     cluster.adopt(Node {
         handle: handle.clone(),
-        seen,
+        recorded,
         faults,
     });
     cluster.join(3).await;
@@ -249,7 +249,7 @@ async fn an_own_snapshot_that_is_done_after_a_newer_one_was_received_does_no_har
     writing.is_reached().await;
     cluster.net.set_cut(3, true);
     let behind = handle.status_now().last;
-    let (_, last) = cluster.outgrow(behind + 10).await;
+    let (_, last) = cluster.compact_past(behind + 10).await;
     cluster.net.set_cut(3, false);
     restoring.is_reached().await;
     writing.end();
@@ -270,18 +270,18 @@ async fn an_own_snapshot_that_is_done_after_a_newer_one_was_received_does_no_har
 async fn leadership_is_handed_over() {
     let cluster = Cluster::of(3, plain).await;
     let leader = cluster.leader().await;
-    let heir = cluster
+    let successor = cluster
         .nodes
         .values()
         .map(|n| n.handle.id())
         .find(|id| *id != leader.id());
-    leader.transfer_leadership(heir, PATIENCE).await.unwrap();
-    let status = wait(&leader, |s| s.leader_id.is_some()).await;
-    assert_eq!(status.leader_id, heir);
-    let error = leader
-        .transfer_leadership(None, PATIENCE)
+    leader
+        .transfer_leadership(successor, TIMEOUT)
         .await
-        .unwrap_err();
+        .unwrap();
+    let status = wait(&leader, |s| s.leader_id.is_some()).await;
+    assert_eq!(status.leader_id, successor);
+    let error = leader.transfer_leadership(None, TIMEOUT).await.unwrap_err();
     assert!(
         matches!(error, ChangeError::Rejected(Rejected::NotLeader { .. })),
         "{error}"
@@ -301,7 +301,7 @@ async fn members_are_added_promoted_and_removed() {
     assert!(matches!(error, ChangeError::Timeout { .. }), "{error}");
     cluster.begin(4, Begin::Start);
     leader
-        .promote_when_caught_up(raft_id(4), PATIENCE)
+        .promote_when_caught_up(raft_id(4), TIMEOUT)
         .await
         .unwrap();
     leader.update_addr(member(4, "elsewhere")).await.unwrap();
@@ -311,7 +311,7 @@ async fn members_are_added_promoted_and_removed() {
 
     let leaving = cluster.handle(4);
     leader.remove(raft_id(4)).await.unwrap();
-    let status = wait(&leaving, |s| s.removal == Removal::Done).await;
+    let status = wait(&leaving, |s| s.removal == Removal::OnApplied).await;
     assert!(status.membership.voters.len() <= 4);
     let error = leader.add_learner(member(4, "memory")).await.unwrap_err();
     let removed = Rejected::Change(ChangeRefused::WasRemoved(raft_id(4)));
@@ -352,7 +352,7 @@ async fn a_leader_that_is_cut_off_answers_no_read_and_no_write() {
     cluster.net.set_cut(leader.id().get(), true);
     let (read, write) = (leader.read_barrier(), leader.propose(term, "lost".into()));
     let wait_both = async { (read.await, write.await) };
-    let (read, write) = tokio::time::timeout(PATIENCE, wait_both).await.unwrap();
+    let (read, write) = tokio::time::timeout(TIMEOUT, wait_both).await.unwrap();
     assert!(read.is_err());
     let unknown = matches!(
         write,
@@ -371,7 +371,7 @@ async fn a_leader_that_is_cut_off_answers_no_read_and_no_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_with_a_full_disk_hands_over_and_comes_back_when_there_is_room() {
+async fn a_leader_with_a_full_disk_steps_down_and_recovers() {
     let cluster = Cluster::of(3, plain).await;
     cluster.propose("before").await;
     let leader = cluster.leader().await;
@@ -397,19 +397,19 @@ fn begin_in_memory(cluster: &mut Cluster, disk: &MemoryDisk) {
     let (log, loaded) = MemoryLog::open(disk).unwrap();
     let snapshots = SnapshotStore::open(&cluster.raft_dir(3)).unwrap();
     let storage = Storage::from_parts(Box::new(log), loaded, snapshots);
-    let (seen, peers) = (Seen::default(), cluster.net.peers(3));
-    let machine = Recorder(seen.clone());
+    let (recorded, peers) = (Recorded::default(), cluster.net.peers(3));
+    let machine = Recorder(recorded.clone());
     let handle = Replica::start(cluster.config(3), machine, storage, peers).unwrap();
     let faults = disk.faults().clone();
     cluster.adopt(Node {
         handle,
-        seen,
+        recorded,
         faults,
     });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_without_room_that_lives_on_snapshots_keeps_no_more_than_others() {
+async fn a_member_with_a_full_disk_prunes_received_snapshots() {
     let tune = |config: &mut Config| {
         config.retention.snapshot_entries = 10;
         config.retention.keep_entries = 5;
@@ -423,16 +423,16 @@ async fn a_member_without_room_that_lives_on_snapshots_keeps_no_more_than_others
     let leader = cluster.leader().await;
     leader.add_learner(member(3, "memory")).await.unwrap();
     let received = async {
-        while cluster.nodes[&3].seen.restored() < 2 + keep as u64 {
+        while cluster.nodes[&3].recorded.restored() < 2 + keep as u64 {
             cluster.propose("without it").await;
         }
     };
-    tokio::time::timeout(PATIENCE, received).await.unwrap();
+    tokio::time::timeout(TIMEOUT, received).await.unwrap();
     wait_for_snapshots(&cluster.handle(3), |all| all.len() <= keep).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_fills_is_rid_of_what_the_log_keeps_for_a_damaged_snapshot() {
+async fn a_full_disk_truncates_the_log_to_the_newest_snapshot() {
     let mut cluster = Cluster::of(2, many_snapshots).await;
     let disk = MemoryDisk::default();
     begin_in_memory(&mut cluster, &disk);
@@ -451,7 +451,7 @@ async fn a_disk_that_fills_is_rid_of_what_the_log_keeps_for_a_damaged_snapshot()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_fills_while_nothing_is_written_takes_no_entry_that_would_hold_up_votes() {
+async fn an_idle_member_detects_a_full_disk_and_keeps_voting() {
     let mut cluster = Cluster::of(2, plain).await;
     let disk = MemoryDisk::default();
     begin_in_memory(&mut cluster, &disk);
@@ -466,15 +466,15 @@ async fn a_disk_that_fills_while_nothing_is_written_takes_no_entry_that_would_ho
     cluster.propose("without it").await;
     let leader = cluster.leader().await.id().get();
     cluster.stop(leader).await;
-    let heir = cluster.handle(3 - leader);
-    wait(&heir, |s| s.role == Role::Leader).await;
+    let successor = cluster.handle(3 - leader);
+    wait(&successor, |s| s.role == Role::Leader).await;
     disk.faults().set_full(false);
     let last = cluster.propose("after").await;
     cluster.agree_on(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_manager_with_a_full_disk_refuses_writes_and_goes_on_when_there_is_room() {
+async fn a_single_manager_with_a_full_disk_rejects_writes_and_recovers() {
     let cluster = Cluster::of(1, plain).await;
     cluster.propose("before").await;
     let leader = cluster.leader().await;
@@ -497,7 +497,7 @@ async fn a_single_manager_with_a_full_disk_refuses_writes_and_goes_on_when_there
         }
     };
     cluster.propose("after").await;
-    assert_eq!(cluster.nodes[&1].seen.entries().len(), 2 + kept);
+    assert_eq!(cluster.nodes[&1].recorded.entries().len(), 2 + kept);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -525,7 +525,7 @@ async fn a_failed_sync_stops_the_replica_and_nothing_is_acknowledged() {
     assert_eq!(error, ProposeError::Stopped);
     let status = wait(&leader, |s| s.stopped.is_some()).await;
     assert!(matches!(&status.disk, Disk::Failed(text) if text.contains("cannot sync")));
-    assert!(cluster.nodes[&1].seen.entries().is_empty());
+    assert!(cluster.nodes[&1].recorded.entries().is_empty());
     assert_eq!(
         leader.propose(term, "x".into()).await.unwrap_err(),
         ProposeError::Stopped
@@ -561,7 +561,7 @@ async fn a_survivor_becomes_a_cluster_of_its_own_with_everything_it_had() {
     cluster.propose("alone").await;
     let status = cluster.leader().await.status_now();
     assert_eq!(status.membership.voters, [raft_id(2)].into());
-    assert_eq!(cluster.nodes[&2].seen.entries().len(), 71);
+    assert_eq!(cluster.nodes[&2].recorded.entries().len(), 71);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -576,10 +576,10 @@ async fn the_wrong_or_emptied_directory_is_refused() {
     assert!(matches!(error, StartError::OtherMember { .. }), "{error}");
 
     let (storage, _) = cluster.storage(1);
-    let machine = Recorder(Seen::default());
-    let founder = member(1, "memory");
+    let machine = Recorder(Recorded::default());
+    let first_member = member(1, "memory");
     let peers = cluster.net.peers(1);
-    let error = Replica::bootstrap(cluster.config(1), machine, storage, peers, &founder);
+    let error = Replica::bootstrap(cluster.config(1), machine, storage, peers, &first_member);
     assert!(matches!(error.err().unwrap(), StartError::NotEmpty));
 
     std::fs::remove_dir_all(dir.join("log")).unwrap();
@@ -590,7 +590,7 @@ async fn the_wrong_or_emptied_directory_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_whose_state_was_restored_from_an_old_copy_stops_when_its_leader_knows_better() {
+async fn a_member_restored_from_an_old_copy_stops() {
     let mut cluster = Cluster::of(3, plain).await;
     let leader = cluster.leader().await.id().get();
     let member = (1..=3).find(|id| *id != leader).unwrap();
@@ -608,11 +608,11 @@ async fn a_member_whose_state_was_restored_from_an_old_copy_stops_when_its_leade
 
     cluster.begin(member, Begin::Start);
     let status = wait(&cluster.handle(member), |s| s.stopped.is_some()).await;
-    let told = matches!(
+    let is_stale_copy = matches!(
         &status.stopped,
         Some(Stopped::Failed(Failure::OldCopy { .. }))
     );
-    assert!(told, "{status:?}");
+    assert!(is_stale_copy, "{status:?}");
     cluster.propose("the others go on").await;
 }
 
@@ -632,12 +632,12 @@ fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_without_its_snapshot_is_refused() {
     let mut cluster = Cluster::of(1, many_snapshots).await;
-    cluster.outgrow(1).await;
+    cluster.compact_past(1).await;
     cluster.stop(1).await;
     let snapshots = cluster.raft_dir(1).join("snapshots");
     std::fs::remove_dir_all(&snapshots).unwrap();
     let (storage, _) = cluster.storage(1);
-    let (machine, peers) = (Recorder(Seen::default()), cluster.net.peers(1));
+    let (machine, peers) = (Recorder(Recorded::default()), cluster.net.peers(1));
     let error = Replica::start(cluster.config(1), machine, storage, peers)
         .err()
         .unwrap();
@@ -669,7 +669,7 @@ async fn a_lone_member_whose_newest_snapshot_is_damaged_has_lost_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_founder_that_was_stopped_before_its_first_entry_founds_its_cluster_after_all() {
+async fn an_interrupted_bootstrap_can_be_repeated() {
     let mut cluster = Cluster::empty(plain);
     drop(cluster.storage(1));
     cluster.begin(1, Begin::Bootstrap);

@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use consensus::{Membership, Removal};
-use machine::{PATIENCE, Recorder, Seen, TICK, has_dropped, member, raft_id, wait};
+use machine::{Recorded, Recorder, TICK, TIMEOUT, has_dropped, member, raft_id, wait};
 use replica::net::{Dial, DialError, GrpcPeers, Identity, RaftService, endpoint_settings};
 use replica::{Config, Handle, Replica, Storage};
 use storage::{
@@ -61,7 +61,7 @@ fn certify(mut call: Request<()>) -> Result<Request<()>, Status> {
 struct Node {
     handle: Handle,
     peers: Arc<GrpcPeers>,
-    seen: Seen,
+    recorded: Recorded,
     addr: String,
     server: JoinHandle<()>,
 }
@@ -69,7 +69,7 @@ struct Node {
 impl Node {
     /// Stops the member, and returns its address once that is free.
     async fn stop(self) -> String {
-        self.handle.shutdown(PATIENCE).await.unwrap();
+        self.handle.shutdown(TIMEOUT).await.unwrap();
         self.server.abort();
         assert!(self.server.await.unwrap_err().is_cancelled());
         self.addr
@@ -105,13 +105,13 @@ async fn start_on(storage: Storage, id: u64, addr: Option<&str>, bootstrap: bool
         addr: addr.clone(),
     };
     let peers = Arc::new(GrpcPeers::new(identity, Arc::new(PlainDial)).unwrap());
-    let seen = Seen::default();
+    let recorded = Recorded::default();
     let mut config = Config::new(raft_id(id), 7 * id);
     config.tick = TICK;
     config.retention.snapshot_entries = 40;
     config.retention.keep_entries = 5;
     config.retention.keep_snapshots = 3;
-    let machine = Recorder(seen.clone());
+    let machine = Recorder(recorded.clone());
     let handle = if bootstrap {
         Replica::bootstrap(config, machine, storage, peers.clone(), &member(id, &addr))
     } else {
@@ -128,7 +128,7 @@ async fn start_on(storage: Storage, id: u64, addr: Option<&str>, bootstrap: bool
     Node {
         handle,
         peers,
-        seen,
+        recorded,
         addr,
         server,
     }
@@ -147,7 +147,7 @@ async fn leader(nodes: &[&Node]) -> Handle {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, found)
+    tokio::time::timeout(TIMEOUT, found)
         .await
         .expect("nobody leads")
 }
@@ -162,7 +162,7 @@ async fn propose(nodes: &[&Node], data: Vec<u8>) -> u64 {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, proposed)
+    tokio::time::timeout(TIMEOUT, proposed)
         .await
         .expect("nobody takes a proposal")
 }
@@ -183,7 +183,7 @@ async fn join(leader: &Node, id: u64, node: &Node) {
     leader.handle.add_learner(learner).await.unwrap();
     let promoted = leader
         .handle
-        .promote_when_caught_up(raft_id(id), PATIENCE)
+        .promote_when_caught_up(raft_id(id), TIMEOUT)
         .await;
     promoted.unwrap();
 }
@@ -201,23 +201,23 @@ async fn three_members_agree_over_connections_and_a_lagging_one_receives_a_snaps
     let behind = stopped.status_now().last;
     let both = [&first, &second];
     let (mut last, mut more) = (0, 0usize);
-    let outgrown = async {
+    let compacted = async {
         while more == 0 || !has_dropped(&leader(&both).await, behind + 10).await {
             last = propose(&both, vec![more as u8; 10_000]).await;
             more += 1;
         }
     };
-    tokio::time::timeout(PATIENCE, outgrown).await.unwrap();
+    tokio::time::timeout(TIMEOUT, compacted).await.unwrap();
     let third = start(&dir, 3, Some(&addr), false).await;
     wait(&third.handle, |s| s.applied >= last).await;
-    assert!(third.seen.restored() > 0);
+    assert!(third.recorded.restored() > 0);
     let all = [&first, &second, &third];
     let last = propose(&all, b"after".to_vec()).await;
     for node in all {
         wait(&node.handle, |s| s.applied >= last).await;
-        assert_eq!(node.seen.entries(), first.seen.entries());
+        assert_eq!(node.recorded.entries(), first.recorded.entries());
     }
-    assert_eq!(first.seen.entries().len(), 501 + more);
+    assert_eq!(first.recorded.entries().len(), 501 + more);
 }
 
 fn propose_now(
@@ -231,7 +231,7 @@ fn propose_now(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_removed_while_away_is_told_so_when_it_comes_back() {
+async fn a_member_removed_while_down_is_notified_on_restart() {
     let dir = tempfile::tempdir().unwrap();
     let [first, second, third] = three(&dir).await;
     // One more entry makes the promotion durable on the third member, so that it campaigns after
@@ -245,7 +245,7 @@ async fn a_member_removed_while_away_is_told_so_when_it_comes_back() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, removed).await.unwrap();
+    tokio::time::timeout(TIMEOUT, removed).await.unwrap();
     // After a restart, the others no longer have a pending removal notice.
     let mut restarted = Vec::new();
     for (id, node) in [(1, first), (2, second)] {
@@ -253,7 +253,7 @@ async fn a_member_removed_while_away_is_told_so_when_it_comes_back() {
         restarted.push(start(&dir, id, Some(&addr), false).await);
     }
     let third = start(&dir, 3, Some(&addr), false).await;
-    wait(&third.handle, |s| s.removal == Removal::Done).await;
+    wait(&third.handle, |s| s.removal == Removal::OnApplied).await;
 }
 
 /// A call with these metadata, which need not be those of a member.
@@ -310,7 +310,7 @@ async fn calls_of_another_cluster_to_another_member_or_of_a_removed_one_are_refu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_moved_is_answered_where_it_says_before_the_log_knows() {
+async fn an_advertised_address_is_used_before_it_is_committed() {
     let dir = tempfile::tempdir().unwrap();
     let first = start(&dir, 1, None, true).await;
     wait(&first.handle, |s| s.ready_term == Some(s.term)).await;
@@ -328,13 +328,13 @@ async fn a_member_that_moved_is_answered_where_it_says_before_the_log_knows() {
     let mut moved = first.peers.moved();
     assert_eq!(moved.borrow().get(&raft_id(2)), Some(&second.addr));
     leader.update_addr(member(2, &second.addr)).await.unwrap();
-    let told = tokio::time::timeout(PATIENCE, moved.wait_for(|m| m.is_empty())).await;
-    told.unwrap().unwrap();
+    let cleared = tokio::time::timeout(TIMEOUT, moved.wait_for(|m| m.is_empty())).await;
+    cleared.unwrap().unwrap();
     propose(&[&first, &second], b"recorded".to_vec()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_its_own_node_speaks_for_a_member_and_says_where_it_is() {
+async fn only_a_members_own_node_can_advertise_its_address() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir, 1, None, true).await;
     wait(&node.handle, |s| s.ready_term == Some(s.term)).await;
@@ -354,7 +354,7 @@ async fn only_its_own_node_speaks_for_a_member_and_says_where_it_is() {
     assert!(moved.borrow().is_empty());
     call("node2").await.unwrap();
     assert_eq!(moved.borrow()[&raft_id(2)], "elsewhere:1");
-    node.handle.shutdown(PATIENCE).await.unwrap();
+    node.handle.shutdown(TIMEOUT).await.unwrap();
 }
 
 /// A log that blocks writes whose commit index reaches a limit.
@@ -388,8 +388,8 @@ impl LogStore for HeldLog {
         self.log.truncate_prefix(mark, keep_from)
     }
 
-    fn has_room(&self, bytes: u64) -> bool {
-        self.log.has_room(bytes)
+    fn has_space(&self, bytes: u64) -> bool {
+        self.log.has_space(bytes)
     }
 
     fn first_index(&self) -> u64 {
@@ -406,7 +406,7 @@ impl LogStore for HeldLog {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_is_told_of_its_removal_once_that_is_on_disk_and_not_before() {
+async fn a_removal_notice_waits_until_the_removal_is_durable() {
     let dir = tempfile::tempdir().unwrap();
     let commits = Arc::new(Commits {
         written_below: Mutex::new(u64::MAX),
@@ -433,5 +433,5 @@ async fn a_member_is_told_of_its_removal_once_that_is_on_disk_and_not_before() {
     assert_eq!(status.removal, Removal::Lingering);
 
     commits.write_below(u64::MAX);
-    wait(&second.handle, |s| s.removal == Removal::Done).await;
+    wait(&second.handle, |s| s.removal == Removal::OnApplied).await;
 }

@@ -119,7 +119,7 @@ pub struct EngineLog {
     /// A batch was synced since the log was opened. What was only read may not be on the device.
     synced: bool,
     /// The last write ran out of file descriptors, which has been logged.
-    starved: bool,
+    is_out_of_descriptors: bool,
 }
 
 impl std::fmt::Debug for EngineLog {
@@ -148,21 +148,21 @@ impl MessageExt for Record {
 impl EngineLog {
     /// Opens the log, reads all of it and checks it.
     pub fn open(config: EngineLogConfig) -> Result<(Self, LoadedLog), OpenLogError> {
-        reseal::settle(&config.dir).map_err(|source| OpenLogError::Io {
+        reseal::recover_replacement(&config.dir).map_err(|source| OpenLogError::Io {
             path: config.dir.clone(),
             source,
         })?;
-        Self::open_settled(config)
+        Self::open_recovered(config)
     }
 
-    fn open_settled(config: EngineLogConfig) -> Result<(Self, LoadedLog), OpenLogError> {
+    fn open_recovered(config: EngineLogConfig) -> Result<(Self, LoadedLog), OpenLogError> {
         let dir = config.dir.clone();
         let io_error = |source| OpenLogError::Io {
             path: dir.clone(),
             source,
         };
         fs::create_dir_all(&dir).map_err(io_error)?;
-        if let Some(file) = tail::garbled_file(&dir).map_err(io_error)? {
+        if let Some(file) = tail::find_bad_header(&dir).map_err(io_error)? {
             let name = file.file_name().unwrap_or_default().display();
             return Err(damaged(&dir, &format!("the header of {name} is garbled")));
         }
@@ -176,7 +176,7 @@ impl EngineLog {
             Ok(read) => read,
             Err(refusal) => {
                 drop(engine);
-                if let Err(error) = newest.put_back() {
+                if let Err(error) = newest.undo_truncation() {
                     tracing::error!(%error, "the unreadable end of the raft log was cut off");
                 }
                 return Err(refusal);
@@ -197,7 +197,7 @@ impl EngineLog {
                 sealer: None,
                 failed,
                 synced: false,
-                starved: false,
+                is_out_of_descriptors: false,
             },
             loaded,
         ))
@@ -222,7 +222,7 @@ impl EngineLog {
     }
 
     /// Checks that `keep` bytes stay free after writing `bytes`.
-    fn check_room(&self, bytes: u64, keep: u64) -> Result<(), AppendError> {
+    fn check_space(&self, bytes: u64, keep: u64) -> Result<(), AppendError> {
         let needed = bytes
             .saturating_add(BATCH_OVERHEAD_BYTES)
             .saturating_add(keep);
@@ -270,16 +270,16 @@ impl EngineLog {
         if let Err(e) = batch.put(GROUP, STATE_KEY.to_vec(), next.encode()) {
             return Err(self.failure(&e.to_string()));
         }
-        let written = fenced(|| self.engine.write(&mut batch, true));
+        let written = catch_engine_panic(|| self.engine.write(&mut batch, true));
         self.check_usable().inspect_err(|_| self.failed = true)?;
         match written {
             Ok(Ok(_)) => {
                 self.state = next;
-                (self.synced, self.starved) = (true, false);
+                (self.synced, self.is_out_of_descriptors) = (true, false);
                 Ok(())
             }
             Ok(Err(raft_engine::Error::Io(error))) if lacks_descriptors(&error) => {
-                if !std::mem::replace(&mut self.starved, true) {
+                if !std::mem::replace(&mut self.is_out_of_descriptors, true) {
                     tracing::warn!(
                         %error,
                         "the raft log cannot open its next file and waits as on a full disk; raise \
@@ -302,7 +302,7 @@ impl EngineLog {
 
     /// Reclaims the space of deleted entries. An ordinary error is only logged.
     fn purge(&mut self) -> Result<(), AppendError> {
-        let purged = fenced(|| self.engine.purge_expired_files());
+        let purged = catch_engine_panic(|| self.engine.purge_expired_files());
         self.check_usable()?;
         match purged {
             Ok(Ok(_)) => Ok(()),
@@ -325,7 +325,7 @@ impl LogStore for EngineLog {
         let bytes: u64 = batch.entries.iter().map(|e| e.data.len() as u64).sum();
         // These entries were already accepted, so they may use the reserve. Holding them would
         // block the votes queued after them.
-        self.check_room(bytes, self.config.budget.floor_bytes)?;
+        self.check_space(bytes, self.config.budget.floor_bytes)?;
 
         let mut next = self.state.clone();
         next.batch += 1;
@@ -359,7 +359,7 @@ impl LogStore for EngineLog {
             return Ok(());
         }
         let keep_from = keep_from.min(mark.index + 1).min(self.state.last_index + 1);
-        self.check_room(0, self.config.budget.floor_bytes)?;
+        self.check_space(0, self.config.budget.floor_bytes)?;
         let mut next = self.state.clone();
         next.batch += 1;
         next.snapshot = mark;
@@ -374,9 +374,9 @@ impl LogStore for EngineLog {
         self.replace_by_copy()
     }
 
-    fn has_room(&self, bytes: u64) -> bool {
+    fn has_space(&self, bytes: u64) -> bool {
         let bytes = bytes.saturating_add(ALLOCATE_BYTES);
-        self.check_room(bytes, self.config.budget.reserve_bytes)
+        self.check_space(bytes, self.config.budget.reserve_bytes)
             .is_ok()
     }
 
@@ -402,7 +402,7 @@ impl Drop for EngineLog {
 
 /// Calls the engine and catches its panics. One panic is converted to an ordinary error: running
 /// out of file descriptors while starting a new file, which leaves the engine's state unchanged.
-fn fenced<T>(
+fn catch_engine_panic<T>(
     call: impl FnOnce() -> raft_engine::Result<T>,
 ) -> std::thread::Result<raft_engine::Result<T>> {
     catch_unwind(AssertUnwindSafe(call)).or_else(|panic| {

@@ -137,7 +137,7 @@ impl LogStore for MemoryLog {
         Ok(())
     }
 
-    fn has_room(&self, _bytes: u64) -> bool {
+    fn has_space(&self, _bytes: u64) -> bool {
         !self.disk.faults.is_full()
     }
 

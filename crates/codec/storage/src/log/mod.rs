@@ -71,7 +71,7 @@ pub trait LogStore: Send {
 
     /// Returns whether `bytes` of new entries fit. Check this before accepting entries, so that the
     /// log stops growing while there is still space for the hard state.
-    fn has_room(&self, bytes: u64) -> bool;
+    fn has_space(&self, bytes: u64) -> bool;
 
     /// Index of the first entry, or of the next one in an empty log.
     fn first_index(&self) -> u64;

@@ -76,7 +76,7 @@ impl NewestFile {
 
     /// Undoes the engine's truncation of a rejected log. Otherwise, the next start would find a
     /// clean end, and the data after the damage would be lost.
-    pub(super) fn put_back(&self) -> io::Result<()> {
+    pub(super) fn undo_truncation(&self) -> io::Result<()> {
         let Some(path) = &self.path else {
             return Ok(());
         };
@@ -110,7 +110,7 @@ impl NewestFile {
         }
         let end = codec::find_next_state(rest, readable);
         let whole = match end.map(|end| start + end + BATCH_CHECKSUM_BYTES) {
-            Some(end) => self.has_sectors(first_mark(start, end), end),
+            Some(end) => self.has_sectors(first_nonzero(start, end), end),
             None => announced_end(start, rest).is_some_and(|end| self.has_sectors(start, end)),
         };
         if !whole {
@@ -138,7 +138,7 @@ impl NewestFile {
 
 /// Returns the offset of a batch's first non-zero byte. Its length prefix has leading zeros, which
 /// may be the only bytes in its first sector.
-fn first_mark(start: usize, end: usize) -> usize {
+fn first_nonzero(start: usize, end: usize) -> usize {
     let length = ((end - start) as u64) << 8;
     start + length.leading_zeros() as usize / 8
 }
@@ -169,7 +169,7 @@ fn header_bytes(file: &[u8]) -> usize {
 /// The alignment is always zero here, and a corrupt value can make the engine abort on a huge
 /// allocation. The engine also treats a newest file with an invalid header as empty, although a
 /// torn write leaves only zeros there.
-pub(super) fn garbled_file(dir: &Path) -> io::Result<Option<PathBuf>> {
+pub(super) fn find_bad_header(dir: &Path) -> io::Result<Option<PathBuf>> {
     for path in numbered(dir, &[APPENDED, REWRITTEN])? {
         let mut header = Vec::with_capacity(FILE_HEADER_BYTES);
         let file = fs::File::open(&path)?;

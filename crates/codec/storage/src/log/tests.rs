@@ -93,9 +93,9 @@ fn small_log_of(entries_bytes: &[usize]) -> SmallLog {
 fn written(path: &Path) -> Vec<u8> {
     const ZEROS: [u8; 4096] = [0; 4096];
     let mut bytes = fs::read(only_file(path)).unwrap();
-    let room = bytes.rchunks(ZEROS.len());
-    let room = room.take_while(|chunk| **chunk == ZEROS[..chunk.len()]);
-    bytes.truncate(bytes.len() - room.map(<[u8]>::len).sum::<usize>());
+    let padding = bytes.rchunks(ZEROS.len());
+    let padding = padding.take_while(|chunk| **chunk == ZEROS[..chunk.len()]);
+    bytes.truncate(bytes.len() - padding.map(<[u8]>::len).sum::<usize>());
     bytes.truncate(bytes.iter().rposition(|b| *b != 0).map_or(0, |n| n + 1));
     bytes
 }
@@ -260,7 +260,7 @@ fn a_torn_batch_that_begins_at_the_end_of_a_sector_is_cut_off_whatever_arrived()
 }
 
 #[test]
-fn a_garbled_header_of_a_file_that_was_moved_together_is_reported() {
+fn reports_a_bad_header_in_a_rewrite_file() {
     let log = small_log(1);
     let mut header = log.bytes[..69].to_vec();
     let moved = log.path.join("0000000000000001.rewrite");
@@ -448,7 +448,7 @@ fn space_of_dropped_entries_is_given_back() {
 }
 
 #[test]
-fn a_full_disk_is_reported_and_the_log_goes_on_when_there_is_room() {
+fn reports_a_full_disk_and_recovers() {
     let dir = scratch();
     let config = config(dir.path());
     let faults = config.faults.clone();
@@ -456,7 +456,7 @@ fn a_full_disk_is_reported_and_the_log_goes_on_when_there_is_room() {
     log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0)))
         .unwrap();
     faults.set_full(true);
-    assert!(!log.has_room(1));
+    assert!(!log.has_space(1));
     for _ in 0..3 {
         let error = log
             .append(batch(&[entry(2, 1, 100)], hard_state(1, 1)))
@@ -472,7 +472,7 @@ fn a_full_disk_is_reported_and_the_log_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn the_reserve_takes_entries_that_were_accepted_and_the_floor_takes_nothing() {
+fn accepted_entries_may_use_the_reserve_but_not_the_floor() {
     let append = |budget| {
         let dir = scratch();
         let config = EngineLogConfig {
@@ -480,7 +480,7 @@ fn the_reserve_takes_entries_that_were_accepted_and_the_floor_takes_nothing() {
             ..config(dir.path())
         };
         let (mut log, _) = EngineLog::open(config).unwrap();
-        assert!(!log.has_room(1));
+        assert!(!log.has_space(1));
         log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0)))
     };
     let in_reserve = DiskBudget {

@@ -166,7 +166,7 @@ impl Read for Reader {
 impl Sink {
     /// Writes `file` from its beginning.
     pub(super) fn new(file: File, lease: Lease) -> io::Result<Self> {
-        Self::behind(file, lease, 0, Vec::new())
+        Self::at_block(file, lease, 0, Vec::new())
     }
 
     /// Resumes writing after `len` bytes. `source` must be the same file, with the lease's key.
@@ -174,10 +174,10 @@ impl Sink {
         debug_assert_eq!(source.key(), lease.key.as_ref());
         let blocks = len / BLOCK_BYTES;
         let block = source.read_at(blocks * BLOCK_BYTES, len % BLOCK_BYTES)?;
-        Self::behind(file, lease, blocks, block)
+        Self::at_block(file, lease, blocks, block)
     }
 
-    fn behind(file: File, lease: Lease, blocks: u64, block: Vec<u8>) -> io::Result<Self> {
+    fn at_block(file: File, lease: Lease, blocks: u64, block: Vec<u8>) -> io::Result<Self> {
         if let Some(key) = &lease.key {
             file.write_all_at(&header(&key.id()), 0)?;
         }

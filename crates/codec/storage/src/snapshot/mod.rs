@@ -185,11 +185,11 @@ impl SnapshotStore {
     /// newest if necessary. It becomes visible when [`SnapshotWriter::finish`] returns.
     pub fn create(&self, meta: SnapshotMeta) -> Result<SnapshotWriter, SnapshotError> {
         let last_bytes = self.list()?.last().map_or(0, |info| info.id.file_bytes);
-        if self.missing_for_own(last_bytes) > 0 {
+        if self.missing_for_local(last_bytes) > 0 {
             // Older files are needed only if the newest is damaged.
             self.prune(meta.index, 1)?;
         }
-        match self.missing_for_own(last_bytes) {
+        match self.missing_for_local(last_bytes) {
             0 => SnapshotWriter::create(self.clone(), meta),
             missing_bytes => Err(SnapshotError::Full {
                 path: self.dir.join(file_name(meta.term, meta.index)),
@@ -205,7 +205,7 @@ impl SnapshotStore {
     }
 
     /// Returns the shortfall of disk space for `bytes` of a local snapshot.
-    fn missing_for_own(&self, bytes: u64) -> u64 {
+    fn missing_for_local(&self, bytes: u64) -> u64 {
         self.missing_bytes(bytes, self.reserve_bytes / 2)
     }
 

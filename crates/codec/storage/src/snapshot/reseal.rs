@@ -60,7 +60,7 @@ impl SnapshotStore {
     }
 
     fn copy(&self, source: Source, path: &Path) -> Result<(), SnapshotError> {
-        let missing_bytes = self.missing_for_own(source.len());
+        let missing_bytes = self.missing_for_local(source.len());
         if missing_bytes > 0 {
             return Err(SnapshotError::Full {
                 path: path.to_owned(),

@@ -106,7 +106,7 @@ fn pruning_never_removes_the_only_valid_one() {
 }
 
 #[test]
-fn files_that_may_not_be_accepted_yet_take_no_place_of_older_ones() {
+fn pruning_does_not_count_unaccepted_snapshots() {
     let (_dir, store) = store();
     for index in 1..=5 {
         write(&store, index, b"state");
@@ -216,7 +216,7 @@ fn a_newer_transfer_replaces_an_older_unfinished_one() {
 }
 
 #[test]
-fn a_transfer_that_would_take_of_the_reserve_is_refused_and_leaves_nothing() {
+fn rejects_and_removes_a_transfer_that_would_use_the_reserve() {
     let (_dir, store) = store();
     let id = SnapshotId {
         term: 1,
@@ -250,7 +250,7 @@ fn store_on_small_disk() -> (TempDir, SnapshotStore) {
 }
 
 #[test]
-fn a_snapshot_is_not_begun_without_room_for_one_like_the_last_and_half_the_reserve() {
+fn a_snapshot_needs_space_for_the_last_size_plus_half_the_reserve() {
     let (_dir, store) = store_on_small_disk();
     write(&store, 1, &content(900_000, 1));
     let refused = store.create(meta(2, 1)).unwrap_err().to_string();

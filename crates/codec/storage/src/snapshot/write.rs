@@ -75,7 +75,7 @@ impl SnapshotWriter {
         }
         // This snapshot may be larger than the last, and must leave space for the log and the
         // tasks.
-        if self.store.missing_for_own(self.chunk.len() as u64) > 0 {
+        if self.store.missing_for_local(self.chunk.len() as u64) > 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.file

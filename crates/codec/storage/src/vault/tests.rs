@@ -36,7 +36,7 @@ fn a_locked_file_opens_only_with_its_key_and_holds_no_data_key_in_clear() {
 }
 
 #[test]
-fn tables_that_catch_up_do_not_bring_an_old_key_back_and_a_leader_is_always_right() {
+fn only_a_leader_applies_an_older_unlock_key() {
     let (dir, old, new) = (
         tempfile::tempdir().unwrap(),
         Key::generate(),
@@ -65,7 +65,7 @@ fn tables_that_catch_up_do_not_bring_an_old_key_back_and_a_leader_is_always_righ
 }
 
 #[test]
-fn a_lock_that_came_and_went_unseen_does_not_come_back_with_a_replay() {
+fn a_log_replay_does_not_reenable_autolock() {
     let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate());
     let vault = Vault::open(dir.path()).unwrap();
     vault.adopt(&protection(None, 10)).unwrap();
@@ -77,7 +77,7 @@ fn a_lock_that_came_and_went_unseen_does_not_come_back_with_a_replay() {
 }
 
 #[test]
-fn no_key_is_given_up_for_a_resealing_that_was_overtaken() {
+fn a_superseded_resealing_retires_no_key() {
     let dir = tempfile::tempdir().unwrap();
     let vault = Vault::open(dir.path()).unwrap();
     let rotate = || vault.adopt(&protection(Some(&Key::generate()), 1)).unwrap();
@@ -100,7 +100,7 @@ enum Step {
     Unlock,
     Snapshots,
     Log,
-    GiveUp,
+    RetireKeys,
 }
 
 /// A manager's disk over its restarts.
@@ -140,7 +140,7 @@ impl Disk {
                 }
                 Step::Snapshots => assert!(snapshots.reseal()?),
                 Step::Log => log.reseal()?,
-                Step::GiveUp => vault
+                Step::RetireKeys => vault
                     .resealing()
                     .iter()
                     .try_for_each(|k| vault.resealed(k))?,
@@ -191,14 +191,14 @@ fn survives(steps: &[Step]) -> bool {
 #[test]
 fn a_restart_between_any_two_steps_of_changing_keys_loses_nothing() {
     use Step::*;
-    let sealed = [Write, Unlock, Write, Snapshots, Log, GiveUp];
+    let sealed = [Write, Unlock, Write, Snapshots, Log, RetireKeys];
     let rotated_twice = [
-        Lock, Write, Snapshots, Lock, Write, Snapshots, Write, Log, GiveUp,
+        Lock, Write, Snapshots, Lock, Write, Snapshots, Write, Log, RetireKeys,
     ];
     assert!(survives(
         &[&sealed[..], &rotated_twice, &[Unlock, Write]].concat()
     ));
     // Negative controls: each sequence retires a key too early.
-    assert!(!survives(&[Lock, Write, Lock, Snapshots, GiveUp]));
-    assert!(!survives(&[Lock, Write, Lock, Log, GiveUp]));
+    assert!(!survives(&[Lock, Write, Lock, Snapshots, RetireKeys]));
+    assert!(!survives(&[Lock, Write, Lock, Log, RetireKeys]));
 }

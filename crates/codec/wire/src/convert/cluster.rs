@@ -11,8 +11,8 @@ use types::cluster::{
 use types::options::ClusterOptions;
 use types::secret::SecretBytes;
 
-use super::meta::{carrying, with_options};
-use super::time::{duration, moment, optional_span, timestamp};
+use super::meta::{decode_with_options, encode_with_options};
+use super::time::{duration, optional_duration, read_timestamp, timestamp};
 use super::{ConvertError, Result, encoded, enumeration, id, list, message};
 use crate::api;
 use crate::api::external_ca::CaProtocol;
@@ -22,9 +22,9 @@ impl TryFrom<api::ClusterSpec> for ClusterSpec {
 
     fn try_from(spec: api::ClusterSpec) -> Result<Self> {
         let dispatcher = spec.dispatcher.unwrap_or_default();
-        let heartbeat = optional_span("heartbeat_period", dispatcher.heartbeat_period);
+        let heartbeat = optional_duration("heartbeat_period", dispatcher.heartbeat_period);
         let orchestration = spec.orchestration.unwrap_or_default();
-        let (annotations, options) = with_options(spec.annotations, ClusterOptions::take)?;
+        let (annotations, options) = decode_with_options(spec.annotations, ClusterOptions::take)?;
         Ok(Self {
             annotations,
             task_history_retention_limit: orchestration.task_history_retention_limit,
@@ -44,7 +44,7 @@ impl TryFrom<api::ClusterSpec> for ClusterSpec {
 impl From<&ClusterSpec> for api::ClusterSpec {
     fn from(spec: &ClusterSpec) -> Self {
         Self {
-            annotations: carrying(&spec.annotations, |labels| spec.options.put(labels)),
+            annotations: encode_with_options(&spec.annotations, |labels| spec.options.put(labels)),
             acceptance_policy: Some(api::AcceptancePolicy::default()),
             orchestration: Some(api::OrchestrationConfig {
                 task_history_retention_limit: spec.task_history_retention_limit,
@@ -93,7 +93,7 @@ impl TryFrom<api::CaConfig> for CaConfig {
 
     fn try_from(config: api::CaConfig) -> Result<Self> {
         Ok(Self {
-            node_cert_expiry: optional_span("node_cert_expiry", config.node_cert_expiry)?,
+            node_cert_expiry: optional_duration("node_cert_expiry", config.node_cert_expiry)?,
             external_cas: list("external_cas", config.external_cas)?,
             signing_ca_cert: config.signing_ca_cert,
             signing_ca_key: SecretBytes::new(config.signing_ca_key),
@@ -218,7 +218,7 @@ type ApiBlacklist = BTreeMap<String, api::BlacklistedCertificate>;
 fn blacklist(entries: ApiBlacklist) -> BTreeMap<String, Timestamp> {
     entries
         .into_iter()
-        .map(|(cn, entry)| (cn, moment(entry.expiry)))
+        .map(|(cn, entry)| (cn, read_timestamp(entry.expiry)))
         .collect()
 }
 

@@ -6,7 +6,7 @@ use types::container::{
     Ulimit,
 };
 
-use super::time::{duration, optional_span};
+use super::time::{duration, optional_duration};
 use super::{
     ConvertError, Problem, Result, encoded, enum_pairs, enumeration, id, list, number, optional,
 };
@@ -49,7 +49,7 @@ impl TryFrom<api::ContainerSpec> for ContainerSpec {
             open_stdin: spec.open_stdin,
             read_only: spec.read_only,
             stop_signal: spec.stop_signal,
-            stop_grace_period: optional_span("stop_grace_period", spec.stop_grace_period)?,
+            stop_grace_period: optional_duration("stop_grace_period", spec.stop_grace_period)?,
             mounts: list("mounts", spec.mounts)?,
             secrets: list("secrets", spec.secrets)?,
             configs: list("configs", spec.configs)?,
@@ -166,11 +166,11 @@ impl TryFrom<api::HealthConfig> for Healthcheck {
             .map_err(|_| ConvertError::new("retries", Problem::Range(i64::from(check.retries))))?;
         Ok(Self {
             test: check.test,
-            interval: optional_span("interval", check.interval)?,
-            timeout: optional_span("timeout", check.timeout)?,
+            interval: optional_duration("interval", check.interval)?,
+            timeout: optional_duration("timeout", check.timeout)?,
             retries,
-            start_period: optional_span("start_period", check.start_period)?,
-            start_interval: optional_span("start_interval", check.start_interval)?,
+            start_period: optional_duration("start_period", check.start_period)?,
+            start_interval: optional_duration("start_interval", check.start_interval)?,
         })
     }
 }

@@ -3,7 +3,7 @@
 use types::meta::{Annotations, Driver, IndexEntry, Labels, Meta};
 use types::options::OptionError;
 
-use super::time::{moment, timestamp};
+use super::time::{read_timestamp, timestamp};
 use super::{ConvertError, Problem, Result, message};
 use crate::api;
 
@@ -11,8 +11,8 @@ impl From<api::Meta> for Meta {
     fn from(meta: api::Meta) -> Self {
         Self {
             version: meta.version.map_or(0, |v| v.index),
-            created_at: moment(meta.created_at),
-            updated_at: moment(meta.updated_at),
+            created_at: read_timestamp(meta.created_at),
+            updated_at: read_timestamp(meta.updated_at),
         }
     }
 }
@@ -54,7 +54,7 @@ impl From<api::Annotations> for Annotations {
 }
 
 /// Converts a spec's annotations, and uses `take` to extract swarmd's options from the labels.
-pub(super) fn with_options<O>(
+pub(super) fn decode_with_options<O>(
     annotations: Option<api::Annotations>,
     take: impl Fn(&mut Labels) -> std::result::Result<O, OptionError>,
 ) -> Result<(Annotations, O)> {
@@ -67,7 +67,7 @@ pub(super) fn with_options<O>(
 }
 
 /// Converts annotations, and uses `put` to encode swarmd's options as labels.
-pub(super) fn carrying(
+pub(super) fn encode_with_options(
     annotations: &Annotations,
     put: impl Fn(&mut Labels),
 ) -> Option<api::Annotations> {

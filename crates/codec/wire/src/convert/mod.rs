@@ -33,7 +33,7 @@ pub use overlay::network_news;
 pub use secret::without_data as secret_without_data;
 pub use task::task_summary;
 pub use task::with_service_spec as task_with_service_spec;
-pub(crate) use time::moment;
+pub(crate) use time::read_timestamp;
 pub use time::{duration, timestamp};
 
 /// A message cannot be converted to its domain type.

@@ -10,7 +10,7 @@ use types::{Attachment, Network, NodeId, TaskId};
 
 use super::{ConvertError, Problem, Result, id, list, message, required};
 use crate::api;
-use crate::swarm::v1::{self, mesh_changed, names_reserved, network_news::News as Told};
+use crate::swarm::v1::{self, mesh_changed, names_reserved, network_news::News as Payload};
 
 /// Reads an address.
 fn addr<T: std::str::FromStr>(field: &str, text: &str) -> Result<T> {
@@ -236,9 +236,9 @@ fn reservation((service, names): &Reservation) -> names_reserved::Service {
 pub fn network_news(message: v1::NetworkNews) -> Result<Option<News>> {
     Ok(Some(match message.news {
         None => return Ok(None),
-        Some(Told::Encryption(news)) => News::Encryption(news.try_into()?),
-        Some(Told::Left(network)) => News::Left(id("left", &network)?),
-        Some(Told::Joined(joined)) => {
+        Some(Payload::Encryption(news)) => News::Encryption(news.try_into()?),
+        Some(Payload::Left(network)) => News::Left(id("left", &network)?),
+        Some(Payload::Joined(joined)) => {
             let network: Network = required("joined.network", joined.network)?;
             let port = joined.vxlan_port;
             let range = |_| ConvertError::new("joined.vxlan_port", Problem::Range(port.into()));
@@ -247,15 +247,15 @@ pub fn network_news(message: v1::NetworkNews) -> Result<Option<News>> {
                 vxlan_port: port.try_into().map_err(range)?,
             }
         }
-        Some(Told::Reserved(reserved)) => News::Reserved {
+        Some(Payload::Reserved(reserved)) => News::Reserved {
             network: id("reserved.network_id", &reserved.network_id)?,
             services: list("reserved.services", reserved.services)?,
         },
-        Some(Told::Mesh(mesh)) => News::Mesh(MeshNews {
+        Some(Payload::Mesh(mesh)) => News::Mesh(MeshNews {
             nodes: list("mesh.gates", mesh.gates)?,
             backends: list("mesh.backends", mesh.backends)?,
         }),
-        Some(Told::Changed(changed)) => {
+        Some(Payload::Changed(changed)) => {
             let gone = changed.gone.iter().map(|gone| addr("changed.gone", gone));
             News::Changed {
                 network: id("changed.network_id", &changed.network_id)?,
@@ -272,7 +272,7 @@ impl From<&News> for v1::NetworkNews {
             News::Joined {
                 network,
                 vxlan_port,
-            } => Told::Joined(v1::NetworkJoined {
+            } => Payload::Joined(v1::NetworkJoined {
                 network: Some((&**network).into()),
                 vxlan_port: (*vxlan_port).into(),
             }),
@@ -280,21 +280,21 @@ impl From<&News> for v1::NetworkNews {
                 network,
                 entries,
                 gone,
-            } => Told::Changed(v1::NetworkChanged {
+            } => Payload::Changed(v1::NetworkChanged {
                 network_id: network.to_string(),
                 entries: entries.iter().map(entry).collect(),
                 gone: gone.iter().map(ToString::to_string).collect(),
             }),
-            News::Reserved { network, services } => Told::Reserved(v1::NamesReserved {
+            News::Reserved { network, services } => Payload::Reserved(v1::NamesReserved {
                 network_id: network.to_string(),
                 services: services.iter().map(reservation).collect(),
             }),
-            News::Mesh(mesh) => Told::Mesh(v1::MeshChanged {
+            News::Mesh(mesh) => Payload::Mesh(v1::MeshChanged {
                 gates: mesh.nodes.iter().map(gate).collect(),
                 backends: mesh.backends.iter().map(backend).collect(),
             }),
-            News::Encryption(news) => Told::Encryption(news.into()),
-            News::Left(network) => Told::Left(network.to_string()),
+            News::Encryption(news) => Payload::Encryption(news.into()),
+            News::Left(network) => Payload::Left(network.to_string()),
         };
         Self {
             news: Some(news),
@@ -331,10 +331,10 @@ mod tests {
             has_ipv6: true,
             matching: [(scoped.name, [NodeId::MIN].into())].into(),
         };
-        let told = (TaskId::MIN, Some(known));
-        let sent = backend(&told);
+        let original = (TaskId::MIN, Some(known));
+        let sent = backend(&original);
         assert_eq!(sent.endpoint.as_ref().unwrap().ports.len(), 1);
-        assert_eq!(sent.try_into(), Ok(told));
+        assert_eq!(sent.try_into(), Ok(original));
     }
 
     #[test]
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn news_of_networks_arrive_as_they_were_told() {
+    fn network_updates_round_trip() {
         let network = Network {
             id: NetworkId::from_u128(7).unwrap(),
             meta: Meta::default(),
@@ -416,7 +416,7 @@ mod tests {
         assert_eq!(network_news(v1::NetworkNews::default()), Ok(None));
         let cut = v1::NetworkNews {
             version: 0,
-            news: Some(Told::Left("x".into())),
+            news: Some(Payload::Left("x".into())),
             more: false,
         };
         assert!(network_news(cut).is_err());

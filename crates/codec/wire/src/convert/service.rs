@@ -9,8 +9,8 @@ use types::service::{
     UpdateStatus, VirtualIp,
 };
 
-use super::meta::{carrying, index, version, with_options};
-use super::time::{duration, moment, optional_span, span_or_zero, timestamp};
+use super::meta::{decode_with_options, encode_with_options, index, version};
+use super::time::{duration, duration_or_zero, optional_duration, read_timestamp, timestamp};
 use super::{
     ConvertError, Problem, Result, encoded, enum_pairs, enumeration, id, list, message, number,
     optional, required,
@@ -52,7 +52,7 @@ impl TryFrom<api::ServiceSpec> for ServiceSpec {
         let mode = spec
             .mode
             .ok_or_else(|| ConvertError::new("mode", Problem::Missing))?;
-        let (annotations, options) = with_options(spec.annotations, ServiceOptions::take)?;
+        let (annotations, options) = decode_with_options(spec.annotations, ServiceOptions::take)?;
         Ok(Self {
             annotations,
             task: required("task", spec.task)?,
@@ -69,7 +69,7 @@ impl TryFrom<api::ServiceSpec> for ServiceSpec {
 impl From<&ServiceSpec> for api::ServiceSpec {
     fn from(spec: &ServiceSpec) -> Self {
         Self {
-            annotations: carrying(&spec.annotations, |labels| spec.options.put(labels)),
+            annotations: encode_with_options(&spec.annotations, |labels| spec.options.put(labels)),
             task: Some((&spec.task).into()),
             mode: Some(spec.mode.into()),
             update: spec.update.as_ref().map(Into::into),
@@ -122,12 +122,12 @@ impl TryFrom<api::UpdateConfig> for UpdateConfig {
         let action = config.failure_action;
         Ok(Self {
             parallelism: config.parallelism,
-            delay: span_or_zero("delay", config.delay)?,
+            delay: duration_or_zero("delay", config.delay)?,
             failure_action: enumeration::<update_config::FailureAction, _>(
                 "failure_action",
                 action,
             )?,
-            monitor: optional_span("monitor", config.monitor)?,
+            monitor: optional_duration("monitor", config.monitor)?,
             max_failure_ratio: config.max_failure_ratio,
             order: enumeration::<update_config::UpdateOrder, _>("order", config.order)?,
         })
@@ -280,8 +280,8 @@ impl TryFrom<api::UpdateStatus> for UpdateStatus {
     fn try_from(status: api::UpdateStatus) -> Result<Self> {
         Ok(Self {
             state: enumeration::<update_status::UpdateState, _>("state", status.state)?,
-            started_at: moment(status.started_at),
-            completed_at: moment(status.completed_at),
+            started_at: read_timestamp(status.started_at),
+            completed_at: read_timestamp(status.completed_at),
             message: status.message,
             stated_origin: None,
             canary: <_>::default(),
@@ -304,7 +304,7 @@ impl From<api::JobStatus> for JobStatus {
     fn from(status: api::JobStatus) -> Self {
         Self {
             iteration: index(status.job_iteration).unwrap_or_default(),
-            last_execution: moment(status.last_execution),
+            last_execution: read_timestamp(status.last_execution),
         }
     }
 }

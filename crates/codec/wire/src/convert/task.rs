@@ -12,7 +12,7 @@ use types::task::{
 use types::{Annotations, Driver, TaskState};
 
 use super::meta::{index, version};
-use super::time::{moment, timestamp};
+use super::time::{read_timestamp, timestamp};
 use super::{
     ConvertError, Problem, Result, encoded, id, id_text, list, message, optional, optional_id,
     required,
@@ -151,7 +151,7 @@ impl TryFrom<api::TaskStatus> for TaskStatus {
             .runtime_status
             .map(|RuntimeStatus::Container(c)| c.into());
         Ok(Self {
-            timestamp: moment(status.timestamp),
+            timestamp: read_timestamp(status.timestamp),
             state: task_state("state", status.state)?,
             message: status_message(status.message),
             err: status.err.into(),
@@ -162,7 +162,7 @@ impl TryFrom<api::TaskStatus> for TaskStatus {
                 status.port_status.unwrap_or_default().ports,
             )?,
             applied_by: optional_id("applied_by", &status.applied_by)?,
-            applied_at: moment(status.applied_at),
+            applied_at: read_timestamp(status.applied_at),
         })
     }
 }

@@ -5,7 +5,7 @@ use types::task::{
     RestartPolicy, Runtime, TaskSpec,
 };
 
-use super::time::{duration, optional_span};
+use super::time::{duration, optional_duration};
 use super::{
     ConvertError, Problem, Result, encoded, enum_pairs, enumeration, inner, list, message, number,
     optional, unless_default,
@@ -133,9 +133,9 @@ impl TryFrom<api::RestartPolicy> for RestartPolicy {
         let condition = policy.condition;
         Ok(Self {
             condition: enumeration::<restart_policy::RestartCondition, _>("condition", condition)?,
-            delay: optional_span("delay", policy.delay)?,
+            delay: optional_duration("delay", policy.delay)?,
             max_attempts: policy.max_attempts,
-            window: optional_span("window", policy.window)?,
+            window: optional_duration("window", policy.window)?,
         })
     }
 }

@@ -12,15 +12,15 @@ use super::{ConvertError, Problem, Result};
 const DURATION_MAX: Duration = Duration::from_nanos(i64::MAX as u64);
 
 /// Converts a timestamp. Returns `None` if it is unset.
-pub fn timestamp(moment: Timestamp) -> Option<prost_types::Timestamp> {
-    moment.is_set().then(|| prost_types::Timestamp {
-        seconds: i64::try_from(moment.secs()).unwrap_or(i64::MAX),
-        nanos: i32::try_from(moment.subsec_nanos()).unwrap_or(0),
+pub fn timestamp(time: Timestamp) -> Option<prost_types::Timestamp> {
+    time.is_set().then(|| prost_types::Timestamp {
+        seconds: i64::try_from(time.secs()).unwrap_or(i64::MAX),
+        nanos: i32::try_from(time.subsec_nanos()).unwrap_or(0),
     })
 }
 
 /// Reads a timestamp. One that is absent or earlier than 1970 is treated as unset.
-pub(crate) fn moment(value: Option<prost_types::Timestamp>) -> Timestamp {
+pub(crate) fn read_timestamp(value: Option<prost_types::Timestamp>) -> Timestamp {
     value.map_or(Timestamp::ZERO, |t| {
         Timestamp::from_parts(t.seconds, t.nanos)
     })
@@ -36,19 +36,22 @@ pub fn duration(duration: Duration) -> prost_types::Duration {
 }
 
 /// Reads a duration, if there is one.
-pub(super) fn optional_span(
+pub(super) fn optional_duration(
     field: &str,
     value: Option<prost_types::Duration>,
 ) -> Result<Option<Duration>> {
-    value.map(|value| span(field, value)).transpose()
+    value.map(|value| read_duration(field, value)).transpose()
 }
 
 /// Reads a duration; an absent one is zero.
-pub(super) fn span_or_zero(field: &str, value: Option<prost_types::Duration>) -> Result<Duration> {
-    optional_span(field, value).map(Option::unwrap_or_default)
+pub(super) fn duration_or_zero(
+    field: &str,
+    value: Option<prost_types::Duration>,
+) -> Result<Duration> {
+    optional_duration(field, value).map(Option::unwrap_or_default)
 }
 
-fn span(field: &str, value: prost_types::Duration) -> Result<Duration> {
+fn read_duration(field: &str, value: prost_types::Duration) -> Result<Duration> {
     let refused = || ConvertError::new(field, Problem::Duration);
     let secs = u64::try_from(value.seconds).map_err(|_| refused())?;
     let nanos = u64::try_from(value.nanos).map_err(|_| refused())?;

@@ -27,7 +27,7 @@ impl Gen {
             credentials: self.list(|g| Credential {
                 login: Login(Sha256(std::array::from_fn(|_| g.pick(&[0, 7, 255])))),
                 kind: g.pick(&CredentialKind::ALL),
-                expires_at: g.moment(),
+                expires_at: g.timestamp(),
             }),
         }
     }

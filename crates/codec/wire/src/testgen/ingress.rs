@@ -56,15 +56,15 @@ impl Gen {
             issued: self.maybe(|g| Issued {
                 pem: g.secret_bytes(),
                 directory: g.text(),
-                at: g.moment(),
-                not_after: g.moment(),
+                at: g.timestamp(),
+                not_after: g.timestamp(),
             }),
             attempts: Attempts {
                 order_url: self.text(),
                 order_key: self.secret_bytes(),
-                failures: self.half(),
+                failures: self.number_u32(),
                 error: self.text(),
-                next: self.moment(),
+                next: self.timestamp(),
             },
         }
     }

@@ -65,12 +65,12 @@ impl Gen {
         self.number().cast_signed()
     }
 
-    pub(super) fn half(&mut self) -> u32 {
+    pub(super) fn number_u32(&mut self) -> u32 {
         (self.number() >> 32) as u32
     }
 
-    pub(super) fn half_signed(&mut self) -> i32 {
-        self.half().cast_signed()
+    pub(super) fn number_i32(&mut self) -> i32 {
+        self.number_u32().cast_signed()
     }
 
     /// A string that may be empty or contain non-ASCII characters.
@@ -86,7 +86,7 @@ impl Gen {
     }
 
     pub(super) fn bytes(&mut self) -> Vec<u8> {
-        self.list(|g| g.half() as u8)
+        self.list(|g| g.number_u32() as u8)
     }
 
     fn secret_bytes(&mut self) -> SecretBytes {
@@ -113,12 +113,12 @@ impl Gen {
         self.list(|g| (g.text(), g.text())).into_iter().collect()
     }
 
-    pub(super) fn span(&mut self) -> Duration {
+    pub(super) fn duration(&mut self) -> Duration {
         Duration::from_nanos(self.number() >> 1)
     }
 
     /// A timestamp, which is often unset.
-    pub fn moment(&mut self) -> Timestamp {
+    pub fn timestamp(&mut self) -> Timestamp {
         Timestamp(self.number())
     }
 
@@ -130,8 +130,8 @@ impl Gen {
     pub(super) fn meta(&mut self) -> Meta {
         Meta {
             version: self.number(),
-            created_at: self.moment(),
-            updated_at: self.moment(),
+            created_at: self.timestamp(),
+            updated_at: self.timestamp(),
         }
     }
 
@@ -192,12 +192,15 @@ impl Gen {
             root_ca: self.root_ca(),
             network_bootstrap_keys: self.list(Self::encryption_key),
             encryption_key_lamport_clock: self.number(),
-            blacklisted_certificates: self.list(|g| (g.text(), g.moment())).into_iter().collect(),
+            blacklisted_certificates: self
+                .list(|g| (g.text(), g.timestamp()))
+                .into_iter()
+                .collect(),
             unlock_keys: self.list(Self::encryption_key),
             fips: self.flip(),
             default_address_pool: self.texts(),
-            subnet_size: self.half(),
-            vxlan_udp_port: self.half(),
+            subnet_size: self.number_u32(),
+            vxlan_udp_port: self.number_u32(),
             feature_level: self.pick(&[types::level::OLDEST, types::level::NEWEST]),
             volume_policy: types::claim::VolumePolicy::Warn,
             keep_images: false,
@@ -215,12 +218,12 @@ impl Gen {
                 snapshot_interval: self.number(),
                 keep_old_snapshots: self.number(),
                 log_entries_for_slow_followers: self.number(),
-                heartbeat_tick: self.half(),
-                election_tick: self.half(),
+                heartbeat_tick: self.number_u32(),
+                election_tick: self.number_u32(),
             },
-            heartbeat_period: self.maybe(Self::span),
+            heartbeat_period: self.maybe(Self::duration),
             ca: CaConfig {
-                node_cert_expiry: self.maybe(Self::span),
+                node_cert_expiry: self.maybe(Self::duration),
                 external_cas: self.list(|g| ExternalCa {
                     url: g.text(),
                     options: g.labels(),
@@ -238,7 +241,7 @@ impl Gen {
                 rebalancing: self.maybe(|g| types::options::Rebalancing {
                     service: g.maybe(|g| types::ServiceId::random(&mut g.0)),
                     moves_left: 7,
-                    asked_at: g.moment(),
+                    asked_at: g.timestamp(),
                 }),
             },
         }
@@ -265,7 +268,7 @@ impl Gen {
     fn encryption_key(&mut self) -> EncryptionKey {
         EncryptionKey {
             subsystem: self.text(),
-            algorithm: self.half_signed(),
+            algorithm: self.number_i32(),
             key: self.secret_bytes(),
             lamport_time: self.number(),
         }
@@ -397,7 +400,7 @@ impl Gen {
             certificate: self.certificate(),
             role: self.role(),
             attachments: self.list(Self::attachment),
-            vxlan_udp_port: self.half(),
+            vxlan_udp_port: self.number_u32(),
             data_path: types::data_path::DataPath::default(),
         }
     }

@@ -33,7 +33,7 @@ impl Gen {
         use Phase::{Assigned, Done, Failed, Running, Stopping, Swapping};
         let snapshot = |g: &mut Self| Snapshot {
             id: g.text(),
-            time: g.moment(),
+            time: g.timestamp(),
             bytes: g.number(),
             host: g.text(),
             is_dump: g.flip(),

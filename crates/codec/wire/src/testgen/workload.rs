@@ -52,13 +52,13 @@ impl Gen {
                     UpdateState::RollbackPaused,
                     UpdateState::RollbackCompleted,
                 ]),
-                started_at: g.moment(),
-                completed_at: g.moment(),
+                started_at: g.timestamp(),
+                completed_at: g.timestamp(),
                 message: g.text(),
             }),
             job_status: self.maybe(|g| JobStatus {
                 iteration: g.number(),
-                last_execution: g.moment(),
+                last_execution: g.timestamp(),
             }),
         }
     }
@@ -109,7 +109,7 @@ impl Gen {
                     Concurrency::Replace,
                 ]),
                 missed: g.pick(&[MissedRuns::Skip, MissedRuns::Once]),
-                history: g.half(),
+                history: g.number_u32(),
                 ..Schedule::of("*/5 * * * *")
             }),
             rebalance: self.pick(&[Rebalance::Manual, Rebalance::Auto]),
@@ -127,9 +127,9 @@ impl Gen {
                 })
                 .into_iter()
                 .collect(),
-            progress_deadline: self.maybe(|g| Duration::from_millis(u64::from(g.half()))),
-            job_deadline: self.maybe(|g| Duration::from_millis(1 + u64::from(g.half()))),
-            canary: self.half(),
+            progress_deadline: self.maybe(|g| Duration::from_millis(u64::from(g.number_u32()))),
+            job_deadline: self.maybe(|g| Duration::from_millis(1 + u64::from(g.number_u32()))),
+            canary: self.number_u32(),
             error_margin: self.pick(&[0, 5]),
             autoscale: self.pick(&["", "min=0,max=3,cpu=0.5"]).parse().ok(),
         }
@@ -148,9 +148,9 @@ impl Gen {
         ];
         UpdateConfig {
             parallelism: self.number(),
-            delay: self.span(),
+            delay: self.duration(),
             failure_action: self.pick(&actions),
-            monitor: self.maybe(Self::span),
+            monitor: self.maybe(Self::duration),
             max_failure_ratio: self.pick(&[0.0, 0.25, 1.0]),
             order: self.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
         }
@@ -178,8 +178,8 @@ impl Gen {
         PortConfig {
             name: self.text(),
             protocol: self.pick(&[Protocol::Tcp, Protocol::Udp, Protocol::Sctp]),
-            target_port: self.half(),
-            published_port: self.half(),
+            target_port: self.number_u32(),
+            published_port: self.number_u32(),
             publish_mode: self.pick(&[PublishMode::Ingress, PublishMode::Host]),
         }
     }
@@ -222,7 +222,7 @@ impl Gen {
     /// A task's status.
     pub fn task_status(&mut self) -> TaskStatus {
         TaskStatus {
-            timestamp: self.moment(),
+            timestamp: self.timestamp(),
             state: self.task_state(),
             message: types::task::message(self.text()),
             err: self.text().into(),
@@ -230,13 +230,13 @@ impl Gen {
             container: self.maybe(|g| {
                 Box::new(ContainerStatus {
                     container_id: g.text(),
-                    pid: g.half_signed(),
-                    exit_code: g.half_signed(),
+                    pid: g.number_i32(),
+                    exit_code: g.number_i32(),
                 })
             }),
             ports: self.list(Self::port),
             applied_by: self.maybe(|g| NodeId::random(&mut g.0)),
-            applied_at: self.moment(),
+            applied_at: self.timestamp(),
         }
     }
 
@@ -281,9 +281,9 @@ impl Gen {
         ];
         RestartPolicy {
             condition: self.pick(&conditions),
-            delay: self.maybe(Self::span),
+            delay: self.maybe(Self::duration),
             max_attempts: self.number(),
-            window: self.maybe(Self::span),
+            window: self.maybe(Self::duration),
         }
     }
 
@@ -336,7 +336,7 @@ impl Gen {
             open_stdin: self.flip(),
             read_only: self.flip(),
             stop_signal: self.text(),
-            stop_grace_period: self.maybe(Self::span),
+            stop_grace_period: self.maybe(Self::duration),
             mounts: self.list(Self::mount),
             secrets: self.list(Self::secret_reference),
             configs: self.list(Self::config_reference),
@@ -348,11 +348,11 @@ impl Gen {
             }),
             healthcheck: self.maybe(|g| Healthcheck {
                 test: g.texts(),
-                interval: g.maybe(Self::span),
-                timeout: g.maybe(Self::span),
-                retries: g.half() >> 1,
-                start_period: g.maybe(Self::span),
-                start_interval: g.maybe(Self::span),
+                interval: g.maybe(Self::duration),
+                timeout: g.maybe(Self::duration),
+                retries: g.number_u32() >> 1,
+                start_period: g.maybe(Self::duration),
+                start_interval: g.maybe(Self::duration),
             }),
         }
     }
@@ -405,7 +405,7 @@ impl Gen {
             }),
             tmpfs: self.maybe(|g| TmpfsOptions {
                 size_bytes: g.signed(),
-                mode: g.half(),
+                mode: g.number_u32(),
                 options: g.text(),
             }),
         }
@@ -433,7 +433,7 @@ impl Gen {
             name: self.text(),
             uid: self.text(),
             gid: self.text(),
-            mode: self.half(),
+            mode: self.number_u32(),
         }
     }
 

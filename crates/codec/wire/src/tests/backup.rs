@@ -8,8 +8,8 @@ use crate::backup::{BackupError, Header, read, write};
 
 fn file(header: &Header, state: &store::State) -> Vec<u8> {
     let mut bytes = Vec::new();
-    write(header, state, |piece| {
-        std::io::Write::write_all(&mut bytes, &piece)
+    write(header, state, |chunk| {
+        std::io::Write::write_all(&mut bytes, &chunk)
     })
     .unwrap();
     bytes
@@ -38,12 +38,12 @@ proptest! {
     #[test]
     fn a_backup_reads_back_and_no_damage_goes_unseen(seed: u64, at: prop::sample::Index) {
         let mut bytes = file(&header(), &state(seed, 3));
-        let (header, tables) = read(&bytes[..], None).unwrap();
-        prop_assert_eq!(&file(&header, &tables), &bytes);
+        let (header, cluster_state) = read(&bytes[..], None).unwrap();
+        prop_assert_eq!(&file(&header, &cluster_state), &bytes);
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << (seed % 8);
-        for spoilt in [&bytes[..at], &bytes[..]] {
-            let refused = read(spoilt, None).err();
+        for damaged in [&bytes[..at], &bytes[..]] {
+            let refused = read(damaged, None).err();
             prop_assert!(matches!(refused, Some(BackupError::Damaged | BackupError::NoBackup)));
         }
     }
@@ -70,7 +70,7 @@ fn an_endless_file_of_another_kind_is_refused_at_once() {
 }
 
 #[test]
-fn that_of_a_locked_cluster_opens_only_with_its_key_and_as_it_was_written() {
+fn an_encrypted_backup_needs_its_key_and_detects_tampering() {
     let key = seal::Key::generate();
     let mut cluster = types::Cluster::new(types::ClusterId::MIN, Default::default());
     cluster.root_ca.ca_cert_hash = "canary".into();
@@ -78,11 +78,11 @@ fn that_of_a_locked_cluster_opens_only_with_its_key_and_as_it_was_written() {
     let mut draft = store::Draft::new(&store::State::default(), Timestamp::ZERO);
     let create = store::Action::Create(cluster.into());
     draft.add(store::Step::together(vec![create])).unwrap();
-    let tables = draft.finish().2;
-    let whole = file(&header(), &tables);
+    let cluster_state = draft.finish().2;
+    let whole = file(&header(), &cluster_state);
     assert!(!whole.windows(6).any(|bytes| bytes == b"canary"));
     let (_, restored) = read(&whole[..], Some(&key)).unwrap();
-    assert_eq!(restored.cluster(), tables.cluster());
+    assert_eq!(restored.cluster(), cluster_state.cluster());
     assert!(matches!(read(&whole[..], None), Err(BackupError::Sealed)));
     let wrong = read(&whole[..], Some(&seal::Key::generate()));
     assert!(matches!(wrong, Err(BackupError::WrongKey)));

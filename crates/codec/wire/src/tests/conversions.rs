@@ -13,7 +13,7 @@ use crate::convert::{self, ConvertError, Problem};
 use crate::testgen::Gen;
 
 /// Sends a domain object over the wire and back.
-fn travel<D, A>(object: &D) -> D
+fn round_trip<D, A>(object: &D) -> D
 where
     A: Message + Default + for<'a> From<&'a D>,
     D: TryFrom<A, Error = ConvertError>,
@@ -22,12 +22,12 @@ where
     D::try_from(A::decode(&bytes[..]).unwrap()).unwrap()
 }
 
-fn assert_travels<D, A>(object: &D)
+fn assert_round_trips<D, A>(object: &D)
 where
     A: Message + Default + for<'a> From<&'a D>,
     D: TryFrom<A, Error = ConvertError> + PartialEq + Debug,
 {
-    assert_eq!(&travel::<D, A>(object), object);
+    assert_eq!(&round_trip::<D, A>(object), object);
 }
 
 proptest! {
@@ -36,18 +36,18 @@ proptest! {
     #[test]
     fn every_kind_of_object_survives_the_wire(seed: u64) {
         let mut g = Gen::new(seed);
-        assert_travels::<_, api::Node>(&g.node());
-        assert_travels::<_, api::Service>(&g.service());
-        assert_travels::<_, api::Network>(&g.network());
-        assert_travels::<_, api::Secret>(&g.secret());
-        assert_travels::<_, api::Config>(&g.config());
-        assert_travels::<_, api::Volume>(&g.volume());
-        assert_travels::<_, api::Extension>(&g.extension());
-        assert_travels::<_, api::Resource>(&g.resource());
-        assert_travels::<_, api::NodeDescription>(&g.description());
-        assert_travels::<_, api::TaskStatus>(&g.task_status());
+        assert_round_trips::<_, api::Node>(&g.node());
+        assert_round_trips::<_, api::Service>(&g.service());
+        assert_round_trips::<_, api::Network>(&g.network());
+        assert_round_trips::<_, api::Secret>(&g.secret());
+        assert_round_trips::<_, api::Config>(&g.config());
+        assert_round_trips::<_, api::Volume>(&g.volume());
+        assert_round_trips::<_, api::Extension>(&g.extension());
+        assert_round_trips::<_, api::Resource>(&g.resource());
+        assert_round_trips::<_, api::NodeDescription>(&g.description());
+        assert_round_trips::<_, api::TaskStatus>(&g.task_status());
         let cluster = types::Cluster { feature_level: 0, ..g.cluster() };
-        assert_travels::<_, api::Cluster>(&cluster);
+        assert_round_trips::<_, api::Cluster>(&cluster);
     }
 
     #[test]
@@ -61,9 +61,9 @@ proptest! {
     }
 
     #[test]
-    fn a_task_alone_tells_an_agent_all_that_it_runs(seed: u64) {
+    fn a_task_message_includes_its_full_spec(seed: u64) {
         let task = Gen::new(seed).task();
-        let read: Task = travel::<_, api::Task>(&task);
+        let read: Task = round_trip::<_, api::Task>(&task);
         prop_assert_eq!(read.spec(), task.spec());
         prop_assert_eq!(read.service_annotations(), task.service_annotations());
         prop_assert_eq!((read.id, read.status), (task.id, task.status));
@@ -149,7 +149,7 @@ fn an_unknown_enum_number_is_refused_with_the_path_of_its_field() {
 }
 
 #[test]
-fn an_id_that_is_none_is_refused_with_the_path_of_its_field() {
+fn rejects_an_invalid_id_with_its_field_path() {
     let spec = with_container(|c| {
         c.secrets = vec![api::SecretReference {
             secret_id: "s3cret".to_owned(),
@@ -163,7 +163,7 @@ fn an_id_that_is_none_is_refused_with_the_path_of_its_field() {
 }
 
 #[test]
-fn what_must_be_chosen_is_missed_by_name() {
+fn reports_missing_required_fields_by_name() {
     let modeless = api::ServiceSpec {
         mode: None,
         ..container_spec()
@@ -201,7 +201,7 @@ fn durations_that_go_cannot_hold_are_refused() {
 }
 
 #[test]
-fn what_is_shown_of_cluster_and_secret_holds_no_key() {
+fn redacts_keys_and_secret_data() {
     let canary = || types::SecretBytes::new(*b"canary");
     let key = types::cluster::EncryptionKey {
         key: canary(),
@@ -241,7 +241,7 @@ fn a_task_read_from_the_wire_has_the_name_that_swarmkit_gives_it() {
     let mut spec = g.service_spec();
     spec.annotations.name = "web".to_owned();
     task.service_spec = Arc::new(spec);
-    let name = |task: &Task| naming::task_name(&travel::<_, api::Task>(task));
+    let name = |task: &Task| naming::task_name(&round_trip::<_, api::Task>(task));
     assert_eq!(name(&task), format!("web.4.{}", task.id));
     task.slot = 0;
     assert_eq!(

@@ -173,7 +173,7 @@ fn transaction(seed: u64) -> Transaction {
     Transaction {
         digest: g.list(|g| Digest::from_number(g.number())).pop(),
         version: g.number(),
-        at: g.moment(),
+        at: g.timestamp(),
         actions: actions.collect(),
     }
 }

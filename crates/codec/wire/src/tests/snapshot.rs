@@ -18,8 +18,8 @@ pub(super) fn state(seed: u64, tasks: usize) -> State {
 }
 
 fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
-    let mut image = Image::new();
-    let mut add = |item| image.add(item).unwrap();
+    let mut builder = Image::new();
+    let mut add = |item| builder.add(item).unwrap();
     add(ImageItem::Revision {
         service: service.id,
         version: service.spec_version,
@@ -68,7 +68,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
     others
         .into_iter()
         .for_each(|object| add(ImageItem::Object(object)));
-    image.finish(g.number())
+    builder.finish(g.number())
 }
 
 type Revisions = Vec<(ServiceId, u64, Arc<ServiceSpec>)>;
@@ -90,11 +90,11 @@ fn contents(state: &State) -> (Vec<Object>, Revisions) {
     (objects, revisions)
 }
 
-fn read(pieces: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<State, SnapshotError> {
+fn read(chunks: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<State, SnapshotError> {
     let mut reader = Reader::new();
-    pieces
+    chunks
         .into_iter()
-        .try_for_each(|piece| reader.feed(piece.as_ref()))?;
+        .try_for_each(|chunk| reader.feed(chunk.as_ref()))?;
     reader.finish()
 }
 
@@ -106,9 +106,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_state_reads_back_as_it_was_however_the_stream_is_cut_up(seed: u64, piece in 1..500usize) {
+    fn a_state_reads_back_as_it_was_however_the_stream_is_cut_up(seed: u64, chunk in 1..500usize) {
         let state = state(seed, 3);
-        let loaded = read(stream(&state).chunks(piece)).unwrap();
+        let loaded = read(stream(&state).chunks(chunk)).unwrap();
         prop_assert_eq!(loaded.version(), state.version());
         prop_assert_eq!(contents(&loaded), contents(&state));
     }
@@ -125,7 +125,7 @@ proptest! {
     fn a_stream_that_is_cut_is_never_loaded(seed: u64, at: prop::sample::Index) {
         let bytes = stream(&state(seed, 2));
         let cut = &bytes[..at.index(bytes.len())];
-        let is_cut = matches!(read([cut]), Err(SnapshotError::Cut { .. }));
+        let is_cut = matches!(read([cut]), Err(SnapshotError::Truncated { .. }));
         prop_assert!(is_cut);
     }
 }

@@ -20,7 +20,7 @@ impl Cluster {
         self.ticks(2);
     }
 
-    fn tell(&mut self, n: u64, fork: Option<LogPosition>) -> Removal {
+    fn send_removal_notice(&mut self, n: u64, fork: Option<LogPosition>) -> Removal {
         self.node(n)
             .consensus
             .handle(Input::ToldRemoved { by: id(3), fork });
@@ -29,7 +29,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_stalled_leader_gives_way_and_is_not_elected_again() {
+fn a_stalled_leader_steps_down_and_is_not_reelected() {
     for stall in [Stall::Disk, Stall::Apply] {
         let mut cluster = Cluster::new(3);
         cluster.node(1).hangs = Some(stall);
@@ -52,7 +52,7 @@ fn a_stalled_leader_gives_way_and_is_not_elected_again() {
 }
 
 #[test]
-fn a_stalled_leader_leads_on_where_the_others_are_no_quorum_that_writes() {
+fn a_stalled_leader_stays_without_a_healthy_quorum() {
     for (voters, hung) in [(1, 1), (2, 1), (3, 2), (3, 3)] {
         let mut cluster = Cluster::new(voters);
         let term = cluster.status(1).term;
@@ -84,34 +84,34 @@ fn a_stall_ends_with_the_first_progress_and_not_at_the_next_tick() {
 fn a_leader_that_is_gone_is_replaced_within_a_tick() {
     let mut cluster = Cluster::new(3);
     cluster.nodes.remove(&1);
-    (2..=3).for_each(|n| cluster.node(n).consensus.handle(Input::Gone(id(1))));
+    (2..=3).for_each(|n| cluster.node(n).consensus.handle(Input::PeerExited(id(1))));
     cluster.ticks(1);
     assert!(cluster.status(2).ready_term.is_some());
 }
 
 #[test]
-fn a_false_word_of_its_end_does_not_unseat_a_leader() {
+fn a_false_exit_report_does_not_depose_the_leader() {
     let mut cluster = Cluster::new(3);
     let before = cluster.status(1);
-    cluster.node(2).consensus.handle(Input::Gone(id(1)));
+    cluster.node(2).consensus.handle(Input::PeerExited(id(1)));
     cluster.ticks(3);
     assert_eq!(cluster.status(1), before);
     assert_eq!(cluster.status(2).leader, Some(id(1)));
 }
 
 #[test]
-fn who_has_committed_more_than_a_forced_member_had_does_not_give_in() {
+fn rejects_a_forced_removal_after_later_commits() {
     let mut cluster = Cluster::new(3);
     cluster.cut = vec![3];
     let (fork, _) = cluster.node(3).disk.end().unwrap();
     cluster.write();
     for n in [1, 2] {
         assert_eq!(
-            cluster.tell(n, None),
+            cluster.send_removal_notice(n, None),
             Removal::No,
             "an older program names no entry"
         );
-        assert_eq!(cluster.tell(n, Some(fork)), Removal::No);
+        assert_eq!(cluster.send_removal_notice(n, Some(fork)), Removal::No);
         assert_eq!(cluster.status(n).health.rival, Some(id(3)));
     }
     cluster.ticks(200);
@@ -119,7 +119,7 @@ fn who_has_committed_more_than_a_forced_member_had_does_not_give_in() {
 }
 
 #[test]
-fn an_election_is_nothing_that_a_forced_member_lacks() {
+fn empty_election_entries_do_not_block_a_forced_removal() {
     let mut cluster = Cluster::new(3);
     cluster.write();
     cluster.cut = vec![3];
@@ -132,7 +132,7 @@ fn an_election_is_nothing_that_a_forced_member_lacks() {
     cluster.ticks(3);
     assert!(cluster.node(2).consensus.commit_index() > fork.index);
     for n in [1, 2] {
-        assert_eq!(cluster.tell(n, Some(fork)), Removal::Done);
+        assert_eq!(cluster.send_removal_notice(n, Some(fork)), Removal::Done);
     }
 }
 
@@ -152,8 +152,8 @@ fn a_write_that_was_acknowledged_just_before_a_power_cut_is_kept_by_its_majority
         cluster.cut = cut;
         cluster.settle();
         assert!(cluster.node(1).consensus.commit_index() <= fork.index);
-        assert_eq!(cluster.tell(1, Some(fork)), Removal::No);
+        assert_eq!(cluster.send_removal_notice(1, Some(fork)), Removal::No);
         cluster.ticks(7 * ELECTION_TICKS);
-        assert_eq!(cluster.tell(1, Some(fork)), end);
+        assert_eq!(cluster.send_removal_notice(1, Some(fork)), end);
     }
 }

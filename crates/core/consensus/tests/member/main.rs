@@ -6,10 +6,10 @@ use std::sync::{Arc, mpsc};
 use bytes::Bytes;
 use consensus::{
     Apply, COMMIT_WRITE_TICKS, ChangeRefused, Committed, Config, Consensus, ELECTION_TICKS,
-    Effects, Entry, EntryKind, FAREWELL_TICKS, FORGOTTEN_TICKS, ForceError, HardState, Input,
+    Effects, Entry, EntryKind, ForceError, HardState, Input, JOIN_TIMEOUT_TICKS, LEADERLESS_TICKS,
     Limits, Member, MemberChange, Message, MessageKind, MessageRefused, Payload, Persist,
-    ProposalId, RaftId, ReadId, Rejected, Removal, RequestId, Restored, Role, StartError,
-    UNHEARD_TICKS, bootstrap, force_new_cluster,
+    ProposalId, REMOVAL_PROBE_TICKS, RaftId, ReadId, Rejected, Removal, RequestId, Restored, Role,
+    StartError, bootstrap, force_new_cluster,
 };
 use proptest::prelude::*;
 
@@ -60,13 +60,13 @@ impl Node {
         }
     }
 
-    fn founder() -> Self {
+    fn first_member() -> Self {
         Self::start(1, bootstrap(&member(1)).0)
     }
 
     /// A single-member cluster whose leader is ready.
     fn leader() -> Self {
-        let mut node = Self::founder();
+        let mut node = Self::first_member();
         node.tick_until(|s| s.ready_term.is_some());
         node
     }
@@ -203,8 +203,8 @@ impl Cluster {
     }
 
     /// Ticks only member `n`, and returns the members that its peers want to notify of a removal.
-    fn told_to(&mut self, n: u64, ticks: usize) -> Vec<RaftId> {
-        let mut told = Vec::new();
+    fn removal_notices(&mut self, n: u64, ticks: usize) -> Vec<RaftId> {
+        let mut notified = Vec::new();
         for _ in 0..ticks {
             let asks = self.nodes.get_mut(&n).expect("it exists");
             asks.consensus.handle(Input::Tick);
@@ -213,10 +213,10 @@ impl Cluster {
                 let node = self.nodes.get_mut(&message.to.get()).expect("it exists");
                 node.consensus.handle(Input::Step(message));
                 let effects = node.consensus.ready().into_iter();
-                told.extend(effects.flat_map(|e| e.tell_removed));
+                notified.extend(effects.flat_map(|e| e.tell_removed));
             }
         }
-        told
+        notified
     }
 
     fn change(&mut self, change: MemberChange) -> Option<Rejected> {
@@ -270,8 +270,8 @@ impl Cluster {
 }
 
 #[test]
-fn a_founder_leads_alone_and_is_ready_once_its_first_entry_is_applied() {
-    let mut node = Node::founder();
+fn a_bootstrapped_member_is_ready_once_its_first_entry_is_applied() {
+    let mut node = Node::first_member();
     node.settle();
     assert_eq!(node.consensus.status().ready_term, None);
     node.tick_until(|s| s.ready_term.is_some());
@@ -384,7 +384,7 @@ fn a_new_leader_is_there_within_twice_the_election_timeout() {
 }
 
 #[test]
-fn reads_share_a_question_and_are_answered_after_the_quorum_did() {
+fn reads_share_one_round_and_wait_for_the_quorum() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.leader();
     (0..100).for_each(|n| leader.consensus.handle(Input::ReadIndex { id: ReadId(n) }));
@@ -605,8 +605,8 @@ fn a_leader_is_removed_after_it_gave_leadership_away_and_learns_of_it() {
             .contains_key(&id(1))
     );
     // It stops hearing from the others, campaigns, and is notified.
-    let told = cluster.told_to(1, 3 * ELECTION_TICKS);
-    assert!(told.contains(&id(1)));
+    let notified = cluster.removal_notices(1, 3 * ELECTION_TICKS);
+    assert!(notified.contains(&id(1)));
     let removed = cluster.nodes.get_mut(&1).unwrap();
     removed.consensus.handle(Input::ToldRemoved {
         by: id(2),
@@ -622,8 +622,8 @@ fn a_learner_that_was_removed_while_it_was_cut_off_learns_of_it() {
     cluster.cut = vec![3];
     assert_eq!(cluster.change(MemberChange::Remove(id(3))), None);
     cluster.cut.clear();
-    let patience = usize::try_from(FORGOTTEN_TICKS + FAREWELL_TICKS).unwrap();
-    assert!(cluster.told_to(3, patience).contains(&id(3)));
+    let timeout = usize::try_from(LEADERLESS_TICKS + REMOVAL_PROBE_TICKS).unwrap();
+    assert!(cluster.removal_notices(3, timeout).contains(&id(3)));
     let removed = cluster.nodes.get_mut(&3).unwrap();
     removed.consensus.handle(Input::ToldRemoved {
         by: id(2),
@@ -640,14 +640,14 @@ fn a_learner_that_was_removed_before_it_heard_of_anybody_gives_up() {
     assert_eq!(cluster.change(MemberChange::Remove(id(3))), None);
     cluster.cut.clear();
     let removal = |cluster: &Cluster| cluster.nodes[&3].consensus.status().removal;
-    cluster.ticks(usize::try_from(UNHEARD_TICKS / 2).unwrap());
+    cluster.ticks(usize::try_from(JOIN_TIMEOUT_TICKS / 2).unwrap());
     assert_eq!(removal(&cluster), Removal::No);
-    cluster.ticks(usize::try_from(UNHEARD_TICKS / 2).unwrap());
+    cluster.ticks(usize::try_from(JOIN_TIMEOUT_TICKS / 2).unwrap());
     assert_eq!(removal(&cluster), Removal::Done);
 }
 
 #[test]
-fn a_learner_that_has_nothing_of_the_log_yet_is_not_promoted() {
+fn a_learner_with_an_empty_log_is_not_promoted() {
     let mut cluster = Cluster::new(1);
     cluster.loses_log = true;
     cluster.add_learner(2);
@@ -671,7 +671,7 @@ fn a_member_that_does_not_know_whether_its_log_is_committed_never_gives_up() {
     // The commit index is written later than the entries.
     disk.hard_state.commit = 0;
     let mut voter = Node::start(2, disk);
-    for _ in 0..=UNHEARD_TICKS {
+    for _ in 0..=JOIN_TIMEOUT_TICKS {
         voter.consensus.handle(Input::Tick);
         voter.settle();
     }
@@ -679,11 +679,16 @@ fn a_member_that_does_not_know_whether_its_log_is_committed_never_gives_up() {
 }
 
 #[test]
-fn a_learner_that_hears_its_leader_asks_nothing() {
+fn a_learner_with_a_leader_sends_no_removal_probe() {
     let mut cluster = Cluster::new(1);
     cluster.add_learner(2);
-    cluster.ticks(usize::try_from(FORGOTTEN_TICKS).unwrap());
-    assert_eq!(cluster.told_to(2, FAREWELL_TICKS as usize).len(), 0);
+    cluster.ticks(usize::try_from(LEADERLESS_TICKS).unwrap());
+    assert_eq!(
+        cluster
+            .removal_notices(2, REMOVAL_PROBE_TICKS as usize)
+            .len(),
+        0
+    );
     assert_eq!(cluster.nodes[&2].consensus.status().removal, Removal::No);
 }
 
@@ -704,7 +709,7 @@ fn a_member_moves_to_another_address() {
 }
 
 #[test]
-fn a_restarted_member_hands_out_everything_after_its_snapshot_again() {
+fn a_restarted_member_replays_the_entries_after_its_snapshot() {
     let mut node = Node::leader();
     (0..5).for_each(|n| node.propose(n, b"x"));
     node.settle();
@@ -800,7 +805,7 @@ fn a_damaged_log_does_not_start() {
 }
 
 #[test]
-fn a_member_that_lost_its_log_is_refused_by_name() {
+fn a_heartbeat_reveals_a_lost_log() {
     let mut node = Node::start(2, Restored::default());
     let heartbeat = Message {
         commit: 9,
@@ -885,7 +890,7 @@ fn any_message() -> impl Strategy<Value = Message> {
                 (term, log_term, index, commit, commit_term, hint),
                 list,
                 reject,
-                tidy,
+                is_well_formed,
             )| {
                 let mut message = Message {
                     log_term,
@@ -896,10 +901,10 @@ fn any_message() -> impl Strategy<Value = Message> {
                     reject_hint: hint,
                     ..Message::empty(kind, id(from), id(1), term)
                 };
-                if kind == MessageKind::Append || !tidy {
-                    message.entries = entries_of(&list, index, log_term, term, tidy);
+                if kind == MessageKind::Append || !is_well_formed {
+                    message.entries = entries_of(&list, index, log_term, term, is_well_formed);
                 }
-                if kind == MessageKind::Snapshot || !tidy {
+                if kind == MessageKind::Snapshot || !is_well_formed {
                     let membership = Cluster::new(1).leader().consensus.status().membership;
                     let membership = consensus::Membership::clone(&membership);
                     message.snapshot = Some(consensus::SnapshotMeta {
@@ -918,17 +923,17 @@ fn entries_of(
     index: u64,
     log_term: u64,
     term: u64,
-    tidy: bool,
+    is_well_formed: bool,
 ) -> Vec<Entry> {
     let entry = |(n, (entry_term, entry_index, change, len)): (usize, &(u64, u64, bool, usize))| {
-        let kind = if *change && !tidy {
+        let kind = if *change && !is_well_formed {
             EntryKind::ConfChange
         } else {
             EntryKind::Normal
         };
         let data = Bytes::from(vec![1; *len]);
         let next = index.wrapping_add(n as u64 + 1);
-        let (index, term) = if tidy {
+        let (index, term) = if is_well_formed {
             (next, log_term.max(term.min(*entry_term)))
         } else {
             (*entry_index, *entry_term)
@@ -966,7 +971,7 @@ proptest! {
     }
 
     #[test]
-    fn joined_writes_leave_the_disk_as_separate_ones_do(
+    fn merged_writes_equal_separate_writes(
         writes in proptest::collection::vec((1u64..6, 0u64..4, any::<bool>()), 1..8),
     ) {
         let mut last = 0;

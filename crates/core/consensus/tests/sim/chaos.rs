@@ -217,12 +217,12 @@ impl World {
         self.hosts.values().filter(leads).map(|h| h.id).collect()
     }
 
-    fn isolate(&mut self, id: RaftId, all: &[RaftId], speaks: bool, hears: bool) {
+    fn isolate(&mut self, id: RaftId, all: &[RaftId], outgoing: bool, incoming: bool) {
         for other in all.iter().filter(|other| **other != id) {
-            if speaks {
+            if outgoing {
                 self.cut.insert((id, *other));
             }
-            if hears {
+            if incoming {
                 self.cut.insert((*other, id));
             }
         }

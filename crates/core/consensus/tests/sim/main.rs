@@ -19,7 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use consensus::RaftId;
 use params::{BUGS, Bug, Params};
-use world::{CONVERGED_WITHIN_MS, Event, LEADER_WITHIN_MS, Marks, World};
+use world::{CONVERGED_WITHIN_MS, Coverage, Event, LEADER_WITHIN_MS, World};
 
 /// Seeds of a normal test run: some ten simulated minutes, in a few seconds.
 const SEEDS: u64 = 120;
@@ -28,7 +28,7 @@ const SEEDS: u64 = 120;
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
     trace: u64,
-    marks: Marks,
+    coverage: Coverage,
     simulated_ms: u64,
 }
 
@@ -41,7 +41,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Outcome {
     prove_alive(&mut world, "after a minority was lost for good");
     Outcome {
         trace: world.trace,
-        marks: world.marks,
+        coverage: world.coverage,
         simulated_ms: world.now,
     }
 }
@@ -131,21 +131,21 @@ fn run_named(seed: u64) -> Outcome {
 #[test]
 fn every_invariant_holds_under_faults_and_the_cluster_recovers() {
     let seeds = number("SIM_SEEDS").unwrap_or(SEEDS);
-    let mut marks = Marks::new();
+    let mut coverage = Coverage::new();
     let mut simulated_ms = 0;
     for seed in 0..seeds {
         let outcome = run_named(seed);
         simulated_ms += outcome.simulated_ms;
-        for (name, count) in outcome.marks {
-            *marks.entry(name).or_default() += count;
+        for (name, count) in outcome.coverage {
+            *coverage.entry(name).or_default() += count;
         }
     }
     println!(
-        "{seeds} seeds, {} simulated seconds: {marks:?}",
+        "{seeds} seeds, {} simulated seconds: {coverage:?}",
         simulated_ms / 1_000
     );
     for name in REACHED {
-        assert!(marks.contains_key(name), "never reached: {name}");
+        assert!(coverage.contains_key(name), "never reached: {name}");
     }
 }
 

@@ -56,7 +56,7 @@ fn tag_of(payload: &Payload) -> u64 {
     }
 }
 
-fn upheld(verdict: Verdict) {
+fn assert_ok(verdict: Verdict) {
     if let Err(violation) = verdict {
         panic!("{violation}");
     }
@@ -88,7 +88,7 @@ impl Oracle {
     pub(crate) fn applied(&mut self, member: (RaftId, u64), entry: &Committed, machine: &Machine) {
         let index = entry.index;
         let same = (index, entry.term);
-        upheld(self.replication.applied(member, same, machine.hash));
+        assert_ok(self.replication.applied(member, same, machine.hash));
         self.history.insert(index, machine.hash);
         if let Payload::Normal(data) = &entry.payload {
             let serial = serial_of(data);
@@ -135,13 +135,13 @@ impl Oracle {
         membership: &Membership,
     ) {
         let position = (term, last_index);
-        upheld(self.replication.leads(id, position, membership));
+        assert_ok(self.replication.leads(id, position, membership));
     }
 
     /// R2, R5: a message leaves a member with this on its disk.
     pub(crate) fn sends(&mut self, message: &Message, disk: &Disk) {
         let disk = (disk.hard_state, disk.last_index());
-        upheld(self.replication.sends(message, disk));
+        assert_ok(self.replication.sends(message, disk));
     }
 
     /// R1 ends: a member that has caught up holds every acknowledged write where it belongs.

@@ -77,7 +77,7 @@ pub(crate) enum Content {
 }
 
 /// How often a situation occurred, so that a batch of runs can prove that it reached it.
-pub(crate) type Marks = BTreeMap<&'static str, u64>;
+pub(crate) type Coverage = BTreeMap<&'static str, u64>;
 
 pub(crate) struct World {
     pub params: Params,
@@ -85,7 +85,7 @@ pub(crate) struct World {
     pub oracle: Oracle,
     pub now: u64,
     pub trace: u64,
-    pub marks: Marks,
+    pub coverage: Coverage,
     pub bug: Option<Bug>,
     pub calm: bool,
     pub seed: u64,
@@ -130,7 +130,7 @@ impl World {
             oracle: Oracle::default(),
             now: 0,
             trace: 0,
-            marks: Marks::new(),
+            coverage: Coverage::new(),
             bug,
             calm: false,
             seed,
@@ -143,11 +143,11 @@ impl World {
             quiet_until: 0,
             grown: false,
         };
-        let founder = world.new_host();
-        let member = world.member(founder);
+        let first_member = world.new_host();
+        let member = world.member(first_member);
         let (_, persist) = bootstrap(&member);
-        world.host(founder).disk.write(persist);
-        world.boot(founder);
+        world.host(first_member).disk.write(persist);
+        world.boot(first_member);
         for event in [Event::Client, Event::Admin, Event::Fault] {
             world.after(1_000, event);
         }
@@ -162,7 +162,7 @@ impl World {
             }
             let ((at, _), event) = next.remove_entry();
             self.now = at;
-            self.happen(event);
+            self.handle_event(event);
         }
         self.now = end;
     }
@@ -202,7 +202,7 @@ impl World {
     }
 
     pub(crate) fn mark(&mut self, name: &'static str) {
-        *self.marks.entry(name).or_default() += 1;
+        *self.coverage.entry(name).or_default() += 1;
     }
 
     pub(crate) fn note(&mut self, kind: u64, who: RaftId, what: u64) {
@@ -295,7 +295,7 @@ impl World {
         true
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let paused_until = event
             .host()
             .and_then(|id| self.hosts.get(&id))

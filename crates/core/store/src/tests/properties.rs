@@ -9,15 +9,15 @@ use super::Fixture;
 use crate::{Action, Image, Key, State, TaskTable};
 
 /// Applies a random action; refused ones are part of the test.
-fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, dice: u64) {
+fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, random: u64) {
     let pick = |list: &[types::ServiceId], n: u64| list[(n % list.len() as u64) as usize];
     let task = f
         .state
         .tasks()
         .iter()
-        .nth((dice as usize / 7) % 8)
+        .nth((random as usize / 7) % 8)
         .map(|t| t.id);
-    match (dice % 7, task) {
+    match (random % 7, task) {
         (0, _) => {
             let name = format!("s{}", f.entropy.below(6));
             let service = f.service(&name);
@@ -27,7 +27,7 @@ fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, dice: u64)
             }
         }
         (1 | 2, _) if !services.is_empty() => {
-            let new = f.new_task(pick(services, dice), dice % 4);
+            let new = f.new_task(pick(services, random), random % 4);
             let _refused = f.apply(vec![Action::NewTask(new)]);
         }
         (3, Some(task)) => drop(f.apply(vec![Action::Allocate { task }])),
@@ -43,7 +43,7 @@ fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, dice: u64)
         }
         (5, Some(task)) => drop(f.apply(vec![Action::Remove(Key::Task(task))])),
         (6, _) if !services.is_empty() => {
-            let id = pick(services, dice / 3);
+            let id = pick(services, random / 3);
             drop(f.apply(vec![Action::Remove(Key::Service(id))]));
         }
         _ => {}
@@ -80,19 +80,19 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
     fn indexes_and_revisions_agree_with_the_rows(
-        dice in prop::collection::vec(any::<u64>(), 1..120),
+        random in prop::collection::vec(any::<u64>(), 1..120),
     ) {
         let mut f = Fixture::new();
         let mut services = Vec::new();
-        for d in dice {
+        for d in random {
             random_step(&mut f, &mut services, d);
             check(&f.state);
         }
-        let mut image = Image::new();
+        let mut builder = Image::new();
         for item in f.state.image() {
-            image.add(item).unwrap();
+            builder.add(item).unwrap();
         }
-        let back = image.finish(f.state.version());
+        let back = builder.finish(f.state.version());
         check(&back);
         prop_assert_eq!(back.tasks().len(), f.state.tasks().len());
     }
@@ -104,8 +104,8 @@ proptest! {
         let (mut f, mut services) = (Fixture::new(), Vec::new());
         let empty = TaskTable::default();
         let (mut source, mut mapped) = (empty.clone(), empty.clone());
-        for dice in rounds {
-            dice.into_iter().for_each(|d| random_step(&mut f, &mut services, d));
+        for random in rounds {
+            random.into_iter().for_each(|d| random_step(&mut f, &mut services, d));
             let (tasks, mut edits) = (f.state.tasks(), 0);
             mapped = tasks.map((&source, &mapped), |task| {
                 edits += 1;

@@ -20,21 +20,21 @@ pub type Addresses = BTreeMap<RaftId, String>;
 
 /// The known addresses, by source.
 #[derive(Debug, Default)]
-pub(super) struct Book {
+pub(super) struct AddressBook {
     /// Addresses from the membership.
     members: Addresses,
     /// Addresses that members advertise, where they differ from the membership.
     moved: Addresses,
     /// Addresses from third parties, used while this member cannot reach its peers.
-    heard: Addresses,
+    hints: Addresses,
     /// Addresses of callers that are not in the membership.
     learned: Addresses,
 }
 
-impl Book {
+impl AddressBook {
     /// Returns the best known address of a member.
     pub(super) fn find(&self, member: RaftId) -> Option<&String> {
-        let known = [&self.moved, &self.heard, &self.members, &self.learned];
+        let known = [&self.moved, &self.hints, &self.members, &self.learned];
         known.into_iter().find_map(|addrs| addrs.get(&member))
     }
 
@@ -57,7 +57,7 @@ impl Book {
     }
 
     /// Records the address that a member advertises.
-    pub(super) fn told(&mut self, member: RaftId, addr: &str) {
+    pub(super) fn record_advertised(&mut self, member: RaftId, addr: &str) {
         match self.members.get(&member) {
             Some(known) if known == addr => drop(self.moved.remove(&member)),
             Some(_) => drop(self.moved.insert(member, addr.to_owned())),
@@ -66,22 +66,22 @@ impl Book {
     }
 
     /// Records a member's address as reported by a third party.
-    pub(super) fn heard(&mut self, member: RaftId, addr: &str) {
+    pub(super) fn record_hint(&mut self, member: RaftId, addr: &str) {
         if self.members.contains_key(&member) {
-            self.heard.insert(member, addr.to_owned());
+            self.hints.insert(member, addr.to_owned());
         }
     }
 
     /// Applies a new membership. A changed address overrides an advertised one. Hints are dropped,
     /// because receiving a membership shows that the peers are reachable.
-    pub(super) fn follow(&mut self, membership: &Membership) {
+    pub(super) fn set_membership(&mut self, membership: &Membership) {
         let addr_of = |(id, member): (&RaftId, &consensus::Member)| (*id, member.addr.clone());
         let members: Addresses = membership.members.iter().map(addr_of).collect();
         let before = std::mem::replace(&mut self.members, members);
         let members = &self.members;
         self.moved
             .retain(|id, _| members.contains_key(id) && members.get(id) == before.get(id));
-        self.heard.clear();
+        self.hints.clear();
         self.learned
             .retain(|id, _| !membership.removed.contains(id));
     }
@@ -112,58 +112,58 @@ mod tests {
         }
     }
 
-    fn found(book: &Book, n: u64) -> Option<&str> {
+    fn found(book: &AddressBook, n: u64) -> Option<&str> {
         book.find(id(n)).map(String::as_str)
     }
 
     #[test]
-    fn a_member_is_where_it_says_until_the_membership_says_something_new() {
-        let mut book = Book::default();
-        book.follow(&membership(&[(1, "a"), (2, "b")]));
-        book.told(id(2), "c");
+    fn an_advertised_address_applies_until_the_membership_changes_it() {
+        let mut book = AddressBook::default();
+        book.set_membership(&membership(&[(1, "a"), (2, "b")]));
+        book.record_advertised(id(2), "c");
         assert_eq!(found(&book, 2), Some("c"));
         // A change of another member's address does not affect this one.
-        book.follow(&membership(&[(1, "x"), (2, "b")]));
+        book.set_membership(&membership(&[(1, "x"), (2, "b")]));
         assert_eq!(found(&book, 2), Some("c"));
         assert_eq!(book.moved().len(), 1);
-        book.follow(&membership(&[(1, "x"), (2, "d")]));
+        book.set_membership(&membership(&[(1, "x"), (2, "d")]));
         assert_eq!((found(&book, 2), book.moved().len()), (Some("d"), 0));
     }
 
     #[test]
-    fn what_others_say_of_a_member_counts_until_the_log_is_heard_again() {
-        let mut book = Book::default();
-        book.follow(&membership(&[(1, "a")]));
-        book.heard(id(1), "b");
-        book.heard(id(2), "b");
+    fn a_hint_applies_until_the_next_membership() {
+        let mut book = AddressBook::default();
+        book.set_membership(&membership(&[(1, "a")]));
+        book.record_hint(id(1), "b");
+        book.record_hint(id(2), "b");
         assert_eq!((found(&book, 1), found(&book, 2)), (Some("b"), None));
-        book.told(id(1), "c");
+        book.record_advertised(id(1), "c");
         assert_eq!(found(&book, 1), Some("c"), "its own word comes first");
-        book.follow(&membership(&[(1, "d")]));
+        book.set_membership(&membership(&[(1, "d")]));
         assert_eq!(found(&book, 1), Some("d"));
     }
 
     #[test]
     fn a_member_that_is_back_where_it_was_has_not_moved() {
-        let mut book = Book::default();
-        book.follow(&membership(&[(1, "a")]));
-        book.told(id(1), "b");
-        book.told(id(1), "a");
+        let mut book = AddressBook::default();
+        book.set_membership(&membership(&[(1, "a")]));
+        book.record_advertised(id(1), "b");
+        book.record_advertised(id(1), "a");
         assert_eq!((found(&book, 1), book.moved().len()), (Some("a"), 0));
     }
 
     #[test]
-    fn only_members_move_and_who_is_removed_is_forgotten() {
-        let mut book = Book::default();
-        book.follow(&membership(&[(1, "a")]));
-        book.told(id(2), "b");
+    fn only_members_can_move_and_removed_ones_are_dropped() {
+        let mut book = AddressBook::default();
+        book.set_membership(&membership(&[(1, "a")]));
+        book.record_advertised(id(2), "b");
         assert!(!book.knows(id(2)));
         book.learn(id(2), "b");
         assert_eq!(found(&book, 2), Some("b"));
-        book.told(id(1), "c");
+        book.record_advertised(id(1), "c");
         let mut without = membership(&[]);
         without.removed = [id(1), id(2)].into();
-        book.follow(&without);
+        book.set_membership(&without);
         assert!(!book.knows(id(1)) && !book.knows(id(2)));
     }
 }

@@ -21,14 +21,14 @@ const ORIGINAL: &str = "swarm-original";
 
 /// The sender and the receiver of an outgoing call.
 #[derive(Debug, Clone)]
-pub(super) struct Ends {
+pub(super) struct CallMetadata {
     cluster_id: MetadataValue<Ascii>,
     addr: MetadataValue<Ascii>,
     from: RaftId,
     pub(super) to: RaftId,
 }
 
-impl Ends {
+impl CallMetadata {
     pub(super) fn new(own: &Identity, to: RaftId) -> Result<Self, InvalidMetadataValue> {
         let Identity {
             cluster_id,
@@ -44,7 +44,7 @@ impl Ends {
     }
 
     /// Builds a request with this metadata.
-    pub(super) fn mark<T>(&self, message: T) -> tonic::Request<T> {
+    pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         let metadata = request.metadata_mut();
         metadata.insert(CLUSTER, self.cluster_id.clone());
@@ -83,7 +83,7 @@ pub(super) fn addr(metadata: &MetadataMap) -> &str {
 }
 
 /// Parses a removal or duplicate notice from an error that member `by` returned.
-pub(super) fn verdict(status: &Status, by: RaftId) -> Option<Event> {
+pub(super) fn notice(status: &Status, by: RaftId) -> Option<Event> {
     let text = |name| status.metadata().get(name)?.to_str().ok();
     let fork = || {
         let (term, index) = text(FORK)?.split_once('/')?;
@@ -93,8 +93,8 @@ pub(super) fn verdict(status: &Status, by: RaftId) -> Option<Event> {
         })
     };
     match status.code() {
-        Code::NotFound => text(REMOVED).map(|_| Event::ToldRemoved { by, fork: fork() }),
-        Code::AlreadyExists => Some(Event::ToldDuplicate {
+        Code::NotFound => text(REMOVED).map(|_| Event::RemovalNotice { by, fork: fork() }),
+        Code::AlreadyExists => Some(Event::DuplicateNotice {
             original: text(ORIGINAL)?.to_owned(),
         }),
         _ => None,

@@ -13,7 +13,7 @@ use wire::swarm::v1::RaftMessageBatch;
 use wire::swarm::v1::raft_transport_client::RaftTransportClient;
 
 use super::backoff::Backoff;
-use super::guard::{self, Ends};
+use super::guard::{self, CallMetadata};
 use super::{Dial, convert};
 use crate::handle::PeerReports;
 
@@ -28,12 +28,12 @@ const BATCH_BYTES: usize = 1 << 20;
 const BATCH_MESSAGES: usize = 256;
 
 /// How long a closed link tries to flush its remaining messages.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a link needs besides its queue.
 #[derive(Clone)]
 pub(super) struct LinkContext {
-    pub(super) ends: Ends,
+    pub(super) metadata: CallMetadata,
     pub(super) addr: String,
     pub(super) dial: Arc<dyn Dial>,
     pub(super) reports: PeerReports,
@@ -49,7 +49,7 @@ pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>
             Ended::QueueClosed => return,
             Ended::Lost => {}
         }
-        context.reports.unreachable(context.ends.to);
+        context.reports.unreachable(context.metadata.to);
         tokio::time::sleep(backoff.next_delay()).await;
         // Drop the outdated backlog. Raft resends what is still needed.
         while queue.try_recv().is_ok() {}
@@ -74,14 +74,14 @@ async fn connect_and_send(
     let channel = match context.dial.dial(&context.addr).await {
         Ok(channel) => channel,
         Err(e) => {
-            let (peer, addr) = (context.ends.to, &context.addr);
+            let (peer, addr) = (context.metadata.to, &context.addr);
             tracing::debug!(%peer, addr, error = %e, "dial failed");
             return Ended::Lost;
         }
     };
     let mut client = RaftTransportClient::new(channel);
     let (batches, stream) = mpsc::channel(STREAM_BATCHES);
-    let request = context.ends.mark(ReceiverStream::new(stream));
+    let request = context.metadata.request(ReceiverStream::new(stream));
     let call = tokio::spawn(async move { client.messages(request).await });
     let mut call = AbortOnDrop(call);
     loop {
@@ -92,7 +92,7 @@ async fn connect_and_send(
                     Some(message) => message,
                     None => {
                         drop(batches);
-                        let _answer = tokio::time::timeout(LAST_WORDS, &mut call.0).await;
+                        let _answer = tokio::time::timeout(FLUSH_TIMEOUT, &mut call.0).await;
                         return Ended::QueueClosed;
                     }
                 },
@@ -117,10 +117,10 @@ type Answer = Result<
 
 fn lost(context: &LinkContext, answer: Answer) -> Ended {
     if let Ok(Err(status)) = answer {
-        if let Some(verdict) = guard::verdict(&status, context.ends.to) {
-            context.reports.events.send(verdict);
+        if let Some(notice) = guard::notice(&status, context.metadata.to) {
+            context.reports.events.send(notice);
         }
-        let (peer, addr) = (context.ends.to, &context.addr);
+        let (peer, addr) = (context.metadata.to, &context.addr);
         tracing::debug!(%peer, addr, %status, "stream to peer ended");
     }
     Ended::Lost

@@ -12,10 +12,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic::metadata::errors::InvalidMetadataValue;
 
-use super::book::{Addresses, Book};
-use super::guard::Ends;
+use super::book::{AddressBook, Addresses};
+use super::guard::CallMetadata;
 use super::link::{self, LinkContext, QUEUE_MESSAGES};
-use super::probe::{Found, probe};
+use super::probe::{ProbeResult, probe};
 use super::{Dial, sender};
 use crate::events::Event;
 use crate::handle::PeerReports;
@@ -29,7 +29,7 @@ pub struct GrpcPeers {
     reports: OnceLock<PeerReports>,
     table: Mutex<Table>,
     moved: watch::Sender<Addresses>,
-    dismissed: watch::Sender<BTreeSet<RaftId>>,
+    notifiable: watch::Sender<BTreeSet<RaftId>>,
 }
 
 /// The identity that this member presents to its peers.
@@ -45,7 +45,7 @@ pub struct Identity {
 
 #[derive(Default)]
 struct Table {
-    book: Book,
+    book: AddressBook,
     links: BTreeMap<RaftId, Link>,
     /// The address of each member's last rejected duplicate, which avoids repeated log lines.
     copies: Addresses,
@@ -71,7 +71,7 @@ impl GrpcPeers {
     /// Links of one member. Must be called inside a tokio runtime, which then runs the links.
     pub fn new(identity: Identity, dial: Arc<dyn Dial>) -> Result<Self, InvalidMetadataValue> {
         // Checked here so that no request can fail on it later.
-        Ends::new(&identity, identity.raft_id)?;
+        CallMetadata::new(&identity, identity.raft_id)?;
         Ok(Self {
             identity,
             dial,
@@ -79,7 +79,7 @@ impl GrpcPeers {
             reports: OnceLock::new(),
             table: Mutex::default(),
             moved: watch::Sender::default(),
-            dismissed: watch::Sender::default(),
+            notifiable: watch::Sender::default(),
         })
     }
 
@@ -101,7 +101,7 @@ impl GrpcPeers {
             .find(member)
             .cloned()
             .filter(|known| known != addr)?;
-        let Found::Member(there) = probe(&*self.dial, &known).await else {
+        let ProbeResult::Member(there) = probe(&*self.dial, &known).await else {
             return None;
         };
         // A machine with two addresses answers at the old one and advertises the new.
@@ -120,29 +120,29 @@ impl GrpcPeers {
     }
 
     /// Probes a member whose stream has ended, and reports it if its process has exited.
-    pub(super) fn look_for(&self, member: RaftId) {
+    pub(super) fn probe_for_exit(&self, member: RaftId) {
         let addr = self.table().book.find(member).cloned();
         let (Some(addr), Some(reports)) = (addr, self.reports.get().cloned()) else {
             return;
         };
         let dial = self.dial.clone();
         self.runtime.spawn(async move {
-            if let Found::Nobody = probe(&*dial, &addr).await {
-                reports.events.send(Event::Gone(member));
+            if let ProbeResult::Unreachable = probe(&*dial, &addr).await {
+                reports.events.send(Event::PeerExited(member));
             }
         });
     }
 
     /// Records the address that a member advertises.
-    pub(super) fn told(&self, member: RaftId, addr: &str) {
+    pub(super) fn record_advertised(&self, member: RaftId, addr: &str) {
         let mut table = self.table();
-        table.book.told(member, addr);
-        self.show_moved(&table);
+        table.book.record_advertised(member, addr);
+        self.publish_moved(&table);
     }
 
     /// Records a member's address as reported by a third party.
-    pub(super) fn heard(&self, member: RaftId, addr: &str) {
-        self.table().book.heard(member, addr);
+    pub(super) fn record_hint(&self, member: RaftId, addr: &str) {
+        self.table().book.record_hint(member, addr);
     }
 
     /// Subscribes to the advertised addresses that differ from the membership. The leader writes
@@ -153,12 +153,12 @@ impl GrpcPeers {
 
     /// Subscribes to the removed members that may be notified. Other removed members must not be,
     /// because their votes may still be needed.
-    pub(super) fn dismissed(&self) -> watch::Receiver<BTreeSet<RaftId>> {
-        self.dismissed.subscribe()
+    pub(super) fn notifiable(&self) -> watch::Receiver<BTreeSet<RaftId>> {
+        self.notifiable.subscribe()
     }
 
     /// Takes the locked table, so that updates are published in order.
-    fn show_moved(&self, table: &Table) {
+    fn publish_moved(&self, table: &Table) {
         self.moved.send_if_modified(|shown| {
             let differs = shown != table.book.moved();
             if differs {
@@ -183,12 +183,12 @@ impl GrpcPeers {
             .get(&to)
             .is_none_or(|link| link.context.addr != addr)
         {
-            let Ok(ends) = Ends::new(&self.identity, to) else {
+            let Ok(metadata) = CallMetadata::new(&self.identity, to) else {
                 return false;
             };
             let (dial, reports) = (self.dial.clone(), reports.clone());
             let context = LinkContext {
-                ends,
+                metadata,
                 addr,
                 dial,
                 reports,
@@ -217,13 +217,13 @@ impl Peers for GrpcPeers {
 
     fn membership(&self, membership: &Membership) {
         let mut table = self.table();
-        table.book.follow(membership);
-        self.show_moved(&table);
+        table.book.set_membership(membership);
+        self.publish_moved(&table);
         let Table { book, links, .. } = &mut *table;
         links.retain(|id, _| book.knows(*id));
     }
 
-    fn greet(&self, member: RaftId) {
+    fn connect(&self, member: RaftId) {
         self.with_link(member, |_| {});
     }
 
@@ -252,10 +252,10 @@ impl Peers for GrpcPeers {
         }
     }
 
-    fn tell_removed(&self, member: RaftId) {
+    fn notify_removed(&self, member: RaftId) {
         // The service answers on the removed member's own stream.
-        self.dismissed
-            .send_if_modified(|dismissed| dismissed.insert(member));
+        self.notifiable
+            .send_if_modified(|notifiable| notifiable.insert(member));
     }
 
     fn close(&self) {
@@ -286,7 +286,9 @@ impl Drop for Link {
         {
             snapshot.abort();
             // Raft sends the member nothing else until it knows the snapshot's outcome.
-            self.context.reports.snapshot(self.context.ends.to, false);
+            self.context
+                .reports
+                .snapshot(self.context.metadata.to, false);
         }
     }
 }
@@ -307,9 +309,9 @@ mod tests {
     use crate::snapshotter;
 
     /// A dialer that never completes.
-    struct Dark;
+    struct HangingDial;
 
-    impl Dial for Dark {
+    impl Dial for HangingDial {
         fn dial(
             &self,
             _addr: &str,
@@ -318,9 +320,9 @@ mod tests {
         }
     }
 
-    struct Nothing;
+    struct EmptySnapshot;
 
-    impl SnapshotSource for Nothing {
+    impl SnapshotSource for EmptySnapshot {
         fn write_to(&self, _out: &mut dyn std::io::Write) -> std::io::Result<()> {
             Ok(())
         }
@@ -334,7 +336,7 @@ mod tests {
             raft_id: id(1),
             addr: "a".to_owned(),
         };
-        let peers = GrpcPeers::new(identity, Arc::new(Dark)).unwrap();
+        let peers = GrpcPeers::new(identity, Arc::new(HangingDial)).unwrap();
         let (events, mut reported) = events::channel();
         peers.attach(PeerReports { events });
         let receiver = Member {
@@ -353,11 +355,11 @@ mod tests {
             term: 1,
             membership,
         };
-        let info = snapshotter::write_file(&store, meta, &Nothing).unwrap();
+        let info = snapshotter::write_file(&store, meta, &EmptySnapshot).unwrap();
         let message = |kind| Message::empty(kind, id(1), id(2), 1);
         let file = store.file(&info).unwrap();
         peers.send_snapshot(id(2), message(MessageKind::Snapshot), file);
-        peers.told(id(2), "elsewhere");
+        peers.record_advertised(id(2), "elsewhere");
         peers.send(id(2), vec![message(MessageKind::Heartbeat)]);
         let event = tokio::time::timeout(Duration::from_secs(10), reported.recv()).await;
         assert!(matches!(event, Ok(Some(Event::SnapshotSent { to, ok: false })) if to == id(2)));

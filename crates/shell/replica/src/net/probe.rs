@@ -8,28 +8,30 @@ use wire::swarm::v1::{RaftIdentifyRequest, RaftIdentity};
 use super::Dial;
 
 /// The probe timeout. It delays a member that has moved if its old address does not respond.
-const PROBE_MAX: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of a probe.
-pub(super) enum Found {
+pub(super) enum ProbeResult {
     Member(RaftIdentity),
     /// No connection can be made.
-    Nobody,
+    Unreachable,
     /// The probe timed out, or the server does not support it.
     Unknown,
 }
 
-pub(super) async fn probe(dial: &dyn Dial, addr: &str) -> Found {
+pub(super) async fn probe(dial: &dyn Dial, addr: &str) -> ProbeResult {
     let ask = async {
         let Ok(channel) = dial.dial(addr).await else {
-            return Found::Nobody;
+            return ProbeResult::Unreachable;
         };
         let answer = RaftTransportClient::new(channel)
             .identify(RaftIdentifyRequest {})
             .await;
-        answer.map_or(Found::Unknown, |answer| Found::Member(answer.into_inner()))
+        answer.map_or(ProbeResult::Unknown, |answer| {
+            ProbeResult::Member(answer.into_inner())
+        })
     };
-    tokio::time::timeout(PROBE_MAX, ask)
+    tokio::time::timeout(PROBE_TIMEOUT, ask)
         .await
-        .unwrap_or(Found::Unknown)
+        .unwrap_or(ProbeResult::Unknown)
 }

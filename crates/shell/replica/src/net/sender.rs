@@ -24,13 +24,13 @@ const CHUNKS_AHEAD: usize = 4;
 /// possibly with a newer snapshot.
 const ATTEMPTS_WITHOUT_PROGRESS: u32 = 8;
 /// A peer that takes no chunk for this long is stuck.
-const STALL: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Checking and installing a complete file may take the peer this long after the last chunk.
-const INSTALL: Duration = Duration::from_secs(120);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Sends the file and reports the outcome.
 pub(super) async fn run(context: LinkContext, message: Message, file: SnapshotFile) {
-    let peer = context.ends.to;
+    let peer = context.metadata.to;
     let installed = transfer(&context, convert::to_wire(message), Arc::new(file)).await;
     if !installed {
         tracing::warn!(%peer, addr = %context.addr, "snapshot could not be sent");
@@ -39,7 +39,7 @@ pub(super) async fn run(context: LinkContext, message: Message, file: SnapshotFi
 }
 
 /// The progress of a transfer across its attempts.
-struct Course {
+struct TransferProgress {
     backoff: Backoff,
     /// The highest offset that the peer has reported.
     furthest: Option<u64>,
@@ -47,7 +47,7 @@ struct Course {
     failures: u32,
 }
 
-impl Course {
+impl TransferProgress {
     /// Records the peer's offset. Progress resets the failure count.
     fn reached(&mut self, offset: u64) {
         if Some(offset) > self.furthest {
@@ -59,25 +59,25 @@ impl Course {
 }
 
 async fn transfer(context: &LinkContext, message: RaftMessage, file: Arc<SnapshotFile>) -> bool {
-    let mut course = Course {
+    let mut transfer = TransferProgress {
         backoff: Backoff::new(),
         furthest: None,
         failures: 0,
     };
-    while course.failures < ATTEMPTS_WITHOUT_PROGRESS {
-        match attempt(context, &message, &file, &mut course).await {
+    while transfer.failures < ATTEMPTS_WITHOUT_PROGRESS {
+        match attempt(context, &message, &file, &mut transfer).await {
             Ok(true) => return true,
             Ok(false) => {}
             Err(status) => {
-                if let Some(verdict) = guard::verdict(&status, context.ends.to) {
-                    context.reports.events.send(verdict);
+                if let Some(notice) = guard::notice(&status, context.metadata.to) {
+                    context.reports.events.send(notice);
                     return false;
                 }
-                tracing::debug!(peer = %context.ends.to, %status, "snapshot stream ended");
+                tracing::debug!(peer = %context.metadata.to, %status, "snapshot stream ended");
             }
         }
-        course.failures += 1;
-        tokio::time::sleep(course.backoff.next_delay()).await;
+        transfer.failures += 1;
+        tokio::time::sleep(transfer.backoff.next_delay()).await;
     }
     false
 }
@@ -87,7 +87,7 @@ async fn attempt(
     context: &LinkContext,
     message: &RaftMessage,
     file: &Arc<SnapshotFile>,
-    course: &mut Course,
+    transfer: &mut TransferProgress,
 ) -> Result<bool, tonic::Status> {
     let unavailable = |e: super::DialError| tonic::Status::unavailable(e.to_string());
     let channel = context
@@ -98,23 +98,23 @@ async fn attempt(
     let mut client = RaftTransportClient::new(channel);
     let id = convert::snapshot_id_to_wire(file.id());
     let status = client
-        .snapshot_status(context.ends.mark(id))
+        .snapshot_status(context.metadata.request(id))
         .await?
         .into_inner();
-    course.reached(status.offset);
+    transfer.reached(status.offset);
     let (chunks, stream) = mpsc::channel(CHUNKS_AHEAD);
     let reader = read_chunks(file.clone(), message.clone(), status.offset, chunks);
-    let mut call = pin!(client.snapshot(context.ends.mark(ReceiverStream::new(stream))));
+    let mut call = pin!(client.snapshot(context.metadata.request(ReceiverStream::new(stream))));
     let answer = tokio::select! {
         answer = &mut call => answer,
         read = reader => {
             read?;
             let late = |_| tonic::Status::deadline_exceeded("the peer did not install in time");
-            tokio::time::timeout(INSTALL, call).await.map_err(late)?
+            tokio::time::timeout(INSTALL_TIMEOUT, call).await.map_err(late)?
         }
     };
     let progress = answer?.into_inner();
-    course.reached(progress.offset);
+    transfer.reached(progress.offset);
     Ok(progress.installed)
 }
 
@@ -146,7 +146,7 @@ async fn read_chunks(
             offset,
             data: data.into(),
         };
-        match tokio::time::timeout(STALL, chunks.send(chunk)).await {
+        match tokio::time::timeout(STALL_TIMEOUT, chunks.send(chunk)).await {
             Ok(Ok(())) => offset += length,
             // The call has ended; its answer says why.
             Ok(Err(_)) => return Ok(()),
@@ -180,13 +180,13 @@ mod tests {
     const BREAKS: u32 = 10;
 
     /// A peer whose first streams break after one chunk each.
-    struct Fragile {
+    struct FlakyPeer {
         store: SnapshotStore,
         streams: AtomicU32,
     }
 
     #[tonic::async_trait]
-    impl RaftTransport for Fragile {
+    impl RaftTransport for FlakyPeer {
         async fn identify(
             &self,
             _request: Request<wire::swarm::v1::RaftIdentifyRequest>,
@@ -248,7 +248,7 @@ mod tests {
         }
     }
 
-    async fn serve(peer: Fragile) -> String {
+    async fn serve(peer: FlakyPeer) -> String {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         let serving = Server::builder().serve_with_incoming(
@@ -282,8 +282,8 @@ mod tests {
         };
         let (events, _reported) = events::channel();
         let context = LinkContext {
-            ends: guard::Ends::new(&identity, id(2)).unwrap(),
-            addr: serve(Fragile {
+            metadata: guard::CallMetadata::new(&identity, id(2)).unwrap(),
+            addr: serve(FlakyPeer {
                 store: to.clone(),
                 streams: AtomicU32::new(0),
             })

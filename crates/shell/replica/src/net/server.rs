@@ -38,7 +38,7 @@ impl Drop for Incoming<'_> {
     fn drop(&mut self) {
         let Self(service, from) = *self;
         if service.handle.status_now().leader_id == Some(from) {
-            service.peers.look_for(from);
+            service.peers.probe_for_exit(from);
         }
     }
 }
@@ -97,12 +97,13 @@ impl RaftService {
 
     /// Records a third party's report of a node's address. If this member and its peers have all
     /// moved, that lets it call them and advertise its own address.
+    // RENAME: record_address_hint
     pub fn heard(&self, node_id: &str, addr: &str) {
         let status = self.handle.status_now();
         let own = status.id;
         let member = status.membership.member_of_node(node_id);
         if let Some(member) = member.filter(|m| m.raft_id != own) {
-            self.peers.heard(member.raft_id, addr);
+            self.peers.record_hint(member.raft_id, addr);
         }
     }
 
@@ -111,15 +112,15 @@ impl RaftService {
         let status = self.handle.status_now();
         let (own, membership) = (status.id, &status.membership);
         let from = guard::caller(metadata, &self.cluster_id)?;
-        if self.peers.dismissed().borrow().contains(&from) {
+        if self.peers.notifiable().borrow().contains(&from) {
             return Err(guard::removed(self.forks.get(&from)));
         }
         let is_removed = membership.removed.contains(&from);
         if is_removed {
             // `consensus` allows a removal notice when it sees a message from the removed member.
             // Inject one, because the call may be addressed to a former member and fail below.
-            let word = Message::empty(MessageKind::HeartbeatResponse, from, own, 0);
-            self.step(word).await?;
+            let probe = Message::empty(MessageKind::HeartbeatResponse, from, own, 0);
+            self.step(probe).await?;
         }
         guard::check_receiver(metadata, own)?;
         let addr = guard::addr(metadata);
@@ -131,7 +132,7 @@ impl RaftService {
             _ if addr.is_empty() || is_removed => {}
             Some(_) => match self.peers.original(from, addr).await {
                 Some(original) => return Err(guard::duplicate(&original)),
-                None => self.peers.told(from, addr),
+                None => self.peers.record_advertised(from, addr),
             },
             // The leader may be one that this member has not heard of yet.
             None => self.peers.learn(from, addr),
@@ -193,12 +194,12 @@ impl RaftTransport for RaftService {
         let from = self.check(request.metadata(), request.extensions());
         let from = from.await?;
         let _incoming = Incoming(self, from);
-        let mut dismissed = self.peers.dismissed();
+        let mut notifiable = self.peers.notifiable();
         let mut batches = request.into_inner();
         loop {
             let batch = tokio::select! {
                 biased;
-                _ = dismissed.wait_for(|all| all.contains(&from)) => {
+                _ = notifiable.wait_for(|all| all.contains(&from)) => {
                     return Err(guard::removed(self.forks.get(&from)));
                 }
                 batch = batches.message() => batch?,
@@ -247,7 +248,7 @@ impl RaftTransport for RaftService {
                 "the message announces another snapshot",
             ));
         }
-        let Ok(_turn) = self.receiving.try_lock() else {
+        let Ok(_guard) = self.receiving.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         if self.find(id)?.is_none() {
@@ -284,7 +285,7 @@ impl RaftTransport for RaftService {
                 installed: false,
             }));
         }
-        let Ok(_turn) = self.receiving.try_lock() else {
+        let Ok(_guard) = self.receiving.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         let snapshots = self.snapshots.clone();

@@ -11,7 +11,7 @@ use storage::{DiskBudget, DiskFaults, EngineLogConfig, SnapshotFile};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use crate::machine::{PATIENCE, Recorder, Seen, TICK, has_dropped, member, raft_id, wait};
+use crate::machine::{Recorded, Recorder, TICK, TIMEOUT, has_dropped, member, raft_id, wait};
 
 /// Carries messages between the raft nodes of one test.
 #[derive(Clone, Default)]
@@ -113,21 +113,21 @@ impl Peers for NetPeers {
         });
     }
 
-    fn tell_removed(&self, member: RaftId) {
+    fn notify_removed(&self, member: RaftId) {
         if let Some(reports) = self.net.reports.lock().unwrap().get(&member) {
-            reports.told_removed(self.own, None);
+            reports.removal_notice(self.own, None);
         }
     }
 
     fn close(&self) {}
 
-    fn greet(&self, _: RaftId) {}
+    fn connect(&self, _: RaftId) {}
 }
 
 /// One raft node of a test.
 pub(crate) struct Node {
     pub handle: Handle,
-    pub seen: Seen,
+    pub recorded: Recorded,
     pub faults: DiskFaults,
 }
 
@@ -192,9 +192,12 @@ impl Cluster {
 
     pub(crate) fn begin(&mut self, id: u64, begin: Begin) {
         let (storage, faults) = self.storage(id);
-        let seen = Seen::default();
-        let (config, machine, peers) =
-            (self.config(id), Recorder(seen.clone()), self.net.peers(id));
+        let recorded = Recorded::default();
+        let (config, machine, peers) = (
+            self.config(id),
+            Recorder(recorded.clone()),
+            self.net.peers(id),
+        );
         let started = match begin {
             Begin::Start => Replica::start(config, machine, storage, peers),
             Begin::Bootstrap => {
@@ -207,7 +210,7 @@ impl Cluster {
         let handle = started.unwrap();
         self.adopt(Node {
             handle,
-            seen,
+            recorded,
             faults,
         });
     }
@@ -222,7 +225,7 @@ impl Cluster {
     pub(crate) async fn join(&self, id: u64) {
         let leader = self.leader().await;
         leader.add_learner(member(id, "memory")).await.unwrap();
-        let promoted = leader.promote_when_caught_up(raft_id(id), PATIENCE).await;
+        let promoted = leader.promote_when_caught_up(raft_id(id), TIMEOUT).await;
         promoted.unwrap();
     }
 
@@ -232,7 +235,7 @@ impl Cluster {
 
     pub(crate) async fn stop(&mut self, id: u64) {
         let node = self.nodes.remove(&id).unwrap();
-        node.handle.shutdown(PATIENCE).await.unwrap();
+        node.handle.shutdown(TIMEOUT).await.unwrap();
     }
 
     /// A member that leads and may propose.
@@ -261,15 +264,15 @@ impl Cluster {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, proposed)
+        tokio::time::timeout(TIMEOUT, proposed)
             .await
             .expect("nobody takes a proposal")
     }
 
     /// Proposes until the leader, which keeps three snapshots, has compacted its log past `index`.
     /// Returns the number of proposals and the index of the last one.
-    pub(crate) async fn outgrow(&self, index: u64) -> (usize, u64) {
-        let outgrown = async {
+    pub(crate) async fn compact_past(&self, index: u64) -> (usize, u64) {
+        let compacted = async {
             let mut count = 0;
             loop {
                 let last = self.propose("more").await;
@@ -279,7 +282,7 @@ impl Cluster {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, outgrown)
+        tokio::time::timeout(TIMEOUT, compacted)
             .await
             .expect("the log is not shortened")
     }
@@ -289,7 +292,7 @@ impl Cluster {
         for node in self.nodes.values() {
             wait(&node.handle, |s| s.applied >= index).await;
         }
-        let mut all = self.nodes.values().map(|n| n.seen.entries());
+        let mut all = self.nodes.values().map(|n| n.recorded.entries());
         let first = all.next().unwrap();
         for other in all {
             assert_eq!(other, first);

@@ -9,7 +9,7 @@ use consensus::{Member, Membership, RaftId};
 use replica::{Applied, Handle, RestoreError, SnapshotSource, StateMachine, Status};
 
 /// The timeout of every wait.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// A leader that gets no CPU time for eight ticks loses its leadership, so this must not be short.
 pub(crate) const TICK: Duration = Duration::from_millis(80);
 
@@ -27,12 +27,12 @@ pub(crate) fn member(id: u64, addr: &str) -> Member {
 
 /// What a state machine has seen.
 #[derive(Clone, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Recorded {
     entries: Arc<Mutex<Vec<(u64, Bytes)>>>,
     restored: Arc<Mutex<u64>>,
 }
 
-impl Seen {
+impl Recorded {
     pub(crate) fn entries(&self) -> Vec<(u64, Bytes)> {
         self.entries.lock().unwrap().clone()
     }
@@ -44,7 +44,7 @@ impl Seen {
 }
 
 /// Entries that say `panic` make it panic.
-pub(crate) struct Recorder(pub Seen);
+pub(crate) struct Recorder(pub Recorded);
 
 struct Capture(Vec<(u64, Bytes)>);
 
@@ -107,7 +107,7 @@ pub(crate) async fn has_dropped(at: &Handle, index: u64) -> bool {
 /// Waits until the status satisfies `wanted`.
 pub(crate) async fn wait(handle: &Handle, wanted: impl Fn(&Status) -> bool) -> Arc<Status> {
     let mut status = handle.status();
-    let waited = tokio::time::timeout(PATIENCE, status.wait_for(|s| wanted(s))).await;
+    let waited = tokio::time::timeout(TIMEOUT, status.wait_for(|s| wanted(s))).await;
     match waited {
         Ok(Ok(status)) => status.clone(),
         Ok(Err(_)) => panic!("the replica is gone: {:?}", handle.status_now()),

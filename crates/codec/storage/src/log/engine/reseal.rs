@@ -30,7 +30,7 @@ const LOCK_FILE: &str = "LOCK";
 const BATCH_ENTRIES: usize = 256;
 
 /// Completes or rolls back an interrupted replacement of the log in `dir`.
-pub(super) fn settle(dir: &Path) -> io::Result<()> {
+pub(super) fn recover_replacement(dir: &Path) -> io::Result<()> {
     let (next, old) = (dir.with_extension(NEXT), dir.with_extension(OLD));
     if !dir.exists() && old.exists() && next.exists() {
         fs::rename(&next, dir)?;
@@ -48,8 +48,8 @@ impl EngineLog {
     pub(super) fn replace_by_copy(&mut self) -> io::Result<()> {
         self.check_usable().map_err(io::Error::other)?;
         let dir = self.config.dir.clone();
-        settle(&dir)?;
-        if !self.has_room(self.size_bytes()) {
+        recover_replacement(&dir)?;
+        if !self.has_space(self.size_bytes()) {
             let mib = (self.size_bytes() + self.config.budget.reserve_bytes).div_ceil(1 << 20);
             let text = format!("a copy of the raft log needs {mib} MiB of free space");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
@@ -59,7 +59,7 @@ impl EngineLog {
             fs::rename(&dir, dir.with_extension(OLD))?;
             Ok(batch)
         });
-        let batch = copied.inspect_err(|_| drop(settle(&dir)))?;
+        let batch = copied.inspect_err(|_| drop(recover_replacement(&dir)))?;
         // From here on the open files are not the log any more.
         self.failed = true;
         disk::sync_dir(disk::parent(&dir))?;
@@ -68,7 +68,7 @@ impl EngineLog {
         self.engine = open_engine(&dir, &self.fs).map_err(io::Error::other)?;
         self.state.batch = batch;
         self.failed = false;
-        settle(&dir)
+        recover_replacement(&dir)
     }
 
     /// Writes the copy, and returns the number of its last batch.
@@ -78,18 +78,18 @@ impl EngineLog {
             end_mark: None,
             ..self.config.clone()
         };
-        let (mut copy, _) = Self::open_settled(config).map_err(io::Error::other)?;
+        let (mut copy, _) = Self::open_recovered(config).map_err(io::Error::other)?;
         copy.state = self.state.clone();
         // The empty batch at the end is for a log without entries.
         for entries in entries.chunks(BATCH_ENTRIES).chain([&[][..]]) {
-            copy.write_again(entries).map_err(io::Error::other)?;
+            copy.append_copies(entries).map_err(io::Error::other)?;
         }
         // A child process that is being spawned shares the lock, which would block the next open.
         fs::remove_file(copy.config.dir.join(LOCK_FILE))?;
         Ok(copy.state.batch)
     }
 
-    fn write_again(&mut self, entries: &[Entry]) -> Result<(), AppendError> {
+    fn append_copies(&mut self, entries: &[Entry]) -> Result<(), AppendError> {
         let mut records = EngineBatch::default();
         if let Err(e) = records.add_entries::<Record>(GROUP, &self.encode(entries)) {
             return Err(self.failure(&e.to_string()));

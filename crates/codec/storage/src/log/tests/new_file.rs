@@ -8,7 +8,7 @@ fn append(log: &mut EngineLog, bytes: usize) {
 }
 
 /// Creates a log with one entry and a truncated second file, then reopens it and appends.
-fn begun_anew(path: &Path, header_bytes: usize, zeros: usize) -> PathBuf {
+fn log_with_recreated_file(path: &Path, header_bytes: usize, zeros: usize) -> PathBuf {
     append(&mut open(path).0, 9);
     let mut left = fs::read(only_file(path)).unwrap();
     left.truncate(header_bytes);
@@ -20,10 +20,10 @@ fn begun_anew(path: &Path, header_bytes: usize, zeros: usize) -> PathBuf {
 }
 
 #[test]
-fn what_is_written_to_a_file_that_was_begun_anew_is_read_at_every_later_start() {
+fn a_recreated_file_stays_readable() {
     for (header_bytes, zeros) in (0..=69).map(|cut| (cut, 0)).chain([(0, 2 << 20)]) {
         let dir = scratch();
-        begun_anew(dir.path(), header_bytes, zeros);
+        log_with_recreated_file(dir.path(), header_bytes, zeros);
         append(&mut open(dir.path()).0, 9);
         let wanted = [entry(1, 1, 9), entry(2, 1, 2_000), entry(3, 1, 9)];
         assert_eq!(open(dir.path()).1.entries, wanted, "{header_bytes} {zeros}");
@@ -31,9 +31,9 @@ fn what_is_written_to_a_file_that_was_begun_anew_is_read_at_every_later_start() 
 }
 
 #[test]
-fn the_first_batch_of_such_a_file_is_told_torn_from_damaged() {
+fn distinguishes_torn_from_damaged_in_a_recreated_file() {
     let dir = scratch();
-    let file = begun_anew(dir.path(), 0, 0);
+    let file = log_with_recreated_file(dir.path(), 0, 0);
     let whole = fs::read(&file).unwrap();
     for at in (0..80).chain(whole.len() - 80..whole.len()) {
         let mut flipped = whole.clone();

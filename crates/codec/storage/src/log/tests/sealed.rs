@@ -111,7 +111,7 @@ fn a_crash_at_any_step_of_the_replacement_leaves_the_whole_log() {
 }
 
 #[test]
-fn a_log_without_room_for_its_copy_goes_on_as_it_is() {
+fn resealing_on_a_full_disk_leaves_the_log_usable() {
     let (dir, key) = (scratch(), Key::generate());
     let config = member(dir.path(), &[&key]);
     let (mut log, _) = written(&config);
@@ -124,7 +124,7 @@ fn a_log_without_room_for_its_copy_goes_on_as_it_is() {
 }
 
 #[test]
-fn the_torn_end_of_a_sealed_log_is_told_from_damage() {
+fn distinguishes_torn_from_damaged_in_a_sealed_log() {
     let (dir, key) = (scratch(), Key::generate());
     let config = EngineLogConfig {
         end_mark: None,
