@@ -5,17 +5,17 @@
 //! read. Damage is always reported as an error, and a failed sync is never retried.
 
 mod disk;
+mod key_store;
 mod keys;
 mod local_db;
 mod log;
-mod records;
 mod snapshot;
 mod state_dir;
-mod vault;
 
 pub use disk::{
     SmallFileError, available_bytes, read_small_file, sync_dir, unused_name, write_atomic,
 };
+pub use key_store::{KEYS_FILE, Vault, WrongKey};
 pub use keys::Keys;
 pub use local_db::{Batch, LocalDb, LocalDbError, OpenOutcome, Tree};
 pub use log::{
@@ -27,4 +27,3 @@ pub use snapshot::{
     SnapshotReceiver, SnapshotStore, SnapshotWriter,
 };
 pub use state_dir::{FORMAT_VERSION, StateDir, StateDirError, raise_format, retired_logs};
-pub use vault::{KEYS_FILE, Vault, WrongKey};

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{Flock, FlockArg};
 
 use crate::disk::{self, SmallFileError};
-use crate::vault::{KEYS_FILE, Vault};
+use crate::key_store::{KEYS_FILE, Vault};
 
 /// The newest format of a state directory that this release reads. A directory has the feature
 /// level of the log in it as its format.

@@ -5,20 +5,15 @@
 //!
 //! Core crates never use the generated types. They work on the domain types of `types`.
 
-mod access;
-pub mod backup;
-mod claim;
 pub mod convert;
-mod image;
-mod ingress;
 pub mod labels;
 pub mod log;
-pub mod operation;
+mod log_cursor;
 pub mod reason;
 mod record;
 mod refusal;
-mod seen;
 pub mod snapshot;
+pub mod state_backup;
 #[cfg(any(test, feature = "testgen"))]
 pub mod testgen;
 
@@ -26,9 +21,10 @@ pub mod testgen;
 mod tests;
 
 pub use docker::swarmkit::v1 as api;
+pub use log_cursor::Seen;
 pub use record::RecordError;
+pub use record::volumes::operation;
 pub use refusal::Refusal;
-pub use seen::Seen;
 
 /// Packages with SwarmKit's names and numbers.
 pub mod docker {

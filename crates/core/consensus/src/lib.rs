@@ -23,10 +23,10 @@
 //! This crate has no clock, randomness or I/O, and treats the data of entries as opaque.
 
 mod chains;
-mod changes;
 mod codec;
 mod config;
 mod convert;
+mod leader;
 mod log;
 mod logger;
 mod member;

@@ -24,8 +24,9 @@
 //! | [`users`] | The user CA, client certificates and user tokens |
 
 pub mod chain;
-pub mod comeback;
 pub mod csr;
+pub mod expired_renewal;
+pub mod external;
 pub mod files;
 pub mod identity;
 pub mod issuance;
@@ -33,7 +34,6 @@ pub mod node_cert;
 pub mod renewal;
 pub mod root;
 pub mod rotation;
-pub mod successor;
 pub mod token;
 pub mod users;
 

@@ -24,9 +24,9 @@ use types::{Node, NodeId, SecretBytes, Timestamp};
 
 use crate::chain::{NodeChain, RootBundle};
 use crate::csr::PrivateKeyPem;
+use crate::external::{Issuer, is_same};
 use crate::pem::split_first;
 use crate::root::{RootCa, RootError};
-use crate::successor::{Issuer, is_same};
 use crate::token::root_digest;
 
 /// The maximum number of nodes asked to renew in one step, which spreads the load.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pki::csr::CheckedCsr;
+use pki::external::Issuer;
 use pki::rotation::{self, Phase, Rotator, Signer, Step};
-use pki::successor::Issuer;
 use pki::{CertificateOrder, Csr, NodeChain, RootBundle, RootCa, Serial, Usage};
 use types::cluster::{JoinTokens, RootCa as Roots};
 use types::entropy::SeededEntropy;

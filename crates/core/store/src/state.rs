@@ -10,11 +10,11 @@ use types::{
     Resource, Secret, SecretId, Service, ServiceId, ServiceSpec, StoredImage, Timestamp, Volume,
 };
 
-use crate::claims::ClaimIndex;
 use crate::digest::Digest;
 use crate::ports::PortIndex;
 use crate::table::Table;
 use crate::tasks::TaskTable;
+use crate::volumes::ClaimIndex;
 
 /// A spec version of a service that something still uses.
 #[derive(Debug, Clone, PartialEq)]

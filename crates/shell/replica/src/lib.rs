@@ -27,9 +27,9 @@ mod handle;
 mod log_thread;
 pub mod net;
 mod peers;
-mod replica;
 mod requests;
 mod snapshotter;
+mod start;
 mod threads;
 
 pub use api::{
@@ -38,5 +38,5 @@ pub use api::{
 };
 pub use handle::{Closed, Handle, PeerReports};
 pub use peers::Peers;
-pub use replica::{Replica, StartError, Storage};
+pub use start::{Replica, StartError, Storage};
 pub use threads::{SystemThreads, ThreadWork, Threads};

@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use consensus::SnapshotMeta;
 
 use super::blocks::{Reader, Source};
+use super::meta::{decode_snapshot_meta, encode_snapshot_meta};
 use super::{SnapshotError, damaged, io_error};
 use crate::disk::read_full;
-use crate::records;
 
 pub(super) const HEADER: [u8; 8] = *b"SWSNAP\x01\x00";
 const FOOT_MAGIC: [u8; 8] = *b"SWSNAPEN";
@@ -64,7 +64,7 @@ pub(super) fn encode_tail(
     checksum: u32,
     meta: &SnapshotMeta,
 ) -> Vec<u8> {
-    let meta = records::encode_snapshot_meta(meta);
+    let meta = encode_snapshot_meta(meta);
     let mut trailer = Vec::with_capacity(TRAILER_FIXED_BYTES + meta.len());
     trailer.extend_from_slice(&payload_bytes.to_be_bytes());
     trailer.extend_from_slice(&chunks.to_be_bytes());
@@ -108,7 +108,7 @@ pub(super) fn read_trailer(path: &Path, source: &Source) -> Result<Trailer, Snap
     if trailer.len() != TRAILER_FIXED_BYTES + meta_bytes {
         return Err(damaged(path, "its trailer has the wrong length"));
     }
-    let meta = records::decode_snapshot_meta(&trailer[TRAILER_FIXED_BYTES..])
+    let meta = decode_snapshot_meta(&trailer[TRAILER_FIXED_BYTES..])
         .map_err(|e| damaged(path, &e.to_string()))?;
     Ok(Trailer {
         payload_bytes: be_u64(&trailer[..8]),

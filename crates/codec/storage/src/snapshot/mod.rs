@@ -8,6 +8,7 @@
 
 mod blocks;
 mod format;
+mod meta;
 mod receive;
 mod reseal;
 mod write;

@@ -8,6 +8,7 @@
 mod cluster;
 mod config;
 mod container;
+mod csi_volume;
 mod data_path;
 mod meta;
 mod mount;
@@ -21,7 +22,6 @@ mod service;
 mod task;
 mod task_spec;
 mod time;
-mod volume;
 
 use std::convert::Infallible;
 use std::fmt;

@@ -13,7 +13,7 @@ use consensus::{
 };
 use proptest::prelude::*;
 
-mod bad_days;
+mod failures;
 
 fn id(n: u64) -> RaftId {
     RaftId::new(n).expect("ids of tests are not zero")

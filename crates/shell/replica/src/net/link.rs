@@ -13,7 +13,7 @@ use wire::swarm::v1::RaftMessageBatch;
 use wire::swarm::v1::raft_transport_client::RaftTransportClient;
 
 use super::backoff::Backoff;
-use super::guard::{self, CallMetadata};
+use super::metadata::{self, CallMetadata};
 use super::{Dial, convert};
 use crate::handle::PeerReports;
 
@@ -117,7 +117,7 @@ type Answer = Result<
 
 fn lost(context: &LinkContext, answer: Answer) -> Ended {
     if let Ok(Err(status)) = answer {
-        if let Some(notice) = guard::notice(&status, context.metadata.to) {
+        if let Some(notice) = metadata::notice(&status, context.metadata.to) {
             context.reports.events.send(notice);
         }
         let (peer, addr) = (context.metadata.to, &context.addr);

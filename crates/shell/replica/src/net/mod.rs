@@ -3,20 +3,20 @@
 //!
 //! The caller dials and accepts connections, and is responsible for TLS.
 
+mod address_book;
 mod backoff;
-mod book;
 pub mod convert;
-mod guard;
 mod link;
+mod metadata;
 mod peers;
 mod probe;
-mod sender;
 mod server;
+mod snapshot_sender;
 
 use std::future::Future;
 use std::pin::Pin;
 
-pub use book::Addresses;
+pub use address_book::Addresses;
 pub use peers::{GrpcPeers, Identity};
 pub use server::{Forks, NodeOf, RaftService};
 

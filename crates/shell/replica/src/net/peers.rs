@@ -12,11 +12,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic::metadata::errors::InvalidMetadataValue;
 
-use super::book::{AddressBook, Addresses};
-use super::guard::CallMetadata;
+use super::address_book::{AddressBook, Addresses};
 use super::link::{self, LinkContext, QUEUE_MESSAGES};
+use super::metadata::CallMetadata;
 use super::probe::{ProbeResult, probe};
-use super::{Dial, sender};
+use super::{Dial, snapshot_sender};
 use crate::events::Event;
 use crate::handle::PeerReports;
 use crate::peers::Peers;
@@ -244,7 +244,7 @@ impl Peers for GrpcPeers {
             if let Some(previous) = link.snapshot.take() {
                 previous.abort();
             }
-            let transfer = sender::run(link.context.clone(), message, file);
+            let transfer = snapshot_sender::run(link.context.clone(), message, file);
             link.snapshot = Some(self.runtime.spawn(transfer));
         });
         if !linked && let Some(reports) = self.reports.get() {

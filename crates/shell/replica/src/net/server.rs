@@ -17,7 +17,7 @@ use wire::swarm::v1::{
     RaftSnapshotId, RaftSnapshotProgress,
 };
 
-use super::{GrpcPeers, convert, guard};
+use super::{GrpcPeers, convert, metadata};
 use crate::handle::Handle;
 
 /// The maximum gRPC message size. A batch holds 1 MiB of entries plus one message of at most 2 MiB.
@@ -111,9 +111,9 @@ impl RaftService {
     async fn check(&self, metadata: &MetadataMap, call: &Extensions) -> Result<RaftId, Status> {
         let status = self.handle.status_now();
         let (own, membership) = (status.id, &status.membership);
-        let from = guard::caller(metadata, &self.cluster_id)?;
+        let from = metadata::caller(metadata, &self.cluster_id)?;
         if self.peers.notifiable().borrow().contains(&from) {
-            return Err(guard::removed(self.forks.get(&from)));
+            return Err(metadata::removed(self.forks.get(&from)));
         }
         let is_removed = membership.removed.contains(&from);
         if is_removed {
@@ -122,8 +122,8 @@ impl RaftService {
             let probe = Message::empty(MessageKind::HeartbeatResponse, from, own, 0);
             self.step(probe).await?;
         }
-        guard::check_receiver(metadata, own)?;
-        let addr = guard::addr(metadata);
+        metadata::check_receiver(metadata, own)?;
+        let addr = metadata::addr(metadata);
         match membership.members.get(&from) {
             Some(member) if (self.node_of)(call).as_ref() != Some(&member.node_id) => {
                 let text = format!("raft member {from} is a different node from the caller");
@@ -131,7 +131,7 @@ impl RaftService {
             }
             _ if addr.is_empty() || is_removed => {}
             Some(_) => match self.peers.original(from, addr).await {
-                Some(original) => return Err(guard::duplicate(&original)),
+                Some(original) => return Err(metadata::duplicate(&original)),
                 None => self.peers.record_advertised(from, addr),
             },
             // The leader may be one that this member has not heard of yet.
@@ -148,7 +148,7 @@ impl RaftService {
     ) -> Result<RaftId, Status> {
         let from = self.check(metadata, call).await?;
         match self.handle.status_now().membership.removed.contains(&from) {
-            true => Err(guard::leaving()),
+            true => Err(metadata::leaving()),
             false => Ok(from),
         }
     }
@@ -200,7 +200,7 @@ impl RaftTransport for RaftService {
             let batch = tokio::select! {
                 biased;
                 _ = notifiable.wait_for(|all| all.contains(&from)) => {
-                    return Err(guard::removed(self.forks.get(&from)));
+                    return Err(metadata::removed(self.forks.get(&from)));
                 }
                 batch = batches.message() => batch?,
             };

@@ -8,8 +8,9 @@ use types::backup::{Method, Retention, Snapshot};
 use types::operation::{Move, Outcome, Phase, Restore, Work};
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
-use crate::claim::{meta, read_meta};
-use crate::record::{RecordError, Result, id, id_bytes, optional_id, optional_id_bytes};
+use crate::record::field::{
+    RecordError, Result, id, id_bytes, meta, optional_id, optional_id_bytes, read_meta,
+};
 use crate::swarm::v1::backup_work::Method as MethodRecord;
 use crate::swarm::v1::operation_work::Kind;
 use crate::swarm::v1::{self, OperationPhase};

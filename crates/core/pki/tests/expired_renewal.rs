@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pki::comeback::{Proof, Refused, held_key, request};
 use pki::csr::CheckedCsr;
+use pki::expired_renewal::{Proof, Refused, held_key, request};
 use pki::{CertificateOrder, ChainError, Csr, NodeChain, PrivateKeyPem, RootCa, Serial};
 use types::node::IssuanceState;
 use types::{ClusterId, Node, NodeId, NodeRole, NodeSpec, NodeState, Timestamp};

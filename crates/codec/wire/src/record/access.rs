@@ -10,8 +10,7 @@ use types::image::Sha256;
 use types::webhook::Webhook;
 use types::{Annotations, ConfigId, NetworkId, SecretBytes, SecretId, ServiceId, Timestamp};
 
-use crate::claim::{meta, read_meta};
-use crate::record::{RecordError, Result, column, id, id_bytes};
+use crate::record::field::{RecordError, Result, column, id, id_bytes, meta, read_meta};
 use crate::swarm::v1;
 
 pub(crate) fn user(user: &User) -> v1::UserRecord {

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use types::Timestamp;
 
 use super::snapshot::state;
-use crate::backup::{BackupError, Header, read, write};
+use crate::state_backup::{BackupError, Header, read, write};
 
 fn file(header: &Header, state: &store::State) -> Vec<u8> {
     let mut bytes = Vec::new();

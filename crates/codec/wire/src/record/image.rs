@@ -4,8 +4,7 @@ use types::image::{Blob, DigestError, ImageKind, Manifest};
 use types::node::Platform;
 use types::{ImageId, StoredImage};
 
-use crate::claim::{meta, read_meta};
-use crate::record::{RecordError, id, id_bytes};
+use crate::record::field::{RecordError, id, id_bytes, meta, read_meta};
 use crate::swarm::v1;
 
 impl From<Blob> for v1::ImageBlob {

@@ -13,8 +13,8 @@ use wire::swarm::v1::{RaftMessage, RaftSnapshotChunk};
 
 use super::backoff::Backoff;
 use super::convert;
-use super::guard;
 use super::link::LinkContext;
+use super::metadata;
 
 /// The size of a chunk on the wire, well below the message limit. It holds one file chunk with its
 /// framing, so every delivered chunk advances the receiver.
@@ -69,7 +69,7 @@ async fn transfer(context: &LinkContext, message: RaftMessage, file: Arc<Snapsho
             Ok(true) => return true,
             Ok(false) => {}
             Err(status) => {
-                if let Some(notice) = guard::notice(&status, context.metadata.to) {
+                if let Some(notice) = metadata::notice(&status, context.metadata.to) {
                     context.reports.events.send(notice);
                     return false;
                 }
@@ -282,7 +282,7 @@ mod tests {
         };
         let (events, _reported) = events::channel();
         let context = LinkContext {
-            metadata: guard::CallMetadata::new(&identity, id(2)).unwrap(),
+            metadata: metadata::CallMetadata::new(&identity, id(2)).unwrap(),
             addr: serve(FlakyPeer {
                 store: to.clone(),
                 streams: AtomicU32::new(0),

@@ -1,27 +1,10 @@
 //! The stored form of volume claims and inventories.
 
 use types::claim::VolumePolicy;
-use types::{Claim, ClaimId, Inventory, Meta, NodeId, Timestamp};
+use types::{Claim, ClaimId, Inventory, NodeId};
 
-use crate::record::{RecordError, Result, column, id, id_bytes, ids};
+use crate::record::field::{RecordError, Result, column, id, id_bytes, ids, meta, read_meta};
 use crate::swarm::v1;
-
-pub(crate) fn meta(meta: &Meta) -> Option<v1::MetaRecord> {
-    Some(v1::MetaRecord {
-        version: meta.version,
-        created_at_ns: meta.created_at.0,
-        updated_at_ns: meta.updated_at.0,
-    })
-}
-
-pub(crate) fn read_meta(record: Option<v1::MetaRecord>) -> Result<Meta> {
-    let record = record.ok_or(RecordError::Unknown("meta"))?;
-    Ok(Meta {
-        version: record.version,
-        created_at: Timestamp(record.created_at_ns),
-        updated_at: Timestamp(record.updated_at_ns),
-    })
-}
 
 pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
     v1::ClaimRecord {

@@ -4,8 +4,7 @@ use prost::bytes::Bytes;
 use types::ingress::{Attempts, Console, HostCertificate, Ingress, Issued, Proxy, Settings};
 use types::{Annotations, CertificateId, IngressId, NodeId, SecretBytes, Timestamp};
 
-use crate::claim::{meta, read_meta};
-use crate::record::{RecordError, Result, id, id_bytes};
+use crate::record::field::{RecordError, Result, id, id_bytes, meta, read_meta};
 use crate::swarm::v1;
 
 fn bytes(secret: &SecretBytes) -> Bytes {

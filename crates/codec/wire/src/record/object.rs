@@ -1,96 +1,16 @@
-//! The stored form of objects, used in the raft log and in snapshots.
-//!
-//! Unlike the API conversions, this form is lossless, and decoding rejects anything that this
-//! version would not have written.
-
-use std::sync::Arc;
+//! Encodes an object or a key of any kind, and the extra fields of clusters, nodes and services.
 
 use bytes::Bytes;
 use store::{Key, Object};
-use types::service::{CanaryPhase, Endpoint, ServiceSpec};
-use types::task::{Eviction, Task, TaskStatus, message};
-use types::{Annotations, Cluster, Driver, Meta, NodeId, TaskId, TaskState, Timestamp};
+use types::service::CanaryPhase;
+use types::{Cluster, NodeId, Task, TaskId};
 
-use crate::api;
-use crate::claim;
-use crate::convert::ConvertError;
-use crate::operation;
-use crate::reason;
+use super::field::{RecordError, Result, id, id_bytes, known};
+use super::task::{Shared, read_task, task};
+use super::volumes::{claim, operation};
+use super::{access, image, ingress};
 use crate::swarm::v1::{self, ObjectKind, object_record};
-
-/// The length of a binary ID.
-pub(crate) const ID_BYTES: usize = 16;
-
-/// Why a record cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RecordError {
-    /// A field cannot be converted.
-    #[error("{0}")]
-    Convert(#[from] ConvertError),
-    /// An ID is zero or not 16 bytes long, or a column of IDs is truncated.
-    #[error("{0} does not hold ids of {ID_BYTES} bytes")]
-    Id(&'static str),
-    /// Columns of a run differ in length.
-    #[error("{0} and the tasks of the same run differ in number")]
-    Columns(&'static str),
-    /// A kind, state or alternative that this version does not know.
-    #[error("{0} holds something that this version does not know")]
-    Unknown(&'static str),
-    /// A task refers to a revision that does not precede it in the snapshot.
-    #[error("task {0} names a spec that is not there")]
-    NoSpec(TaskId),
-}
-
-pub(crate) type Result<T> = std::result::Result<T, RecordError>;
-
-/// Reads a column of concatenated IDs.
-pub(crate) fn ids<T>(
-    field: &'static str,
-    column: &[u8],
-    read: fn(&[u8]) -> Option<T>,
-) -> Result<Vec<T>> {
-    if !column.len().is_multiple_of(ID_BYTES) {
-        return Err(RecordError::Id(field));
-    }
-    let read = |bytes| read(bytes).ok_or(RecordError::Id(field));
-    column.chunks_exact(ID_BYTES).map(read).collect()
-}
-
-/// Concatenates IDs into a column.
-pub(crate) fn column(ids: impl Iterator<Item = [u8; ID_BYTES]>) -> Bytes {
-    ids.flatten().collect::<Vec<u8>>().into()
-}
-
-/// Reads one id.
-pub(crate) fn id<T>(field: &'static str, bytes: &[u8], read: fn(&[u8]) -> Option<T>) -> Result<T> {
-    read(bytes).ok_or(RecordError::Id(field))
-}
-
-pub(crate) fn optional_id<T>(
-    field: &'static str,
-    bytes: &[u8],
-    read: fn(&[u8]) -> Option<T>,
-) -> Result<Option<T>> {
-    if bytes.is_empty() {
-        Ok(None)
-    } else {
-        id(field, bytes, read).map(Some)
-    }
-}
-
-/// Writes one id.
-pub(crate) fn id_bytes(id: [u8; ID_BYTES]) -> Bytes {
-    Bytes::copy_from_slice(&id)
-}
-
-pub(crate) fn optional_id_bytes(id: Option<[u8; ID_BYTES]>) -> Bytes {
-    id.map_or_else(Bytes::new, id_bytes)
-}
-
-/// Reads a task state.
-pub(crate) fn task_state(field: &'static str, number: i32) -> Result<TaskState> {
-    TaskState::from_number(number).ok_or(RecordError::Unknown(field))
-}
+use crate::{api, reason};
 
 /// Encodes an object. A task includes its full spec.
 pub(crate) fn object(object: &Object) -> v1::ObjectRecord {
@@ -112,16 +32,16 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         Object::Volume(row) => Record::Volume(Box::new((&**row).into())),
         Object::Extension(row) => Record::Extension((&**row).into()),
         Object::Resource(row) => Record::Resource((&**row).into()),
-        Object::User(row) => Record::User(crate::access::user(row)),
-        Object::Stack(row) => Record::Stack(crate::access::stack(row)),
-        Object::UserAuthority(row) => Record::UserAuthority(crate::access::authority(row)),
-        Object::Webhook(row) => Record::Webhook(crate::access::webhook(row)),
+        Object::User(row) => Record::User(access::user(row)),
+        Object::Stack(row) => Record::Stack(access::stack(row)),
+        Object::UserAuthority(row) => Record::UserAuthority(access::authority(row)),
+        Object::Webhook(row) => Record::Webhook(access::webhook(row)),
         Object::Claim(row) => Record::Claim(claim::claim(row)),
         Object::Inventory(row) => Record::Inventory(claim::inventory(row)),
-        Object::Ingress(row) => Record::Ingress(crate::ingress::ingress(row)),
-        Object::Proxy(row) => Record::Proxy(crate::ingress::proxy(row)),
-        Object::HostCertificate(row) => Record::HostCertificate(crate::ingress::certificate(row)),
-        Object::StoredImage(row) => Record::Image(crate::image::record(row)),
+        Object::Ingress(row) => Record::Ingress(ingress::ingress(row)),
+        Object::Proxy(row) => Record::Proxy(ingress::proxy(row)),
+        Object::HostCertificate(row) => Record::HostCertificate(ingress::certificate(row)),
+        Object::StoredImage(row) => Record::Image(image::record(row)),
         Object::Target(row) => Record::Target(operation::target(row)),
         Object::Operation(row) => Record::Operation((&**row).into()),
     };
@@ -140,26 +60,6 @@ pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1:
         update_origin: origin.map(reason::origin).unwrap_or_default().into(),
         canary_phase: canary.into(),
     }
-}
-
-/// Resolves and deduplicates the data that tasks share in memory.
-pub(crate) trait Shared {
-    /// Returns the spec that the record refers to.
-    fn spec(&self, record: &v1::TaskRecord) -> Option<Arc<ServiceSpec>>;
-
-    /// Replaces parts of the task with equal values that were decoded earlier.
-    fn share(&mut self, task: &mut Task);
-}
-
-/// Nothing is shared: every record carries its spec.
-pub(crate) struct NothingShared;
-
-impl Shared for NothingShared {
-    fn spec(&self, _: &v1::TaskRecord) -> Option<Arc<ServiceSpec>> {
-        None
-    }
-
-    fn share(&mut self, _: &mut Task) {}
 }
 
 /// Reads an object.
@@ -186,25 +86,19 @@ pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> 
         Record::Volume(row) => types::Volume::try_from(*row)?.into(),
         Record::Extension(row) => types::Extension::try_from(row)?.into(),
         Record::Resource(row) => types::Resource::try_from(row)?.into(),
-        Record::User(row) => crate::access::read_user(row)?.into(),
-        Record::Stack(row) => crate::access::read_stack(row)?.into(),
-        Record::UserAuthority(row) => crate::access::read_authority(row)?.into(),
-        Record::Webhook(row) => crate::access::read_webhook(row)?.into(),
+        Record::User(row) => access::read_user(row)?.into(),
+        Record::Stack(row) => access::read_stack(row)?.into(),
+        Record::UserAuthority(row) => access::read_authority(row)?.into(),
+        Record::Webhook(row) => access::read_webhook(row)?.into(),
         Record::Claim(row) => claim::read_claim(row)?.into(),
         Record::Inventory(row) => claim::read_inventory(row)?.into(),
-        Record::Ingress(row) => crate::ingress::read_ingress(row)?.into(),
-        Record::Proxy(row) => crate::ingress::read_proxy(row)?.into(),
-        Record::HostCertificate(row) => crate::ingress::read_certificate(row)?.into(),
-        Record::Image(row) => crate::image::read(row)?.into(),
+        Record::Ingress(row) => ingress::read_ingress(row)?.into(),
+        Record::Proxy(row) => ingress::read_proxy(row)?.into(),
+        Record::HostCertificate(row) => ingress::read_certificate(row)?.into(),
+        Record::Image(row) => image::read(row)?.into(),
         Record::Target(row) => operation::read_target(row)?.into(),
         Record::Operation(row) => types::Operation::try_from(row)?.into(),
     })
-}
-
-/// Reads the value of an enum whose 0 means none.
-fn known<T>(field: &'static str, number: i32, read: fn(i32) -> Option<T>) -> Result<Option<T>> {
-    let value = || read(number).ok_or(RecordError::Unknown(field));
-    (number != 0).then(value).transpose()
 }
 
 fn canary_of_number(number: i32) -> Option<CanaryPhase> {
@@ -347,139 +241,4 @@ pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
         ObjectKind::Target => Key::Target(id("id", bytes, types::TargetId::from_bytes)?),
         ObjectKind::Operation => Key::Operation(id("id", bytes, types::OperationId::from_bytes)?),
     })
-}
-
-fn task(task: &Task, spec_known: bool) -> v1::TaskRecord {
-    v1::TaskRecord {
-        id: id_bytes(task.id.to_bytes()),
-        version: task.meta.version,
-        created_at_ns: task.meta.created_at.0,
-        updated_at_ns: task.meta.updated_at.0,
-        service_id: optional_id_bytes(task.service_id.map(|id| id.to_bytes())),
-        spec_version: task.spec_version,
-        slot: task.slot,
-        node_id: optional_id_bytes(task.node_id.map(|id| id.to_bytes())),
-        annotations: task.annotations.as_deref().map(Into::into),
-        status: Some(status(&task.status)),
-        desired_state: task.desired_state.number(),
-        networks: task.networks.iter().map(Into::into).collect(),
-        endpoint: task.endpoint.as_deref().map(Into::into),
-        log_driver: task.log_driver.as_deref().map(Into::into),
-        assigned_generic_resources: generic(&task.assigned_generic_resources),
-        job_iteration: task.job_iteration,
-        volumes: task.volumes.iter().map(Into::into).collect(),
-        service_spec: (!spec_known).then(|| Box::new((&*task.service_spec).into())),
-        eviction: task.eviction.as_deref().map(eviction),
-    }
-}
-
-pub(crate) fn eviction(cause: &Eviction) -> v1::EvictionRecord {
-    let preempted_by = match cause {
-        Eviction::PreemptedBy(task) => id_bytes(task.to_bytes()),
-        Eviction::NodeUnfit => Bytes::new(),
-    };
-    v1::EvictionRecord { preempted_by }
-}
-
-pub(crate) fn read_eviction(record: v1::EvictionRecord) -> Result<Eviction> {
-    let by = optional_id("preempted_by", &record.preempted_by, TaskId::from_bytes)?;
-    Ok(by.map_or(Eviction::NodeUnfit, Eviction::PreemptedBy))
-}
-
-/// Writes generic resources.
-pub(crate) fn generic(resources: &[types::GenericResource]) -> Vec<api::GenericResource> {
-    resources.iter().map(Into::into).collect()
-}
-
-/// Reads a list of API messages.
-pub(crate) fn list<A, D>(items: Vec<A>) -> Result<Vec<D>>
-where
-    D: TryFrom<A, Error = ConvertError>,
-{
-    let items: std::result::Result<_, _> = items.into_iter().map(D::try_from).collect();
-    Ok(items?)
-}
-
-fn read_task(mut record: v1::TaskRecord, shared: &mut dyn Shared) -> Result<Task> {
-    let id = id("id", &record.id, TaskId::from_bytes)?;
-    let service_spec = match record.service_spec.take() {
-        Some(spec) => Arc::new(ServiceSpec::try_from(*spec)?),
-        None => shared.spec(&record).ok_or(RecordError::NoSpec(id))?,
-    };
-    let endpoint = record.endpoint.map(Endpoint::try_from).transpose()?;
-    let mut task = Task {
-        id,
-        meta: Meta {
-            version: record.version,
-            created_at: Timestamp(record.created_at_ns),
-            updated_at: Timestamp(record.updated_at_ns),
-        },
-        service_spec,
-        spec_version: record.spec_version,
-        service_id: optional_id(
-            "service_id",
-            &record.service_id,
-            types::ServiceId::from_bytes,
-        )?,
-        slot: record.slot,
-        node_id: optional_id("node_id", &record.node_id, NodeId::from_bytes)?,
-        annotations: record.annotations.map(|a| Box::new(Annotations::from(a))),
-        status: read_status(record.status.unwrap_or_default())?,
-        desired_state: task_state("desired_state", record.desired_state)?,
-        networks: list(record.networks)?.into(),
-        endpoint: endpoint.map(Arc::new),
-        log_driver: record
-            .log_driver
-            .map(|driver| Arc::new(Driver::from(driver))),
-        assigned_generic_resources: list(record.assigned_generic_resources)?,
-        job_iteration: record.job_iteration,
-        volumes: list(record.volumes)?,
-        eviction: record
-            .eviction
-            .map(read_eviction)
-            .transpose()?
-            .map(Box::new),
-    };
-    shared.share(&mut task);
-    Ok(task)
-}
-
-/// Writes a status.
-pub(crate) fn status(status: &TaskStatus) -> v1::TaskStatusRecord {
-    v1::TaskStatusRecord {
-        timestamp_ns: status.timestamp.0,
-        state: status.state.number(),
-        message: status.message.to_string(),
-        err: status.err.to_string(),
-        reason: reason::number(status.stated_reason),
-        container: status.container.as_deref().map(Into::into),
-        ports: status.ports.iter().map(Into::into).collect(),
-        applied_by: optional_id_bytes(status.applied_by.map(|id| id.to_bytes())),
-        applied_at_ns: status.applied_at.0,
-    }
-}
-
-/// Reads a status.
-pub(crate) fn read_status(record: v1::TaskStatusRecord) -> Result<TaskStatus> {
-    Ok(TaskStatus {
-        timestamp: Timestamp(record.timestamp_ns),
-        state: task_state("status.state", record.state)?,
-        message: message(record.message),
-        err: record.err.into(),
-        stated_reason: known("status.reason", record.reason, reason::of_number)?,
-        container: record.container.map(|container| Box::new(container.into())),
-        ports: list(record.ports)?,
-        applied_by: read_applied_by(&record.applied_by)?,
-        applied_at: Timestamp(record.applied_at_ns),
-    })
-}
-
-/// Reads the manager that recorded a status.
-pub(crate) fn read_applied_by(bytes: &[u8]) -> Result<Option<NodeId>> {
-    optional_id("applied_by", bytes, NodeId::from_bytes)
-}
-
-/// Writes the manager that recorded a status.
-pub(crate) fn applied_by(status: &TaskStatus) -> Bytes {
-    optional_id_bytes(status.applied_by.map(|id| id.to_bytes()))
 }

@@ -1,0 +1,20 @@
+//! The stored form of objects, used in the raft log and in snapshots.
+//!
+//! Unlike the API conversions, this form is lossless, and decoding rejects anything that this
+//! version would not have written.
+
+mod access;
+mod field;
+mod image;
+mod ingress;
+mod object;
+mod task;
+pub(crate) mod volumes;
+
+pub use field::RecordError;
+pub(crate) use field::{column, id, id_bytes, ids, list};
+pub(crate) use object::{key, object, object_with, read_key, read_object};
+pub(crate) use task::{
+    NothingShared, Shared, applied_by, eviction, generic, read_applied_by, read_eviction,
+    read_status, status, task_state,
+};

@@ -1,0 +1,4 @@
+//! The stored form of local volumes: their claims, backups, restores and moves.
+
+pub(super) mod claim;
+pub mod operation;
