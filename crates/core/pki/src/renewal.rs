@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use backoff::{Backoff, equal_jitter};
 use types::Timestamp;
 
 use crate::time::human;
@@ -57,14 +58,16 @@ pub fn renew_at(not_before: Timestamp, not_after: Timestamp, random: u64) -> Tim
 /// After expiry, an ordinary renewal succeeds only if a clock is wrong, so the limit is an hour.
 #[must_use]
 pub fn retry_delay(failures: u32, left: Duration, random: u64) -> Duration {
-    let doubled = RETRY_MS_MIN.saturating_mul(1u64 << failures.saturating_sub(1).min(20));
     let left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
     let longest = match left_ms {
         0 => RETRY_MS_MAX,
         left_ms => (left_ms / RETRY_LIFE_PARTS).clamp(RETRY_MS_MIN, RETRY_MS_MAX),
     };
-    let full_ms = doubled.min(longest);
-    Duration::from_millis(full_ms - random % (full_ms / 2 + 1))
+    let backoff = Backoff::new(
+        Duration::from_millis(RETRY_MS_MIN),
+        Duration::from_millis(longest),
+    );
+    equal_jitter(backoff.delay(failures.saturating_sub(1)), random)
 }
 
 /// Returns the problem if `now` is outside the validity period.

@@ -6,6 +6,7 @@
 use std::io::{self, BufWriter, Write};
 use std::time::{Duration, Instant};
 
+use backoff::Backoff;
 use consensus::SnapshotMeta;
 use storage::{SnapshotError, SnapshotInfo, SnapshotStore};
 
@@ -107,9 +108,9 @@ impl SnapshotPolicy {
 
     /// Records a write failure, and schedules a retry. Returns whether it is the first in a row.
     pub(crate) fn failed(&mut self, now: Instant) -> bool {
-        let pause = RETRY.saturating_mul(1 << self.failures.min(16));
+        let delay = Backoff::new(RETRY, RETRY_MAX).delay(self.failures);
         self.missed(now);
-        self.not_before = Some(now + pause.min(RETRY_MAX));
+        self.not_before = Some(now + delay);
         self.failures += 1;
         self.failures == 1
     }

@@ -6,14 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use consensus::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use wire::swarm::v1::RaftMessageBatch;
 use wire::swarm::v1::raft_transport_client::RaftTransportClient;
 
-use super::backoff::Backoff;
 use super::metadata::{self, CallMetadata};
+use super::reconnect;
 use super::{Dial, convert};
 use crate::handle::PeerReports;
 
@@ -41,7 +42,7 @@ pub(super) struct LinkContext {
 
 /// Runs until the queue is closed.
 pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>) {
-    let mut backoff = Backoff::new();
+    let mut backoff = reconnect::backoff();
     // A new link connects immediately, even without a message.
     let mut first = None;
     loop {
@@ -50,7 +51,7 @@ pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>
             Ended::Lost => {}
         }
         context.reports.unreachable(context.metadata.to);
-        tokio::time::sleep(backoff.next_delay()).await;
+        tokio::time::sleep(reconnect::next_delay(&mut backoff)).await;
         // Drop the outdated backlog. Raft resends what is still needed.
         while queue.try_recv().is_ok() {}
         first = queue.recv().await;

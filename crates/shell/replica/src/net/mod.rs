@@ -4,12 +4,12 @@
 //! The caller dials and accepts connections, and is responsible for TLS.
 
 mod address_book;
-mod backoff;
 pub mod convert;
 mod link;
 mod metadata;
 mod peers;
 mod probe;
+mod reconnect;
 mod server;
 mod snapshot_sender;
 

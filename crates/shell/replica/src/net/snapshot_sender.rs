@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use consensus::Message;
 use storage::SnapshotFile;
 use tokio::sync::mpsc;
@@ -11,10 +12,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use wire::swarm::v1::raft_transport_client::RaftTransportClient;
 use wire::swarm::v1::{RaftMessage, RaftSnapshotChunk};
 
-use super::backoff::Backoff;
 use super::convert;
 use super::link::LinkContext;
 use super::metadata;
+use super::reconnect;
 
 /// The size of a chunk on the wire, well below the message limit. It holds one file chunk with its
 /// framing, so every delivered chunk advances the receiver.
@@ -60,7 +61,7 @@ impl TransferProgress {
 
 async fn transfer(context: &LinkContext, message: RaftMessage, file: Arc<SnapshotFile>) -> bool {
     let mut transfer = TransferProgress {
-        backoff: Backoff::new(),
+        backoff: reconnect::backoff(),
         furthest: None,
         failures: 0,
     };
@@ -77,7 +78,7 @@ async fn transfer(context: &LinkContext, message: RaftMessage, file: Arc<Snapsho
             }
         }
         transfer.failures += 1;
-        tokio::time::sleep(transfer.backoff.next_delay()).await;
+        tokio::time::sleep(reconnect::next_delay(&mut transfer.backoff)).await;
     }
     false
 }
