@@ -52,7 +52,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-// === impl Vault ===
+// === impl KeyStore ===
 
 impl Vault {
     /// Reads the key file in `root`. A damaged file is treated as missing, so the error appears

@@ -1,7 +1,7 @@
 //! Verifies certificate chains against the cluster's root CA.
 //!
-//! The path is built and verified by `webpki`, the same code that TLS connections use. What a
-//! verified leaf says is then read strictly by [`crate::identity`].
+//! `webpki` builds and verifies the path, as it does for TLS connections. [`crate::identity`] then
+//! parses the leaf.
 
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};

@@ -112,14 +112,14 @@ impl Driver {
         self.perform_effects()?;
         self.connect_to_voters();
         loop {
-            let is_batching = self.is_batching();
+            let batching = self.is_batching();
             let wakeup = tokio::select! {
                 biased;
                 _ = ticker.tick() => Wakeup::Tick,
                 Some(event) = inbox.events.recv() => Wakeup::Event(event),
                 Some(message) = inbox.messages.recv() => Wakeup::Message(message),
                 control = inbox.controls.recv() => control.map_or(Wakeup::Closed, Wakeup::Control),
-                Some(proposal) = inbox.proposals.recv(), if !is_batching => Wakeup::Proposal(proposal),
+                Some(proposal) = inbox.proposals.recv(), if !batching => Wakeup::Proposal(proposal),
                 Some(read) = inbox.reads.recv() => Wakeup::Read(read),
             };
             if self.handle_inputs(wakeup, inbox)?.is_break() {

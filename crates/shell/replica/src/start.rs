@@ -56,7 +56,7 @@ pub enum StartError {
         /// Snapshot files that failed their checks.
         damaged: usize,
     },
-    /// The directory says that this member has run before, and its log is gone.
+    /// The `member` file exists, but the log is missing.
     #[error("cannot start raft member {0}: its log is gone")]
     LogMissing(RaftId),
     /// The directory belongs to another member.
@@ -242,7 +242,7 @@ impl Storage {
     }
 }
 
-// === impl Replica ===
+// === impl RaftNode ===
 
 impl Replica {
     /// Starts a member from its storage. With empty storage, it waits to be added to a cluster.

@@ -311,7 +311,7 @@ async fn members_are_added_promoted_and_removed() {
 
     let leaving = cluster.handle(4);
     leader.remove(raft_id(4)).await.unwrap();
-    let status = wait(&leaving, |s| s.removal == Removal::OnApplied).await;
+    let status = wait(&leaving, |s| s.removal == Removal::Done).await;
     assert!(status.membership.voters.len() <= 4);
     let error = leader.add_learner(member(4, "memory")).await.unwrap_err();
     let removed = Rejected::Change(ChangeRefused::WasRemoved(raft_id(4)));

@@ -253,7 +253,7 @@ async fn a_member_removed_while_down_is_notified_on_restart() {
         restarted.push(start(&dir, id, Some(&addr), false).await);
     }
     let third = start(&dir, 3, Some(&addr), false).await;
-    wait(&third.handle, |s| s.removal == Removal::OnApplied).await;
+    wait(&third.handle, |s| s.removal == Removal::Done).await;
 }
 
 /// A call with these metadata, which need not be those of a member.
@@ -433,5 +433,5 @@ async fn a_removal_notice_waits_until_the_removal_is_durable() {
     assert_eq!(status.removal, Removal::Lingering);
 
     commits.write_below(u64::MAX);
-    wait(&second.handle, |s| s.removal == Removal::OnApplied).await;
+    wait(&second.handle, |s| s.removal == Removal::Done).await;
 }

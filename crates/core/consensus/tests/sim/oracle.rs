@@ -28,7 +28,7 @@ pub(crate) struct Oracle {
     history: BTreeMap<u64, u64>,
     /// Acknowledged serials and their indexes.
     pub acked: BTreeMap<u64, u64>,
-    /// Serials whose clients were told that nothing was appended.
+    /// Serials whose writes were rejected.
     failed: BTreeSet<u64>,
     pub newest_ack: u64,
     pub membership: Membership,
@@ -115,13 +115,13 @@ impl Oracle {
         );
     }
 
-    /// R1 begins: a client was told that its write is at an index.
+    /// Records an acknowledged write, for R1.
     pub(crate) fn acked(&mut self, serial: u64, index: u64) {
         self.acked.insert(serial, index);
         self.newest_ack = self.newest_ack.max(index);
     }
 
-    /// A client was told that its write was not accepted.
+    /// Records a rejected write.
     pub(crate) fn failed(&mut self, serial: u64) {
         self.failed.insert(serial);
     }

@@ -32,8 +32,8 @@ pub trait Dial: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = Result<tonic::transport::Channel, DialError>> + Send>>;
 }
 
-/// Settings that every connection between managers needs, whoever dials: without keep-alive a
-/// connection stays dead for minutes after a partition heals.
+/// Applies the settings for connections between managers. Without keep-alive, a connection stays
+/// dead for minutes after a partition heals.
 pub fn endpoint_settings(endpoint: tonic::transport::Endpoint) -> tonic::transport::Endpoint {
     use std::time::Duration;
     endpoint

@@ -251,7 +251,7 @@ impl Cluster {
         first_of(waits.collect()).await
     }
 
-    /// Proposes at whoever leads until it is accepted.
+    /// Proposes on the current leader, and retries until the entry is applied.
     pub(crate) async fn propose(&self, data: impl Into<Bytes>) -> u64 {
         let data = data.into();
         let proposed = async {

@@ -3,7 +3,7 @@
 use types::claim::VolumePolicy;
 use types::{Claim, ClaimId, Inventory, NodeId};
 
-use crate::record::field::{RecordError, Result, column, id, id_bytes, ids, meta, read_meta};
+use crate::record::field::{Result, column, id, id_bytes, ids, meta, read_meta};
 use crate::swarm::v1;
 
 pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
