@@ -1,14 +1,13 @@
-//! Authenticated encryption of what a manager stores: keys, sealed records, what a cluster asks
-//! of its managers' disks, and how their keys follow that. See `design/encryption.md`.
+//! Encryption at rest for managers: keys, authenticated encryption of records, and key rotation.
 //!
-//! Never touches a file.
+//! This crate does no I/O. See `design/recovery.md` and `docs/guides/encryption-at-rest.md`.
 
 mod key;
 mod key_ring;
 mod protection;
 mod record;
 
-pub use key::{KEY_BYTES, KEY_ID_BYTES, Key, KeyId, NoUnlockKey};
+pub use key::{InvalidUnlockKey, KEY_BYTES, KEY_ID_BYTES, Key, KeyId};
 pub use key_ring::Ring;
 pub use protection::{Protection, set_unlock_key, unlock_key};
 pub use record::{OVERHEAD_BYTES, OpenError, Opener, Sealer};

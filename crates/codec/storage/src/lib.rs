@@ -1,24 +1,21 @@
-//! What a node keeps on disk: the raft log, snapshot files, the keys that seal both, the node-local
+//! A node's on-disk storage: the raft log, snapshot files, their encryption keys, the agent's local
 //! database and the layout of the state directory.
 //!
-//! Every write here is acknowledged only after it is on the device, and every record that is read
-//! back is checked. Damage is reported with a named error; it is never passed over.
-//!
-//! This crate never decides anything about the cluster, never talks to a network and never retries
-//! a failed sync.
+//! A write is acknowledged only once it is on the device, and every record is verified when it is
+//! read. Damage is always reported as an error, and a failed sync is never retried.
 
 mod disk;
+mod key_store;
 mod keys;
 mod local_db;
 mod log;
-mod records;
 mod snapshot;
 mod state_dir;
-mod vault;
 
 pub use disk::{
     SmallFileError, available_bytes, read_small_file, sync_dir, unused_name, write_atomic,
 };
+pub use key_store::{KEYS_FILE, Vault, WrongKey};
 pub use keys::Keys;
 pub use local_db::{Batch, LocalDb, LocalDbError, OpenOutcome, Tree};
 pub use log::{
@@ -30,4 +27,3 @@ pub use snapshot::{
     SnapshotReceiver, SnapshotStore, SnapshotWriter,
 };
 pub use state_dir::{FORMAT_VERSION, StateDir, StateDirError, raise_format, retired_logs};
-pub use vault::{KEYS_FILE, Vault, WrongKey};

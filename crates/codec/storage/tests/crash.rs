@@ -20,11 +20,11 @@ use storage::{
 const CHILD_DIR: &str = "STORAGE_TEST_CHILD_DIR";
 const KILLS: u64 = 50;
 
-/// A child has all descriptors of its parent until it runs its program, and with them the lock of a
-/// log that another test has just closed. So tests that start programs take turns.
-fn turn() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+/// Serializes the tests that spawn processes. Until it calls `exec`, a child holds its parent's
+/// descriptors, including the lock of a log that another test has just closed.
+fn serialize() -> MutexGuard<'static, ()> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn entry(index: u64) -> Entry {
@@ -79,7 +79,7 @@ fn check(dir: &Path, acknowledged: u64) -> u64 {
     next - 1
 }
 
-/// The child: appends forever, says on its output what was acknowledged.
+/// The child process, which appends forever and prints each acknowledged index.
 #[test]
 fn child_appends_until_killed() {
     let Ok(dir) = std::env::var(CHILD_DIR) else {
@@ -113,7 +113,7 @@ fn spawn_child(dir: &Path) -> Child {
 
 #[test]
 fn fifty_kills_lose_no_acknowledged_entry() {
-    let _turn = turn();
+    let _guard = serialize();
     let dir = tempfile::tempdir().unwrap();
     let mut last = 0;
     for kill in 0..KILLS {
@@ -176,7 +176,7 @@ impl Drop for Mounted {
 
 #[test]
 fn a_really_full_file_system_stops_writes_and_recovers() {
-    let _turn = turn();
+    let _guard = serialize();
     let dir = tempfile::tempdir().unwrap();
     let mounted = Mounted::new(
         &dir.path().join("m"),
@@ -191,7 +191,7 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
     let mut last = append(&mut log, 3).unwrap();
     let filler = mounted.point.join("filler");
     fs::write(&filler, vec![1; 6 << 20]).unwrap();
-    // No reserve: this goes on until the file system itself refuses in the middle of a batch.
+    // Without a reserve, this continues until the file system fails in the middle of a batch.
     loop {
         match append(&mut log, 16) {
             Ok(index) => last = index,
@@ -215,7 +215,7 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
         ..config(&log_dir)
     })
     .unwrap();
-    assert!(!log.has_room(1));
+    assert!(!log.has_space(1));
     append(&mut log, 1).unwrap();
     let vote = HardState {
         term: 900,
@@ -238,7 +238,7 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
 /// copy is what the device had received, as after a power cut.
 #[test]
 fn a_power_cut_loses_no_acknowledged_entry() {
-    let _turn = turn();
+    let _guard = serialize();
     let dir = tempfile::tempdir().unwrap();
     let image = dir.path().join("image");
     fs::File::create(&image).unwrap().set_len(48 << 20).unwrap();

@@ -1,8 +1,8 @@
-//! What the wire promises: nothing is lost, nothing panics, the bytes are SwarmKit's.
+//! Checks that encoding is lossless and compatible with SwarmKit, and that decoding never panics.
 
-mod backup;
 mod conversions;
 mod golden;
 mod levels;
 mod log;
 mod snapshot;
+mod state_backup;

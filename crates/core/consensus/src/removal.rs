@@ -1,18 +1,19 @@
-//! Whether a member believes another that says that it was removed.
+//! Decides whether to accept a peer's notice that this member was removed.
 //!
-//! A member that believes it sets its log aside. One that was forced to go on alone says so to all
-//! others, so its word alone must not end a majority that lives, or writes that it never had.
+//! A member that accepts the notice stops and sets its log aside. A peer that forced a new cluster
+//! sends the notice to all others, so a notice alone must not destroy a live quorum or writes that
+//! the peer never had. The sender of a rejected notice is called a *rival*.
 
 use crate::config::ELECTION_TICKS;
 use crate::member::Consensus;
 use crate::types::{LogPosition, RaftId, Removal};
 
-/// Ticks after its last word for which a rival is remembered. It repeats it to every call.
+/// Ticks for which a rival is remembered. A running rival repeats its notice on every call.
 const RIVAL_TICKS: u64 = 100;
 
-/// Ticks without a leader after which a member gives up writes that it does not know to be
-/// committed: time for some elections.
-const DOUBT_TICKS: u64 = 6 * ELECTION_TICKS as u64;
+/// Ticks without a leader after which a member abandons writes that are not known to be committed.
+/// This allows for several elections.
+const UNCOMMITTED_WAIT_TICKS: u64 = 6 * ELECTION_TICKS as u64;
 
 impl LogPosition {
     /// Whether a log that ends at `end` lacks this entry.
@@ -22,34 +23,36 @@ impl LogPosition {
 }
 
 impl Consensus {
-    pub(crate) fn told_removed(&mut self, by: RaftId, fork: Option<LogPosition>) {
+    pub(crate) fn handle_removal_notice(&mut self, by: RaftId, fork: Option<LogPosition>) {
         debug_assert_ne!(by, self.config.raft_id, "others say so");
-        let believes = match fork {
+        let accepts = match fork {
             _ if self.removal != Removal::No => true,
             Some(fork) if self.newest_write.is_past(fork) => false,
             Some(fork) if self.may_yet_commit_past(fork) => return,
             Some(_) => true,
             None if self.raw.raft.leader_id == by.get() => true,
-            // Who was removed by the log soon hears no leader, asks for votes, and is told again.
-            None => !self.hears_majority() && self.rival().is_none(),
+            // A member that really was removed soon loses its leader, campaigns, and is notified
+            // again.
+            None => !self.has_quorum_contact() && self.rival().is_none(),
         };
-        if believes {
+        if accepts {
             self.note_removal(Removal::Done);
-        } else if fork.is_some() || self.lead.is_some() {
+        } else if fork.is_some() || self.leadership.is_some() {
             self.rival = Some((by, self.ticks));
         }
     }
 
-    /// The member whose word was not believed of late.
+    /// Returns the member whose removal notice was recently rejected.
     pub(crate) fn rival(&self) -> Option<RaftId> {
         let (rival, at) = self.rival?;
         (self.ticks < at + RIVAL_TICKS).then_some(rival)
     }
 
-    /// The commit index reaches the disk late, so the last acknowledged write looks uncommitted
-    /// after a power cut. If a majority has it, an election will tell.
+    /// The commit index is written lazily, so the last acknowledged write looks uncommitted after a
+    /// power cut. If a quorum has the write, the next election commits it.
     fn may_yet_commit_past(&self, fork: LogPosition) -> bool {
-        let waits = self.lead.is_some() || self.ticks < self.led_at + DOUBT_TICKS;
+        let waits =
+            self.leadership.is_some() || self.ticks < self.leader_seen_at + UNCOMMITTED_WAIT_TICKS;
         waits
             && self
                 .raw
@@ -58,10 +61,10 @@ impl Consensus {
                 .is_some_and(|last| last.is_past(fork))
     }
 
-    fn hears_majority(&self) -> bool {
-        if self.lead.is_none() {
+    fn has_quorum_contact(&self) -> bool {
+        if self.leadership.is_none() {
             return self.raw.raft.leader_id != 0
-                && self.ticks < self.led_at + ELECTION_TICKS as u64;
+                && self.ticks < self.leader_seen_at + ELECTION_TICKS as u64;
         }
         let active = self
             .membership

@@ -1,7 +1,7 @@
-//! Who cannot work does not lead.
+//! Detects a stalled disk or state machine, and transfers leadership away from it.
 //!
-//! Heartbeats wait neither for the disk nor for the state machine, so followers cannot tell when
-//! one of them hangs in their leader. The leader watches its own progress instead.
+//! Heartbeats wait for neither, so followers cannot detect such a stall in their leader. The leader
+//! monitors its own progress instead.
 
 use crate::member::Consensus;
 use crate::types::{RaftId, Stall};
@@ -10,18 +10,18 @@ use crate::types::{RaftId, Stall};
 /// for a sync, and less than a client waits.
 pub const STALL_TICKS: u64 = 20;
 
-/// Ticks for which others must have had what the leader still waits for. Where all disks are
-/// equally slow an election only makes things worse.
+/// Ticks for which the other voters must be ahead of a stalled leader before it transfers
+/// leadership. If all disks are equally slow, an election does not help.
 const OUTRUN_TICKS: u64 = 10;
 
-/// For how long a counter has stood still while work was waiting.
+/// Counts the ticks for which pending work has made no progress.
 #[derive(Debug, Default)]
-struct Wait {
+struct StallTimer {
     done: u64,
     ticks: u64,
 }
 
-impl Wait {
+impl StallTimer {
     fn tick(&mut self, done: u64, is_idle: bool) {
         assert!(done >= self.done, "work is never undone");
         self.ticks = if is_idle || done > self.done {
@@ -35,8 +35,8 @@ impl Wait {
 
 #[derive(Debug, Default)]
 pub(crate) struct Watchdog {
-    disk: Wait,
-    apply: Wait,
+    disk: StallTimer,
+    apply: StallTimer,
     /// The end of the log when the wait began.
     last_index: u64,
     /// Ticks for which a quorum of others has had that entry.
@@ -44,36 +44,44 @@ pub(crate) struct Watchdog {
 }
 
 impl Consensus {
-    /// What hangs. Progress ends it at once: who is told of a write must not hear of a stall.
+    /// Returns the current stall. Progress clears it immediately, so a client whose write succeeded
+    /// does not see it.
     pub(crate) fn stall(&self) -> Option<Stall> {
-        let dog = &self.watchdog;
+        let watchdog = &self.watchdog;
         let waits = [
-            (&dog.disk, self.outbox.durable_number(), Stall::Disk),
-            (&dog.apply, self.applied, Stall::Apply),
+            (&watchdog.disk, self.outbox.durable_number(), Stall::Disk),
+            (&watchdog.apply, self.applied, Stall::Apply),
         ];
         waits.into_iter().find_map(|(wait, done, stall)| {
             (wait.ticks >= STALL_TICKS && wait.done == done).then_some(stall)
         })
     }
 
-    /// Once a tick: a stalled leader gives way if the others can do without it.
+    /// Runs on every tick. A stalled leader transfers leadership if the others form a working
+    /// quorum.
     pub(crate) fn watch_progress(&mut self) {
         let last_index = self.last_index();
-        let dog = &mut self.watchdog;
-        dog.disk
+        let watchdog = &mut self.watchdog;
+        watchdog
+            .disk
             .tick(self.outbox.durable_number(), self.outbox.is_durable());
-        dog.apply
-            .tick(self.applied, self.applied >= self.handed_out);
-        if dog.disk.ticks.max(dog.apply.ticks) <= 1 {
-            (dog.last_index, dog.outrun_ticks) = (last_index, 0);
+        watchdog
+            .apply
+            .tick(self.applied, self.applied >= self.delivered);
+        if watchdog.disk.ticks.max(watchdog.apply.ticks) <= 1 {
+            (watchdog.last_index, watchdog.outrun_ticks) = (last_index, 0);
             return;
         }
         let is_outrun = self.is_outrun();
-        let dog = &mut self.watchdog;
-        dog.outrun_ticks = if is_outrun { dog.outrun_ticks + 1 } else { 0 };
-        if dog.outrun_ticks >= OUTRUN_TICKS && self.stall().is_some() {
+        let watchdog = &mut self.watchdog;
+        watchdog.outrun_ticks = if is_outrun {
+            watchdog.outrun_ticks + 1
+        } else {
+            0
+        };
+        if watchdog.outrun_ticks >= OUTRUN_TICKS && self.stall().is_some() {
             self.watchdog.outrun_ticks = 0;
-            // A transfer that does not come about is tried again after the same wait.
+            // A failed transfer is retried after the same delay.
             let _refused = self.transfer(None);
         }
     }

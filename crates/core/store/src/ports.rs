@@ -11,7 +11,7 @@ use crate::state::State;
 
 type Entry = (Protocol, u32, ServiceId);
 
-/// Ports that services ask for by number or were given, in either mode of publishing.
+/// The published ports that services request or were allocated, in either publish mode.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct PortIndex(OrdSet<Entry>);
 
@@ -26,15 +26,17 @@ impl PortIndex {
 }
 
 fn entries(service: &Service) -> impl Iterator<Item = Entry> {
-    let asked = service.spec.endpoint.iter().flat_map(|e| &e.ports);
-    let given = service.endpoint.iter().flat_map(|e| &e.ports);
-    let numbered = asked.chain(given).filter(|port| port.published_port != 0);
+    let requested = service.spec.endpoint.iter().flat_map(|e| &e.ports);
+    let allocated = service.endpoint.iter().flat_map(|e| &e.ports);
+    let numbered = requested
+        .chain(allocated)
+        .filter(|port| port.published_port != 0);
     numbered.map(|port| (port.protocol, port.published_port, service.id))
 }
 
 impl State {
-    /// Services that ask for one of these ports by number or were given it, each with the port; by
-    /// port, then by id.
+    /// Returns each port in `ports` that a service requests or was allocated, with that service.
+    /// The order is by port, then by service ID.
     pub fn services_publishing(
         &self,
         protocol: Protocol,

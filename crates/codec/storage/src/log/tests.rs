@@ -84,24 +84,23 @@ fn small_log(batches: u64) -> SmallLog {
     write_log((0..batches).map(|n| vec![9; 1 + n as usize % 2]))
 }
 
-/// With a batch for each of the entries, which have so many bytes.
+/// Creates a log with one batch per entry, given the entries' sizes.
 fn small_log_of(entries_bytes: &[usize]) -> SmallLog {
     write_log(entries_bytes.iter().map(|bytes| vec![*bytes]))
 }
 
-/// What the file of an open log holds, without the room that the engine has taken behind it: two
-/// mebibytes of zeros, in which damage would say nothing.
+/// Returns the file of an open log, without the 2 MiB of preallocated zeros.
 fn written(path: &Path) -> Vec<u8> {
     const ZEROS: [u8; 4096] = [0; 4096];
     let mut bytes = fs::read(only_file(path)).unwrap();
-    let room = bytes.rchunks(ZEROS.len());
-    let room = room.take_while(|chunk| **chunk == ZEROS[..chunk.len()]);
-    bytes.truncate(bytes.len() - room.map(<[u8]>::len).sum::<usize>());
+    let padding = bytes.rchunks(ZEROS.len());
+    let padding = padding.take_while(|chunk| **chunk == ZEROS[..chunk.len()]);
+    bytes.truncate(bytes.len() - padding.map(<[u8]>::len).sum::<usize>());
     bytes.truncate(bytes.iter().rposition(|b| *b != 0).map_or(0, |n| n + 1));
     bytes
 }
 
-/// Batch by batch, how many bytes each of its entries has.
+/// Creates a log from the sizes of each batch's entries.
 fn write_log(batches: impl Iterator<Item = Vec<usize>>) -> SmallLog {
     let dir = scratch();
     let path = dir.path().join("log");
@@ -137,7 +136,7 @@ fn load_changed(log: &SmallLog, bytes: &[u8]) -> Result<LoadedLog, OpenLogError>
     EngineLog::open(config(&log.path)).map(|(_, loaded)| loaded)
 }
 
-/// Opens the log with other bytes: it must hold all it held, or be refused.
+/// Opens the log from `bytes`. It must be complete, or be rejected.
 fn must_hold_all_or_be_refused(log: &SmallLog, bytes: &[u8], damage: &str) {
     let whole = &log.states.last().unwrap().1;
     match load_changed(log, bytes) {
@@ -194,7 +193,7 @@ fn every_flipped_byte_is_reported() {
 #[test]
 fn every_flipped_bit_of_a_header_is_reported_or_does_no_harm_where_the_process_was_killed() {
     let log = small_log(2);
-    // Who is killed leaves the room that was allocated ahead.
+    // A killed process leaves the preallocated space in the file.
     let mut left = log.bytes.clone();
     left.resize(log.bytes.len() + 4096, 0);
     for at in 0..100 * 8 {
@@ -204,8 +203,8 @@ fn every_flipped_bit_of_a_header_is_reported_or_does_no_harm_where_the_process_w
     }
 }
 
-/// Logs whose last batch has `entry_bytes` and begins in the last eight bytes of a sector, where
-/// its length stands; with the offset at which it begins.
+/// Returns logs whose last batch has its length prefix in the last eight bytes of a sector, each
+/// with that batch's offset.
 fn logs_with_a_batch_at_the_end_of_a_sector(entry_bytes: usize) -> Vec<(usize, SmallLog)> {
     let begins = |log: &SmallLog| log.states[log.states.len() - 2].0;
     let logs = (0..512).map(|n| small_log_of(&[n, entry_bytes]));
@@ -230,7 +229,7 @@ fn every_flipped_byte_of_a_last_batch_that_begins_at_the_end_of_a_sector_is_repo
     for (start, log) in logs {
         for at in start..log.bytes.len() {
             let mut bytes = log.bytes.clone();
-            // Not the lowest bit: it can be all that the first sector has of the batch.
+            // Spare the lowest bit, which may be the batch's only non-zero bit in its first sector.
             bytes[at] ^= 1 << 4;
             must_hold_all_or_be_refused(&log, &bytes, &format!("batch at {start}, byte {at}"));
         }
@@ -261,7 +260,7 @@ fn a_torn_batch_that_begins_at_the_end_of_a_sector_is_cut_off_whatever_arrived()
 }
 
 #[test]
-fn a_garbled_header_of_a_file_that_was_moved_together_is_reported() {
+fn reports_a_bad_header_in_a_rewrite_file() {
     let log = small_log(1);
     let mut header = log.bytes[..69].to_vec();
     let moved = log.path.join("0000000000000001.rewrite");
@@ -449,7 +448,7 @@ fn space_of_dropped_entries_is_given_back() {
 }
 
 #[test]
-fn a_full_disk_is_reported_and_the_log_goes_on_when_there_is_room() {
+fn reports_a_full_disk_and_recovers() {
     let dir = scratch();
     let config = config(dir.path());
     let faults = config.faults.clone();
@@ -457,7 +456,7 @@ fn a_full_disk_is_reported_and_the_log_goes_on_when_there_is_room() {
     log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0)))
         .unwrap();
     faults.set_full(true);
-    assert!(!log.has_room(1));
+    assert!(!log.has_space(1));
     for _ in 0..3 {
         let error = log
             .append(batch(&[entry(2, 1, 100)], hard_state(1, 1)))
@@ -473,7 +472,7 @@ fn a_full_disk_is_reported_and_the_log_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn the_reserve_takes_entries_that_were_accepted_and_the_floor_takes_nothing() {
+fn accepted_entries_may_use_the_reserve_but_not_the_floor() {
     let append = |budget| {
         let dir = scratch();
         let config = EngineLogConfig {
@@ -481,7 +480,7 @@ fn the_reserve_takes_entries_that_were_accepted_and_the_floor_takes_nothing() {
             ..config(dir.path())
         };
         let (mut log, _) = EngineLog::open(config).unwrap();
-        assert!(!log.has_room(1));
+        assert!(!log.has_space(1));
         log.append(batch(&[entry(1, 1, 100)], hard_state(1, 0)))
     };
     let in_reserve = DiskBudget {

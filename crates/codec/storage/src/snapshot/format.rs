@@ -1,4 +1,4 @@
-//! Bytes of a snapshot file.
+//! The binary format of a snapshot file.
 //!
 //! ```text
 //! header   "SWSNAP" version 0
@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use consensus::SnapshotMeta;
 
 use super::blocks::{Reader, Source};
+use super::meta::{decode_snapshot_meta, encode_snapshot_meta};
 use super::{SnapshotError, damaged, io_error};
 use crate::disk::read_full;
-use crate::records;
 
 pub(super) const HEADER: [u8; 8] = *b"SWSNAP\x01\x00";
 const FOOT_MAGIC: [u8; 8] = *b"SWSNAPEN";
@@ -33,7 +33,7 @@ pub(super) const CHUNK_BYTES: usize = 256 << 10;
 const TRAILER_BYTES_MAX: u64 = 1 << 20;
 const TRAILER_FIXED_BYTES: usize = 24;
 
-/// What stands behind the last chunk.
+/// The trailer that follows the last chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Trailer {
     pub(super) payload_bytes: u64,
@@ -57,14 +57,14 @@ pub(super) fn chunk_checksum(number: u64, data: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, data)
 }
 
-/// Everything behind the last chunk, end marker included.
+/// Encodes the end marker, the trailer and the foot.
 pub(super) fn encode_tail(
     payload_bytes: u64,
     chunks: u64,
     checksum: u32,
     meta: &SnapshotMeta,
 ) -> Vec<u8> {
-    let meta = records::encode_snapshot_meta(meta);
+    let meta = encode_snapshot_meta(meta);
     let mut trailer = Vec::with_capacity(TRAILER_FIXED_BYTES + meta.len());
     trailer.extend_from_slice(&payload_bytes.to_be_bytes());
     trailer.extend_from_slice(&chunks.to_be_bytes());
@@ -108,7 +108,7 @@ pub(super) fn read_trailer(path: &Path, source: &Source) -> Result<Trailer, Snap
     if trailer.len() != TRAILER_FIXED_BYTES + meta_bytes {
         return Err(damaged(path, "its trailer has the wrong length"));
     }
-    let meta = records::decode_snapshot_meta(&trailer[TRAILER_FIXED_BYTES..])
+    let meta = decode_snapshot_meta(&trailer[TRAILER_FIXED_BYTES..])
         .map_err(|e| damaged(path, &e.to_string()))?;
     Ok(Trailer {
         payload_bytes: be_u64(&trailer[..8]),
@@ -217,7 +217,7 @@ impl Read for SnapshotPayload {
     }
 }
 
-/// What stands at the present position of a file.
+/// The result of reading a chunk.
 pub(super) enum ChunkRead {
     /// A whole chunk, now in the buffer.
     Chunk,

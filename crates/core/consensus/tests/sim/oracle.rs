@@ -1,9 +1,8 @@
-//! What must always hold, checked against what every member did.
+//! Checks the raft invariants against the actions of every member.
 //!
-//! The first member that applies an index defines the one true history; all others, before and
-//! after restarts, must agree with it. What holds in every cluster is judged by `invariants`; here
-//! is what only these members do: they write serials and read them. Names of invariants are those
-//! of `design/consensus.md`.
+//! The first member to apply an index defines the history, and all others must agree with it. The
+//! `invariants` crate has the generic checks; this module adds those for the test's workload, which
+//! writes and reads serial numbers. `design/consensus.md` lists the invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -29,7 +28,7 @@ pub(crate) struct Oracle {
     history: BTreeMap<u64, u64>,
     /// Acknowledged serials and their indexes.
     pub acked: BTreeMap<u64, u64>,
-    /// Serials whose clients were told that nothing was appended.
+    /// Serials whose writes were rejected.
     failed: BTreeSet<u64>,
     pub newest_ack: u64,
     pub membership: Membership,
@@ -57,7 +56,7 @@ fn tag_of(payload: &Payload) -> u64 {
     }
 }
 
-fn upheld(verdict: Verdict) {
+fn assert_ok(verdict: Verdict) {
     if let Err(violation) = verdict {
         panic!("{violation}");
     }
@@ -66,7 +65,7 @@ fn upheld(verdict: Verdict) {
 // === impl Machine ===
 
 impl Machine {
-    /// Applies an entry; what the history says about it is for the oracle.
+    /// Applies an entry without checking it against the history.
     pub(crate) fn apply(&mut self, entry: &Committed) {
         let tag = tag_of(&entry.payload);
         self.applied = entry.index;
@@ -89,7 +88,7 @@ impl Oracle {
     pub(crate) fn applied(&mut self, member: (RaftId, u64), entry: &Committed, machine: &Machine) {
         let index = entry.index;
         let same = (index, entry.term);
-        upheld(self.replication.applied(member, same, machine.hash));
+        assert_ok(self.replication.applied(member, same, machine.hash));
         self.history.insert(index, machine.hash);
         if let Payload::Normal(data) = &entry.payload {
             let serial = serial_of(data);
@@ -116,13 +115,13 @@ impl Oracle {
         );
     }
 
-    /// R1 begins: a client was told that its write is at an index.
+    /// Records an acknowledged write, for R1.
     pub(crate) fn acked(&mut self, serial: u64, index: u64) {
         self.acked.insert(serial, index);
         self.newest_ack = self.newest_ack.max(index);
     }
 
-    /// A client was told that its write was not accepted.
+    /// Records a rejected write.
     pub(crate) fn failed(&mut self, serial: u64) {
         self.failed.insert(serial);
     }
@@ -136,13 +135,13 @@ impl Oracle {
         membership: &Membership,
     ) {
         let position = (term, last_index);
-        upheld(self.replication.leads(id, position, membership));
+        assert_ok(self.replication.leads(id, position, membership));
     }
 
     /// R2, R5: a message leaves a member with this on its disk.
     pub(crate) fn sends(&mut self, message: &Message, disk: &Disk) {
         let disk = (disk.hard_state, disk.last_index());
-        upheld(self.replication.sends(message, disk));
+        assert_ok(self.replication.sends(message, disk));
     }
 
     /// R1 ends: a member that has caught up holds every acknowledged write where it belongs.

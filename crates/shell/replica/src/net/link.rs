@@ -6,34 +6,35 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use consensus::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use wire::swarm::v1::RaftMessageBatch;
 use wire::swarm::v1::raft_transport_client::RaftTransportClient;
 
-use super::backoff::Backoff;
-use super::guard::{self, Ends};
+use super::metadata::{self, CallMetadata};
+use super::reconnect;
 use super::{Dial, convert};
 use crate::handle::PeerReports;
 
-/// Messages waiting for one peer. Raft has at most a few hundred appends in flight to a member;
-/// this leaves room for the answers and heartbeats beside them.
+/// The capacity of a peer's queue. Raft has at most a few hundred appends in flight to a member,
+/// which leaves space for responses and heartbeats.
 pub(super) const QUEUE_MESSAGES: usize = 4_096;
-/// Batches handed to the stream and not yet taken by the connection. Small, so that what waits,
-/// waits in the queue, where a lost connection drops it.
+/// The number of batches buffered in the stream. It is small, so that any backlog stays in the
+/// queue, which is cleared when the connection is lost.
 const STREAM_BATCHES: usize = 4;
 /// Entries of a batch stay below this unless one message alone is larger.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_MESSAGES: usize = 256;
 
-/// How long a closed link tries to deliver what it already took.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// How long a closed link tries to flush its remaining messages.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a link needs besides its queue.
 #[derive(Clone)]
 pub(super) struct LinkContext {
-    pub(super) ends: Ends,
+    pub(super) metadata: CallMetadata,
     pub(super) addr: String,
     pub(super) dial: Arc<dyn Dial>,
     pub(super) reports: PeerReports,
@@ -41,17 +42,17 @@ pub(super) struct LinkContext {
 
 /// Runs until the queue is closed.
 pub(super) async fn run(context: LinkContext, mut queue: mpsc::Receiver<Message>) {
-    let mut backoff = Backoff::new();
-    // A new link calls at once, with or without a message.
+    let mut backoff = reconnect::backoff();
+    // A new link connects immediately, even without a message.
     let mut first = None;
     loop {
         match connect_and_send(&context, first, &mut queue, &mut backoff).await {
             Ended::QueueClosed => return,
             Ended::Lost => {}
         }
-        context.reports.unreachable(context.ends.to);
-        tokio::time::sleep(backoff.next_delay()).await;
-        // What piled up meanwhile is outdated; the newest messages come again by themselves.
+        context.reports.unreachable(context.metadata.to);
+        tokio::time::sleep(reconnect::next_delay(&mut backoff)).await;
+        // Drop the outdated backlog. Raft resends what is still needed.
         while queue.try_recv().is_ok() {}
         first = queue.recv().await;
         if first.is_none() {
@@ -74,14 +75,14 @@ async fn connect_and_send(
     let channel = match context.dial.dial(&context.addr).await {
         Ok(channel) => channel,
         Err(e) => {
-            let (peer, addr) = (context.ends.to, &context.addr);
+            let (peer, addr) = (context.metadata.to, &context.addr);
             tracing::debug!(%peer, addr, error = %e, "dial failed");
             return Ended::Lost;
         }
     };
     let mut client = RaftTransportClient::new(channel);
     let (batches, stream) = mpsc::channel(STREAM_BATCHES);
-    let request = context.ends.mark(ReceiverStream::new(stream));
+    let request = context.metadata.request(ReceiverStream::new(stream));
     let call = tokio::spawn(async move { client.messages(request).await });
     let mut call = AbortOnDrop(call);
     loop {
@@ -92,7 +93,7 @@ async fn connect_and_send(
                     Some(message) => message,
                     None => {
                         drop(batches);
-                        let _answer = tokio::time::timeout(LAST_WORDS, &mut call.0).await;
+                        let _answer = tokio::time::timeout(FLUSH_TIMEOUT, &mut call.0).await;
                         return Ended::QueueClosed;
                     }
                 },
@@ -117,16 +118,16 @@ type Answer = Result<
 
 fn lost(context: &LinkContext, answer: Answer) -> Ended {
     if let Ok(Err(status)) = answer {
-        if let Some(verdict) = guard::verdict(&status, context.ends.to) {
-            context.reports.events.send(verdict);
+        if let Some(notice) = metadata::notice(&status, context.metadata.to) {
+            context.reports.events.send(notice);
         }
-        let (peer, addr) = (context.ends.to, &context.addr);
+        let (peer, addr) = (context.metadata.to, &context.addr);
         tracing::debug!(%peer, addr, %status, "stream to peer ended");
     }
     Ended::Lost
 }
 
-/// Takes what else is waiting, in order.
+/// Builds a batch from `first` and the queued messages, in order.
 fn fill_batch(first: Message, queue: &mut mpsc::Receiver<Message>) -> RaftMessageBatch {
     let mut bytes = convert::payload_bytes(&first);
     let mut messages = vec![convert::to_wire(first)];

@@ -1,29 +1,29 @@
 //! Raft traffic over gRPC: one ordered stream to each peer, snapshot files with resume, and the
 //! server side of both.
 //!
-//! Never knows how a connection is secured: the caller dials and accepts.
+//! The caller dials and accepts connections, and is responsible for TLS.
 
-mod backoff;
-mod book;
+mod address_book;
 pub mod convert;
-mod guard;
 mod link;
+mod metadata;
 mod peers;
 mod probe;
-mod sender;
+mod reconnect;
 mod server;
+mod snapshot_sender;
 
 use std::future::Future;
 use std::pin::Pin;
 
-pub use book::Addresses;
+pub use address_book::Addresses;
 pub use peers::{GrpcPeers, Identity};
 pub use server::{Forks, NodeOf, RaftService};
 
-/// A failed dial, for a person to read.
+/// The error of a failed connection attempt.
 pub type DialError = Box<dyn std::error::Error + Send + Sync>;
 
-/// How a connection to another manager is made. The implementation owns TLS and its certificates.
+/// Connects to other managers. The implementation owns TLS and its certificates.
 pub trait Dial: Send + Sync + 'static {
     /// Connects to `addr` (host and port). Must give up within a few seconds.
     fn dial(
@@ -32,8 +32,8 @@ pub trait Dial: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = Result<tonic::transport::Channel, DialError>> + Send>>;
 }
 
-/// Settings that every connection between managers needs, whoever dials: without keep-alive a
-/// connection stays dead for minutes after a partition heals.
+/// Applies the settings for connections between managers. Without keep-alive, a connection stays
+/// dead for minutes after a partition heals.
 pub fn endpoint_settings(endpoint: tonic::transport::Endpoint) -> tonic::transport::Endpoint {
     use std::time::Duration;
     endpoint

@@ -1,6 +1,6 @@
 //! The links to all peers.
 //!
-//! Never blocks: the raft thread hands messages over and goes on.
+//! No call blocks the raft thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -12,11 +12,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic::metadata::errors::InvalidMetadataValue;
 
-use super::book::{Addresses, Book};
-use super::guard::Ends;
+use super::address_book::{AddressBook, Addresses};
 use super::link::{self, LinkContext, QUEUE_MESSAGES};
-use super::probe::{Found, probe};
-use super::{Dial, sender};
+use super::metadata::CallMetadata;
+use super::probe::{ProbeResult, probe};
+use super::{Dial, snapshot_sender};
 use crate::events::Event;
 use crate::handle::PeerReports;
 use crate::peers::Peers;
@@ -29,13 +29,13 @@ pub struct GrpcPeers {
     reports: OnceLock<PeerReports>,
     table: Mutex<Table>,
     moved: watch::Sender<Addresses>,
-    dismissed: watch::Sender<BTreeSet<RaftId>>,
+    notifiable: watch::Sender<BTreeSet<RaftId>>,
 }
 
-/// Who this member is to its peers.
+/// The identity that this member presents to its peers.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// The cluster; plain text, as ids are.
+    /// The cluster ID.
     pub cluster_id: String,
     /// This member.
     pub raft_id: RaftId,
@@ -45,9 +45,9 @@ pub struct Identity {
 
 #[derive(Default)]
 struct Table {
-    book: Book,
+    book: AddressBook,
     links: BTreeMap<RaftId, Link>,
-    /// Where a copy of a member was refused last.
+    /// The address of each member's last rejected duplicate, which avoids repeated log lines.
     copies: Addresses,
 }
 
@@ -71,7 +71,7 @@ impl GrpcPeers {
     /// Links of one member. Must be called inside a tokio runtime, which then runs the links.
     pub fn new(identity: Identity, dial: Arc<dyn Dial>) -> Result<Self, InvalidMetadataValue> {
         // Checked here so that no request can fail on it later.
-        Ends::new(&identity, identity.raft_id)?;
+        CallMetadata::new(&identity, identity.raft_id)?;
         Ok(Self {
             identity,
             dial,
@@ -79,21 +79,21 @@ impl GrpcPeers {
             reports: OnceLock::new(),
             table: Mutex::default(),
             moved: watch::Sender::default(),
-            dismissed: watch::Sender::default(),
+            notifiable: watch::Sender::default(),
         })
     }
 
-    /// Remembers where a member is that the membership may not name yet.
+    /// Records the address of a caller that may not be in the membership yet.
     pub(super) fn learn(&self, member: RaftId, addr: &str) {
         self.table().book.learn(member, addr);
     }
 
-    /// Who this member is.
     pub(super) fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Where a member still runs, if the caller that says it has moved to `addr` is a copy of it.
+    /// Checks a caller that advertises the new address `addr`. If the member still runs at its old
+    /// address, the caller is a duplicate, and that old address is returned.
     pub(super) async fn original(&self, member: RaftId, addr: &str) -> Option<String> {
         let known = self
             .table()
@@ -101,7 +101,7 @@ impl GrpcPeers {
             .find(member)
             .cloned()
             .filter(|known| known != addr)?;
-        let Found::Member(there) = probe(&*self.dial, &known).await else {
+        let ProbeResult::Member(there) = probe(&*self.dial, &known).await else {
             return None;
         };
         // A machine with two addresses answers at the old one and advertises the new.
@@ -119,46 +119,46 @@ impl GrpcPeers {
         Some(known)
     }
 
-    /// The stream from a member has ended. Tells consensus if its process has.
-    pub(super) fn look_for(&self, member: RaftId) {
+    /// Probes a member whose stream has ended, and reports it if its process has exited.
+    pub(super) fn probe_for_exit(&self, member: RaftId) {
         let addr = self.table().book.find(member).cloned();
         let (Some(addr), Some(reports)) = (addr, self.reports.get().cloned()) else {
             return;
         };
         let dial = self.dial.clone();
         self.runtime.spawn(async move {
-            if let Found::Nobody = probe(&*dial, &addr).await {
-                reports.events.send(Event::Gone(member));
+            if let ProbeResult::Unreachable = probe(&*dial, &addr).await {
+                reports.events.send(Event::PeerExited(member));
             }
         });
     }
 
-    /// A member of the log says itself where it is.
-    pub(super) fn told(&self, member: RaftId, addr: &str) {
+    /// Records the address that a member advertises.
+    pub(super) fn record_advertised(&self, member: RaftId, addr: &str) {
         let mut table = self.table();
-        table.book.told(member, addr);
-        self.show_moved(&table);
+        table.book.record_advertised(member, addr);
+        self.publish_moved(&table);
     }
 
-    /// Others say where a member of the log is.
-    pub(super) fn heard(&self, member: RaftId, addr: &str) {
-        self.table().book.heard(member, addr);
+    /// Records a member's address as reported by a third party.
+    pub(super) fn record_hint(&self, member: RaftId, addr: &str) {
+        self.table().book.record_hint(member, addr);
     }
 
-    /// Members that say that they are elsewhere than the membership has them, and every change of
-    /// it: what the leader is to record.
+    /// Subscribes to the advertised addresses that differ from the membership. The leader writes
+    /// them to the log.
     pub fn moved(&self) -> watch::Receiver<Addresses> {
         self.moved.subscribe()
     }
 
-    /// Removed members that may be told so. No other must hear of it, whatever the membership says:
-    /// its vote may still be needed.
-    pub(super) fn dismissed(&self) -> watch::Receiver<BTreeSet<RaftId>> {
-        self.dismissed.subscribe()
+    /// Subscribes to the removed members that may be notified. Other removed members must not be,
+    /// because their votes may still be needed.
+    pub(super) fn notifiable(&self) -> watch::Receiver<BTreeSet<RaftId>> {
+        self.notifiable.subscribe()
     }
 
-    /// Under the lock of the table, so that the newest is shown last.
-    fn show_moved(&self, table: &Table) {
+    /// Takes the locked table, so that updates are published in order.
+    fn publish_moved(&self, table: &Table) {
         self.moved.send_if_modified(|shown| {
             let differs = shown != table.book.moved();
             if differs {
@@ -168,8 +168,8 @@ impl GrpcPeers {
         });
     }
 
-    /// Runs `act` on the link to `to`, which is made, or replaced when the address changed.
-    /// Without an address the member counts as unreachable.
+    /// Runs `act` on the link to `to`, creating the link if it is missing or the address has
+    /// changed. Returns `false` if the member has no known address.
     fn with_link(&self, to: RaftId, act: impl FnOnce(&mut Link)) -> bool {
         let Some(reports) = self.reports.get() else {
             return false;
@@ -183,12 +183,12 @@ impl GrpcPeers {
             .get(&to)
             .is_none_or(|link| link.context.addr != addr)
         {
-            let Ok(ends) = Ends::new(&self.identity, to) else {
+            let Ok(metadata) = CallMetadata::new(&self.identity, to) else {
                 return false;
             };
             let (dial, reports) = (self.dial.clone(), reports.clone());
             let context = LinkContext {
-                ends,
+                metadata,
                 addr,
                 dial,
                 reports,
@@ -211,20 +211,19 @@ impl GrpcPeers {
 
 impl Peers for GrpcPeers {
     fn attach(&self, reports: PeerReports) {
-        // A second replica on the same peers would send under the wrong id; it gets no reports and
-        // therefore no links.
+        // Only the first raft node is attached. A second one would send under the wrong ID.
         let _first = self.reports.set(reports);
     }
 
     fn membership(&self, membership: &Membership) {
         let mut table = self.table();
-        table.book.follow(membership);
-        self.show_moved(&table);
+        table.book.set_membership(membership);
+        self.publish_moved(&table);
         let Table { book, links, .. } = &mut *table;
         links.retain(|id, _| book.knows(*id));
     }
 
-    fn greet(&self, member: RaftId) {
+    fn connect(&self, member: RaftId) {
         self.with_link(member, |_| {});
     }
 
@@ -245,7 +244,7 @@ impl Peers for GrpcPeers {
             if let Some(previous) = link.snapshot.take() {
                 previous.abort();
             }
-            let transfer = sender::run(link.context.clone(), message, file);
+            let transfer = snapshot_sender::run(link.context.clone(), message, file);
             link.snapshot = Some(self.runtime.spawn(transfer));
         });
         if !linked && let Some(reports) = self.reports.get() {
@@ -253,10 +252,10 @@ impl Peers for GrpcPeers {
         }
     }
 
-    fn tell_removed(&self, member: RaftId) {
+    fn notify_removed(&self, member: RaftId) {
         // The service answers on the removed member's own stream.
-        self.dismissed
-            .send_if_modified(|dismissed| dismissed.insert(member));
+        self.notifiable
+            .send_if_modified(|notifiable| notifiable.insert(member));
     }
 
     fn close(&self) {
@@ -280,14 +279,16 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // The task of the messages ends by itself once its queue is closed and empty, so that the
-        // last message to a removed member (which tells it of its removal) still leaves.
+        // The message task exits once its queue is closed and empty, so a removed member still
+        // receives the last message, which commits its removal.
         if let Some(snapshot) = self.snapshot.take()
             && !snapshot.is_finished()
         {
             snapshot.abort();
-            // The member gets nothing else until consensus knows how its snapshot fared.
-            self.context.reports.snapshot(self.context.ends.to, false);
+            // Raft sends the member nothing else until it knows the snapshot's outcome.
+            self.context
+                .reports
+                .snapshot(self.context.metadata.to, false);
         }
     }
 }
@@ -307,10 +308,10 @@ mod tests {
     use crate::net::DialError;
     use crate::snapshotter;
 
-    /// Reaches nobody and does not give up.
-    struct Dark;
+    /// A dialer that never completes.
+    struct HangingDial;
 
-    impl Dial for Dark {
+    impl Dial for HangingDial {
         fn dial(
             &self,
             _addr: &str,
@@ -319,9 +320,9 @@ mod tests {
         }
     }
 
-    struct Nothing;
+    struct EmptySnapshot;
 
-    impl SnapshotSource for Nothing {
+    impl SnapshotSource for EmptySnapshot {
         fn write_to(&self, _out: &mut dyn std::io::Write) -> std::io::Result<()> {
             Ok(())
         }
@@ -335,7 +336,7 @@ mod tests {
             raft_id: id(1),
             addr: "a".to_owned(),
         };
-        let peers = GrpcPeers::new(identity, Arc::new(Dark)).unwrap();
+        let peers = GrpcPeers::new(identity, Arc::new(HangingDial)).unwrap();
         let (events, mut reported) = events::channel();
         peers.attach(PeerReports { events });
         let receiver = Member {
@@ -354,11 +355,11 @@ mod tests {
             term: 1,
             membership,
         };
-        let info = snapshotter::write_file(&store, meta, &Nothing).unwrap();
+        let info = snapshotter::write_file(&store, meta, &EmptySnapshot).unwrap();
         let message = |kind| Message::empty(kind, id(1), id(2), 1);
         let file = store.file(&info).unwrap();
         peers.send_snapshot(id(2), message(MessageKind::Snapshot), file);
-        peers.told(id(2), "elsewhere");
+        peers.record_advertised(id(2), "elsewhere");
         peers.send(id(2), vec![message(MessageKind::Heartbeat)]);
         let event = tokio::time::timeout(Duration::from_secs(10), reported.recv()).await;
         assert!(matches!(event, Ok(Some(Event::SnapshotSent { to, ok: false })) if to == id(2)));

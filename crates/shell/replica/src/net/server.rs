@@ -1,9 +1,8 @@
-//! The receiving side: messages are stepped in order, snapshot files are received, checked and
-//! handed to consensus.
+//! The gRPC server that receives raft messages and snapshot files.
 //!
-//! Never accepts a message whose sender, receiver or cluster differs from what its call claims, nor
-//! a call for a member of the log by another node than that member's. Never tells a removed member
-//! of its removal before consensus says so.
+//! It rejects a message whose sender, receiver or cluster differs from the call's metadata, and a
+//! call on behalf of a member that runs on a different node. It sends a removal notice only when
+//! `consensus` allows it.
 
 use std::sync::Arc;
 
@@ -18,32 +17,33 @@ use wire::swarm::v1::{
     RaftSnapshotId, RaftSnapshotProgress,
 };
 
-use super::{GrpcPeers, convert, guard};
+use super::{GrpcPeers, convert, metadata};
 use crate::handle::Handle;
 
-/// Largest message on the wire. A batch holds a mebibyte of entries and at most one message more,
-/// which is no larger than an entry of two mebibytes; the rest is room.
+/// The maximum gRPC message size. A batch holds 1 MiB of entries plus one message of at most 2 MiB.
+/// The rest is headroom.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
-/// The node whose certificate a call came with, if it came with one.
+/// Returns the node ID in a call's client certificate, if it has one.
 pub type NodeOf = fn(&Extensions) -> Option<String>;
 
-/// Members that this one removed by force, each with the last entry that it had then.
+/// The members that this one removed by forcing a new cluster, each with the last entry at that
+/// time.
 pub type Forks = std::collections::BTreeMap<RaftId, consensus::LogPosition>;
 
-/// The stream from a member. It may end by being dropped with its connection.
+/// Probes the leader when its stream ends, even if the handler is dropped with the connection.
 struct Incoming<'a>(&'a RaftService, RaftId);
 
 impl Drop for Incoming<'_> {
     fn drop(&mut self) {
         let Self(service, from) = *self;
         if service.handle.status_now().leader_id == Some(from) {
-            service.peers.look_for(from);
+            service.peers.probe_for_exit(from);
         }
     }
 }
 
-/// The gRPC service of one replica.
+/// The gRPC service of a raft node.
 #[derive(Clone)]
 pub struct RaftService {
     handle: Handle,
@@ -65,8 +65,8 @@ impl std::fmt::Debug for RaftService {
 }
 
 impl RaftService {
-    /// The service of `handle`, for members of `cluster_id` only. `peers` are told where callers
-    /// are. Only its own node speaks for a member of the log; which one calls, `node_of` tells.
+    /// Creates the service for members of `cluster_id`. Callers' addresses are recorded in `peers`.
+    /// `node_of` identifies the calling node, which may act only for its own raft member.
     pub fn new(handle: Handle, cluster_id: &str, peers: Arc<GrpcPeers>, node_of: NodeOf) -> Self {
         let snapshots = handle.snapshots();
         let cluster_id = cluster_id.into();
@@ -81,7 +81,7 @@ impl RaftService {
         }
     }
 
-    /// Tells these members, with their removal, how much of the log this one had.
+    /// Includes the fork position in the removal notices for these members.
     #[must_use]
     pub fn with_forks(self, forks: Forks) -> Self {
         Self {
@@ -95,34 +95,35 @@ impl RaftService {
         RaftTransportServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Others say where the member of a node is. For a replica that nobody answers because what it
-    /// knows of the others is outdated, as theirs of it: it tells them where it is by calling them.
+    /// Records a third party's report of a node's address. If this member and its peers have all
+    /// moved, that lets it call them and advertise its own address.
+    // RENAME: record_address_hint
     pub fn heard(&self, node_id: &str, addr: &str) {
         let status = self.handle.status_now();
         let own = status.id;
         let member = status.membership.member_of_node(node_id);
         if let Some(member) = member.filter(|m| m.raft_id != own) {
-            self.peers.heard(member.raft_id, addr);
+            self.peers.record_hint(member.raft_id, addr);
         }
     }
 
-    /// Checks who calls whom; returns the caller.
+    /// Validates a call's sender and receiver, and returns the sender.
     async fn check(&self, metadata: &MetadataMap, call: &Extensions) -> Result<RaftId, Status> {
         let status = self.handle.status_now();
         let (own, membership) = (status.id, &status.membership);
-        let from = guard::caller(metadata, &self.cluster_id)?;
-        if self.peers.dismissed().borrow().contains(&from) {
-            return Err(guard::removed(self.forks.get(&from)));
+        let from = metadata::caller(metadata, &self.cluster_id)?;
+        if self.peers.notifiable().borrow().contains(&from) {
+            return Err(metadata::removed(self.forks.get(&from)));
         }
         let is_removed = membership.removed.contains(&from);
         if is_removed {
-            // Consensus knows whether the caller may be told, and says so when it hears of it. It
-            // might not otherwise: what the caller sends may be meant for a member that was here.
-            let word = Message::empty(MessageKind::HeartbeatResponse, from, own, 0);
-            self.step(word).await?;
+            // `consensus` allows a removal notice when it sees a message from the removed member.
+            // Inject one, because the call may be addressed to a former member and fail below.
+            let probe = Message::empty(MessageKind::HeartbeatResponse, from, own, 0);
+            self.step(probe).await?;
         }
-        guard::check_receiver(metadata, own)?;
-        let addr = guard::addr(metadata);
+        metadata::check_receiver(metadata, own)?;
+        let addr = metadata::addr(metadata);
         match membership.members.get(&from) {
             Some(member) if (self.node_of)(call).as_ref() != Some(&member.node_id) => {
                 let text = format!("raft member {from} is a different node from the caller");
@@ -130,8 +131,8 @@ impl RaftService {
             }
             _ if addr.is_empty() || is_removed => {}
             Some(_) => match self.peers.original(from, addr).await {
-                Some(original) => return Err(guard::duplicate(&original)),
-                None => self.peers.told(from, addr),
+                Some(original) => return Err(metadata::duplicate(&original)),
+                None => self.peers.record_advertised(from, addr),
             },
             // The leader may be one that this member has not heard of yet.
             None => self.peers.learn(from, addr),
@@ -139,7 +140,7 @@ impl RaftService {
         Ok(from)
     }
 
-    /// The same for calls that nobody needs from a removed member.
+    /// Like [`Self::check`], but rejects every removed member.
     async fn check_member(
         &self,
         metadata: &MetadataMap,
@@ -147,7 +148,7 @@ impl RaftService {
     ) -> Result<RaftId, Status> {
         let from = self.check(metadata, call).await?;
         match self.handle.status_now().membership.removed.contains(&from) {
-            true => Err(guard::leaving()),
+            true => Err(metadata::leaving()),
             false => Ok(from),
         }
     }
@@ -193,13 +194,13 @@ impl RaftTransport for RaftService {
         let from = self.check(request.metadata(), request.extensions());
         let from = from.await?;
         let _incoming = Incoming(self, from);
-        let mut dismissed = self.peers.dismissed();
+        let mut notifiable = self.peers.notifiable();
         let mut batches = request.into_inner();
         loop {
             let batch = tokio::select! {
                 biased;
-                _ = dismissed.wait_for(|all| all.contains(&from)) => {
-                    return Err(guard::removed(self.forks.get(&from)));
+                _ = notifiable.wait_for(|all| all.contains(&from)) => {
+                    return Err(metadata::removed(self.forks.get(&from)));
                 }
                 batch = batches.message() => batch?,
             };
@@ -247,7 +248,7 @@ impl RaftTransport for RaftService {
                 "the message announces another snapshot",
             ));
         }
-        let Ok(_turn) = self.receiving.try_lock() else {
+        let Ok(_guard) = self.receiving.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         if self.find(id)?.is_none() {
@@ -284,7 +285,7 @@ impl RaftTransport for RaftService {
                 installed: false,
             }));
         }
-        let Ok(_turn) = self.receiving.try_lock() else {
+        let Ok(_guard) = self.receiving.try_lock() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         let snapshots = self.snapshots.clone();
@@ -297,7 +298,7 @@ impl RaftTransport for RaftService {
 }
 
 impl RaftService {
-    /// Whether the whole file is here already.
+    /// Returns the snapshot if the complete file is already stored.
     fn find(&self, id: storage::SnapshotId) -> Result<Option<storage::SnapshotInfo>, Status> {
         let list = self.snapshots.list().map_err(refuse)?;
         Ok(list.into_iter().find(|info| info.id == id))

@@ -1,4 +1,4 @@
-//! A state machine that remembers what it saw, and bounded waiting.
+//! A state machine that records its entries, and helpers that wait with a timeout.
 
 use std::io::{Read, Write};
 use std::sync::{Arc, Mutex};
@@ -8,10 +8,9 @@ use bytes::Bytes;
 use consensus::{Member, Membership, RaftId};
 use replica::{Applied, Handle, RestoreError, SnapshotSource, StateMachine, Status};
 
-/// Everything that is waited for happens within this, or the test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// A leader whose thread waits for a processor for eight of these is voted out, whatever the test
-/// is about to ask of it.
+/// The timeout of every wait.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+/// A leader that gets no CPU time for eight ticks loses its leadership, so this must not be short.
 pub(crate) const TICK: Duration = Duration::from_millis(80);
 
 pub(crate) fn raft_id(id: u64) -> RaftId {
@@ -28,12 +27,12 @@ pub(crate) fn member(id: u64, addr: &str) -> Member {
 
 /// What a state machine has seen.
 #[derive(Clone, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Recorded {
     entries: Arc<Mutex<Vec<(u64, Bytes)>>>,
     restored: Arc<Mutex<u64>>,
 }
 
-impl Seen {
+impl Recorded {
     pub(crate) fn entries(&self) -> Vec<(u64, Bytes)> {
         self.entries.lock().unwrap().clone()
     }
@@ -45,7 +44,7 @@ impl Seen {
 }
 
 /// Entries that say `panic` make it panic.
-pub(crate) struct Recorder(pub Seen);
+pub(crate) struct Recorder(pub Recorded);
 
 struct Capture(Vec<(u64, Bytes)>);
 
@@ -96,8 +95,8 @@ impl SnapshotSource for Capture {
     }
 }
 
-/// Whether a replica that keeps three snapshots has nothing up to `index` in its log any more: each
-/// leaves what came after the one before it, and the next one is begun after that.
+/// Returns whether a node that keeps three snapshots has compacted its log past `index`. Each
+/// snapshot truncates the log up to the previous one before the next is started.
 pub(crate) async fn has_dropped(at: &Handle, index: u64) -> bool {
     let store = at.snapshots();
     let list = tokio::task::spawn_blocking(move || store.list().unwrap());
@@ -108,7 +107,7 @@ pub(crate) async fn has_dropped(at: &Handle, index: u64) -> bool {
 /// Waits until the status satisfies `wanted`.
 pub(crate) async fn wait(handle: &Handle, wanted: impl Fn(&Status) -> bool) -> Arc<Status> {
     let mut status = handle.status();
-    let waited = tokio::time::timeout(PATIENCE, status.wait_for(|s| wanted(s))).await;
+    let waited = tokio::time::timeout(TIMEOUT, status.wait_for(|s| wanted(s))).await;
     match waited {
         Ok(Ok(status)) => status.clone(),
         Ok(Err(_)) => panic!("the replica is gone: {:?}", handle.status_now()),

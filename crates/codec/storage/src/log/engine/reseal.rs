@@ -1,8 +1,8 @@
-//! Brings a log under the current key by putting a copy in its place.
+//! Re-encrypts the log with the current key by replacing it with a copy.
 //!
-//! The engine keeps dropped and overwritten entries in its files until it likes to give them back,
-//! so only new files are known to hold nothing old. The copy has the log's id and goes on with its
-//! batch numbers: the end mark stays true.
+//! raft-engine keeps deleted and overwritten entries in its files until it purges them, so only new
+//! files are certain to hold no old data. The copy keeps the log ID and continues the batch
+//! numbers, so the end mark stays valid.
 //!
 //! | a crash leaves | the next open |
 //! |---|---|
@@ -23,19 +23,19 @@ use crate::log::{AppendError, LogStore};
 const NEXT: &str = "next";
 const OLD: &str = "old";
 
-/// The file that the engine locks; it makes one where there is none.
+/// raft-engine's lock file, which it creates if it is missing.
 const LOCK_FILE: &str = "LOCK";
 
 /// Entries of one batch of the copy; each has 1.5 MiB at most, and most have 1 KiB.
 const BATCH_ENTRIES: usize = 256;
 
-/// Ends a replacement of the log in `dir` that was cut short.
-pub(super) fn settle(dir: &Path) -> io::Result<()> {
+/// Completes or rolls back an interrupted replacement of the log in `dir`.
+pub(super) fn recover_replacement(dir: &Path) -> io::Result<()> {
     let (next, old) = (dir.with_extension(NEXT), dir.with_extension(OLD));
     if !dir.exists() && old.exists() && next.exists() {
         fs::rename(&next, dir)?;
     }
-    // Without a log they may be all that is left of it.
+    // Keep these directories if the log is missing, because they may be its only remains.
     for rest in [next, old].iter().filter(|r| r.exists() && dir.exists()) {
         disk::sync_dir(disk::parent(dir))?;
         fs::remove_dir_all(rest)?;
@@ -48,8 +48,8 @@ impl EngineLog {
     pub(super) fn replace_by_copy(&mut self) -> io::Result<()> {
         self.check_usable().map_err(io::Error::other)?;
         let dir = self.config.dir.clone();
-        settle(&dir)?;
-        if !self.has_room(self.size_bytes()) {
+        recover_replacement(&dir)?;
+        if !self.has_space(self.size_bytes()) {
             let mib = (self.size_bytes() + self.config.budget.reserve_bytes).div_ceil(1 << 20);
             let text = format!("a copy of the raft log needs {mib} MiB of free space");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
@@ -59,7 +59,7 @@ impl EngineLog {
             fs::rename(&dir, dir.with_extension(OLD))?;
             Ok(batch)
         });
-        let batch = copied.inspect_err(|_| drop(settle(&dir)))?;
+        let batch = copied.inspect_err(|_| drop(recover_replacement(&dir)))?;
         // From here on the open files are not the log any more.
         self.failed = true;
         disk::sync_dir(disk::parent(&dir))?;
@@ -68,7 +68,7 @@ impl EngineLog {
         self.engine = open_engine(&dir, &self.fs).map_err(io::Error::other)?;
         self.state.batch = batch;
         self.failed = false;
-        settle(&dir)
+        recover_replacement(&dir)
     }
 
     /// Writes the copy, and returns the number of its last batch.
@@ -78,18 +78,18 @@ impl EngineLog {
             end_mark: None,
             ..self.config.clone()
         };
-        let (mut copy, _) = Self::open_settled(config).map_err(io::Error::other)?;
+        let (mut copy, _) = Self::open_recovered(config).map_err(io::Error::other)?;
         copy.state = self.state.clone();
         // The empty batch at the end is for a log without entries.
         for entries in entries.chunks(BATCH_ENTRIES).chain([&[][..]]) {
-            copy.write_again(entries).map_err(io::Error::other)?;
+            copy.append_copies(entries).map_err(io::Error::other)?;
         }
-        // A process that is being spawned shares the lock, which would refuse the next open.
+        // A child process that is being spawned shares the lock, which would block the next open.
         fs::remove_file(copy.config.dir.join(LOCK_FILE))?;
         Ok(copy.state.batch)
     }
 
-    fn write_again(&mut self, entries: &[Entry]) -> Result<(), AppendError> {
+    fn append_copies(&mut self, entries: &[Entry]) -> Result<(), AppendError> {
         let mut records = EngineBatch::default();
         if let Err(e) = records.add_entries::<Record>(GROUP, &self.encode(entries)) {
             return Err(self.failure(&e.to_string()));

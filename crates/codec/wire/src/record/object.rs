@@ -1,0 +1,244 @@
+//! Encodes an object or a key of any kind, and the extra fields of clusters, nodes and services.
+
+use bytes::Bytes;
+use store::{Key, Object};
+use types::service::CanaryPhase;
+use types::{Cluster, NodeId, Task, TaskId};
+
+use super::field::{RecordError, Result, id, id_bytes, known};
+use super::task::{Shared, read_task, task};
+use super::volumes::{claim, operation};
+use super::{access, image, ingress};
+use crate::swarm::v1::{self, ObjectKind, object_record};
+use crate::{api, reason};
+
+/// Encodes an object. A task includes its full spec.
+pub(crate) fn object(object: &Object) -> v1::ObjectRecord {
+    object_with(object, |_| false)
+}
+
+/// Encodes an object. A task omits its spec if `known` returns true for it.
+pub(crate) fn object_with(object: &Object, known: impl Fn(&Task) -> bool) -> v1::ObjectRecord {
+    use object_record::Object as Record;
+
+    let record = match object {
+        Object::Cluster(row) => Record::Cluster(cluster(row).into()),
+        Object::Node(row) => node(row),
+        Object::Service(row) => Record::Service(Box::new((&**row).into())),
+        Object::Task(row) => Record::Task(task(row, known(row)).into()),
+        Object::Network(row) => Record::Network(Box::new((&**row).into())),
+        Object::Secret(row) => Record::Secret((&**row).into()),
+        Object::Config(row) => Record::Config((&**row).into()),
+        Object::Volume(row) => Record::Volume(Box::new((&**row).into())),
+        Object::Extension(row) => Record::Extension((&**row).into()),
+        Object::Resource(row) => Record::Resource((&**row).into()),
+        Object::User(row) => Record::User(access::user(row)),
+        Object::Stack(row) => Record::Stack(access::stack(row)),
+        Object::UserAuthority(row) => Record::UserAuthority(access::authority(row)),
+        Object::Webhook(row) => Record::Webhook(access::webhook(row)),
+        Object::Claim(row) => Record::Claim(claim::claim(row)),
+        Object::Inventory(row) => Record::Inventory(claim::inventory(row)),
+        Object::Ingress(row) => Record::Ingress(ingress::ingress(row)),
+        Object::Proxy(row) => Record::Proxy(ingress::proxy(row)),
+        Object::HostCertificate(row) => Record::HostCertificate(ingress::certificate(row)),
+        Object::StoredImage(row) => Record::Image(image::record(row)),
+        Object::Target(row) => Record::Target(operation::target(row)),
+        Object::Operation(row) => Record::Operation((&**row).into()),
+    };
+    let update = match object {
+        Object::Service(row) => row.update_status.as_ref(),
+        _ => None,
+    };
+    let origin = update.and_then(|status| status.stated_origin);
+    let canary = match update.map(|status| status.canary).unwrap_or_default() {
+        CanaryPhase::Starting => v1::CanaryPhase::Starting,
+        CanaryPhase::Held => v1::CanaryPhase::Held,
+        CanaryPhase::Promoted => v1::CanaryPhase::Promoted,
+    };
+    v1::ObjectRecord {
+        object: Some(record),
+        update_origin: origin.map(reason::origin).unwrap_or_default().into(),
+        canary_phase: canary.into(),
+    }
+}
+
+/// Reads an object.
+pub(crate) fn read_object(record: v1::ObjectRecord, shared: &mut dyn Shared) -> Result<Object> {
+    use object_record::Object as Record;
+
+    let origin = known(
+        "update_origin",
+        record.update_origin,
+        reason::origin_of_number,
+    )?;
+    let canary = known("canary_phase", record.canary_phase, canary_of_number)?;
+    Ok(match record.object.ok_or(RecordError::Unknown("object"))? {
+        Record::Service(row) => read_service(*row, origin, canary)?.into(),
+        _ if canary.is_some() => return Err(RecordError::Unknown("canary_phase")),
+        _ if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
+        Record::Cluster(row) => read_cluster(*row)?.into(),
+        Record::Node(row) => types::Node::try_from(*row)?.into(),
+        Record::NodeRecord(row) => read_node(*row)?.into(),
+        Record::Task(row) => read_task(*row, shared)?.into(),
+        Record::Network(row) => types::Network::try_from(*row)?.into(),
+        Record::Secret(row) => types::Secret::try_from(row)?.into(),
+        Record::Config(row) => types::Config::try_from(row)?.into(),
+        Record::Volume(row) => types::Volume::try_from(*row)?.into(),
+        Record::Extension(row) => types::Extension::try_from(row)?.into(),
+        Record::Resource(row) => types::Resource::try_from(row)?.into(),
+        Record::User(row) => access::read_user(row)?.into(),
+        Record::Stack(row) => access::read_stack(row)?.into(),
+        Record::UserAuthority(row) => access::read_authority(row)?.into(),
+        Record::Webhook(row) => access::read_webhook(row)?.into(),
+        Record::Claim(row) => claim::read_claim(row)?.into(),
+        Record::Inventory(row) => claim::read_inventory(row)?.into(),
+        Record::Ingress(row) => ingress::read_ingress(row)?.into(),
+        Record::Proxy(row) => ingress::read_proxy(row)?.into(),
+        Record::HostCertificate(row) => ingress::read_certificate(row)?.into(),
+        Record::Image(row) => image::read(row)?.into(),
+        Record::Target(row) => operation::read_target(row)?.into(),
+        Record::Operation(row) => types::Operation::try_from(row)?.into(),
+    })
+}
+
+fn canary_of_number(number: i32) -> Option<CanaryPhase> {
+    Some(match v1::CanaryPhase::try_from(number).ok()? {
+        v1::CanaryPhase::Starting => CanaryPhase::Starting,
+        v1::CanaryPhase::Held => CanaryPhase::Held,
+        v1::CanaryPhase::Promoted => CanaryPhase::Promoted,
+    })
+}
+
+fn read_service(
+    row: api::Service,
+    origin: Option<types::UpdateOrigin>,
+    canary: Option<CanaryPhase>,
+) -> Result<types::Service> {
+    let mut service = types::Service::try_from(row)?;
+    match &mut service.update_status {
+        Some(status) => {
+            (status.stated_origin, status.canary) = (origin, canary.unwrap_or_default())
+        }
+        None if canary.is_some() => return Err(RecordError::Unknown("canary_phase")),
+        None if origin.is_some() => return Err(RecordError::Unknown("update_origin")),
+        None => {}
+    }
+    Ok(service)
+}
+
+fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
+    v1::ClusterRecord {
+        cluster: Some(cluster.into()),
+        feature_level: cluster.feature_level,
+        volume_policy: v1::VolumePolicy::from(cluster.volume_policy).into(),
+        keep_images: cluster.keep_images,
+        remove_down_nodes_after_secs: cluster.remove_down_nodes_after.map_or(0, |d| d.as_secs()),
+        traffic_encryption: v1::TrafficEncryption::from(cluster.traffic_encryption).into(),
+        traffic_key_generation: cluster.traffic_key_generation,
+    }
+}
+
+fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
+    let cluster = record.cluster.ok_or(RecordError::Unknown("cluster"))?;
+    let policy = v1::VolumePolicy::try_from(record.volume_policy);
+    let policy = policy.map_err(|_| RecordError::Unknown("volume_policy"))?;
+    let encryption = v1::TrafficEncryption::try_from(record.traffic_encryption);
+    let encryption = encryption.map_err(|_| RecordError::Unknown("traffic_encryption"))?;
+    Ok(Cluster {
+        traffic_encryption: encryption.into(),
+        traffic_key_generation: record.traffic_key_generation,
+        feature_level: record.feature_level,
+        volume_policy: policy.into(),
+        keep_images: record.keep_images,
+        remove_down_nodes_after: Some(record.remove_down_nodes_after_secs)
+            .filter(|secs| *secs > 0)
+            .map(std::time::Duration::from_secs),
+        ..Cluster::try_from(cluster)?
+    })
+}
+
+fn node(node: &types::Node) -> object_record::Object {
+    let data_path = Some(&node.data_path).filter(|path| **path != Default::default());
+    match &node.certificate.previous_key[..] {
+        [] if data_path.is_none() => object_record::Object::Node(Box::new(node.into())),
+        key => object_record::Object::NodeRecord(Box::new(v1::NodeRecord {
+            node: Some(node.into()),
+            previous_key: Bytes::copy_from_slice(key),
+            data_path: data_path.map(Into::into),
+        })),
+    }
+}
+
+fn read_node(record: v1::NodeRecord) -> Result<types::Node> {
+    let mut node = types::Node::try_from(record.node.ok_or(RecordError::Unknown("node"))?)?;
+    node.certificate.previous_key = record.previous_key.into();
+    node.data_path = record.data_path.unwrap_or_default().try_into()?;
+    Ok(node)
+}
+
+/// Writes an id with its kind.
+pub(crate) fn key(key: Key) -> v1::ObjectKey {
+    let (kind, id) = match key {
+        Key::Cluster(id) => (ObjectKind::Cluster, id.to_bytes()),
+        Key::Node(id) => (ObjectKind::Node, id.to_bytes()),
+        Key::Service(id) => (ObjectKind::Service, id.to_bytes()),
+        Key::Task(id) => (ObjectKind::Task, id.to_bytes()),
+        Key::Network(id) => (ObjectKind::Network, id.to_bytes()),
+        Key::Secret(id) => (ObjectKind::Secret, id.to_bytes()),
+        Key::Config(id) => (ObjectKind::Config, id.to_bytes()),
+        Key::Volume(id) => (ObjectKind::Volume, id.to_bytes()),
+        Key::Extension(id) => (ObjectKind::Extension, id.to_bytes()),
+        Key::Resource(id) => (ObjectKind::Resource, id.to_bytes()),
+        Key::User(id) => (ObjectKind::User, id.to_bytes()),
+        Key::Stack(id) => (ObjectKind::Stack, id.to_bytes()),
+        Key::UserAuthority(id) => (ObjectKind::UserAuthority, id.to_bytes()),
+        Key::Webhook(id) => (ObjectKind::Webhook, id.to_bytes()),
+        Key::Claim(id) => (ObjectKind::Claim, id.to_bytes()),
+        Key::Inventory(id) => (ObjectKind::Inventory, id.to_bytes()),
+        Key::Ingress(id) => (ObjectKind::Ingress, id.to_bytes()),
+        Key::Proxy(id) => (ObjectKind::Proxy, id.to_bytes()),
+        Key::HostCertificate(id) => (ObjectKind::HostCertificate, id.to_bytes()),
+        Key::StoredImage(id) => (ObjectKind::Image, id.to_bytes()),
+        Key::Target(id) => (ObjectKind::Target, id.to_bytes()),
+        Key::Operation(id) => (ObjectKind::Operation, id.to_bytes()),
+    };
+    v1::ObjectKey {
+        kind: kind.into(),
+        id: id_bytes(id),
+    }
+}
+
+/// Reads an id with its kind.
+pub(crate) fn read_key(key: &v1::ObjectKey) -> Result<Key> {
+    let kind = ObjectKind::try_from(key.kind).unwrap_or(ObjectKind::Unspecified);
+    let bytes = &key.id[..];
+    Ok(match kind {
+        ObjectKind::Unspecified => return Err(RecordError::Unknown("kind")),
+        ObjectKind::Cluster => Key::Cluster(id("id", bytes, types::ClusterId::from_bytes)?),
+        ObjectKind::Node => Key::Node(id("id", bytes, NodeId::from_bytes)?),
+        ObjectKind::Service => Key::Service(id("id", bytes, types::ServiceId::from_bytes)?),
+        ObjectKind::Task => Key::Task(id("id", bytes, TaskId::from_bytes)?),
+        ObjectKind::Network => Key::Network(id("id", bytes, types::NetworkId::from_bytes)?),
+        ObjectKind::Secret => Key::Secret(id("id", bytes, types::SecretId::from_bytes)?),
+        ObjectKind::Config => Key::Config(id("id", bytes, types::ConfigId::from_bytes)?),
+        ObjectKind::Volume => Key::Volume(id("id", bytes, types::VolumeId::from_bytes)?),
+        ObjectKind::Extension => Key::Extension(id("id", bytes, types::ExtensionId::from_bytes)?),
+        ObjectKind::Resource => Key::Resource(id("id", bytes, types::ResourceId::from_bytes)?),
+        ObjectKind::User => Key::User(id("id", bytes, types::id::UserId::from_bytes)?),
+        ObjectKind::Stack => Key::Stack(id("id", bytes, types::id::StackId::from_bytes)?),
+        ObjectKind::UserAuthority => {
+            Key::UserAuthority(id("id", bytes, types::id::AuthorityId::from_bytes)?)
+        }
+        ObjectKind::Webhook => Key::Webhook(id("id", bytes, types::id::WebhookId::from_bytes)?),
+        ObjectKind::Claim => Key::Claim(id("id", bytes, types::ClaimId::from_bytes)?),
+        ObjectKind::Inventory => Key::Inventory(id("id", bytes, NodeId::from_bytes)?),
+        ObjectKind::Ingress => Key::Ingress(id("id", bytes, types::IngressId::from_bytes)?),
+        ObjectKind::Proxy => Key::Proxy(id("id", bytes, NodeId::from_bytes)?),
+        ObjectKind::HostCertificate => {
+            Key::HostCertificate(id("id", bytes, types::CertificateId::from_bytes)?)
+        }
+        ObjectKind::Image => Key::StoredImage(id("id", bytes, types::ImageId::from_bytes)?),
+        ObjectKind::Target => Key::Target(id("id", bytes, types::TargetId::from_bytes)?),
+        ObjectKind::Operation => Key::Operation(id("id", bytes, types::OperationId::from_bytes)?),
+    })
+}

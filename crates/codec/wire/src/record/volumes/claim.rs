@@ -1,0 +1,71 @@
+//! The stored form of volume claims and inventories.
+
+use types::claim::VolumePolicy;
+use types::{Claim, ClaimId, Inventory, NodeId};
+
+use crate::record::field::{Result, column, id, id_bytes, ids, meta, read_meta};
+use crate::swarm::v1;
+
+pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
+    v1::ClaimRecord {
+        id: id_bytes(claim.id.to_bytes()),
+        meta: meta(&claim.meta),
+        volume: claim.volume.clone(),
+        slot: claim.slot,
+        node_id: id_bytes(claim.node.to_bytes()),
+        pinned: claim.pinned,
+        created: claim.created,
+        left_on_ids: column(claim.left_on.iter().map(|node| node.to_bytes())),
+    }
+}
+
+pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
+    Ok(Claim {
+        id: id("id", &record.id, ClaimId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        volume: record.volume,
+        slot: record.slot,
+        node: id("node_id", &record.node_id, NodeId::from_bytes)?,
+        pinned: record.pinned,
+        created: record.created,
+        left_on: ids("left_on_ids", &record.left_on_ids, NodeId::from_bytes)?,
+    })
+}
+
+pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
+    v1::InventoryRecord {
+        node_id: id_bytes(inventory.id.to_bytes()),
+        meta: meta(&inventory.meta),
+        local: inventory.local.iter().cloned().collect(),
+        shared: inventory.shared.iter().cloned().collect(),
+        disk_full: inventory.is_disk_full,
+    }
+}
+
+pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
+    Ok(Inventory {
+        id: id("node_id", &record.node_id, NodeId::from_bytes)?,
+        meta: read_meta(record.meta)?,
+        local: record.local.into_iter().collect(),
+        shared: record.shared.into_iter().collect(),
+        is_disk_full: record.disk_full,
+    })
+}
+
+impl From<VolumePolicy> for v1::VolumePolicy {
+    fn from(policy: VolumePolicy) -> Self {
+        match policy {
+            VolumePolicy::Warn => Self::Warn,
+            VolumePolicy::Pin => Self::Pin,
+        }
+    }
+}
+
+impl From<v1::VolumePolicy> for VolumePolicy {
+    fn from(policy: v1::VolumePolicy) -> Self {
+        match policy {
+            v1::VolumePolicy::Warn => Self::Warn,
+            v1::VolumePolicy::Pin => Self::Pin,
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Lists the cluster state as snapshot items, and rebuilds it from them.
+
+use std::sync::Arc;
+
+use types::{ServiceId, ServiceSpec};
+
+use crate::action::Object;
+use crate::state::{Revision, State};
+use crate::tasks::TaskTable;
+
+/// One item of a snapshot. Revisions precede the tasks that refer to them.
+#[derive(Debug, Clone)]
+// RENAME: SnapshotItem
+pub enum ImageItem {
+    /// An object, including its metadata.
+    Object(Object),
+    /// A spec version of a service that is still in use.
+    Revision {
+        /// Service.
+        service: ServiceId,
+        /// Spec version.
+        version: u64,
+        /// Spec.
+        spec: Arc<ServiceSpec>,
+    },
+}
+
+/// The items of a snapshot do not form a valid state.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoadError {
+    /// The snapshot contains an object twice.
+    #[error("the image holds {0} twice")]
+    Twice(String),
+}
+
+/// Rebuilds a state from snapshot items.
+#[derive(Debug, Default)]
+// RENAME: StateBuilder
+pub struct Image {
+    state: State,
+}
+
+impl State {
+    /// Returns all items, in an order that [`StateBuilder`] can load.
+    // RENAME: snapshot_items
+    pub fn image(&self) -> impl Iterator<Item = ImageItem> {
+        let tasks = self.tasks.iter().cloned().map(Object::Task);
+        self.image_without_tasks()
+            .chain(tasks.map(ImageItem::Object))
+    }
+
+    /// Returns all items except the tasks, for [`StateBuilder::finish_as`].
+    // RENAME: snapshot_items_without_tasks
+    pub fn image_without_tasks(&self) -> impl Iterator<Item = ImageItem> {
+        let revisions = self
+            .revisions
+            .iter()
+            .map(|((service, version), r)| ImageItem::Revision {
+                service: *service,
+                version: *version,
+                spec: r.spec.clone(),
+            });
+        let objects = std::iter::empty()
+            .chain(self.clusters.iter().cloned().map(Object::Cluster))
+            .chain(self.nodes.iter().cloned().map(Object::Node))
+            .chain(self.services.iter().cloned().map(Object::Service))
+            .chain(self.networks.iter().cloned().map(Object::Network))
+            .chain(self.secrets.iter().cloned().map(Object::Secret))
+            .chain(self.configs.iter().cloned().map(Object::Config))
+            .chain(self.volumes.iter().cloned().map(Object::Volume))
+            .chain(self.extensions.iter().cloned().map(Object::Extension))
+            .chain(self.resources.iter().cloned().map(Object::Resource))
+            .chain(self.users.iter().cloned().map(Object::User))
+            .chain(self.stacks.iter().cloned().map(Object::Stack))
+            .chain(
+                self.user_authorities
+                    .iter()
+                    .cloned()
+                    .map(Object::UserAuthority),
+            )
+            .chain(self.webhooks.iter().cloned().map(Object::Webhook))
+            .chain(self.claims.iter().cloned().map(Object::Claim))
+            .chain(self.inventories.iter().cloned().map(Object::Inventory))
+            .chain(self.ingresses.iter().cloned().map(Object::Ingress))
+            .chain(self.proxies.iter().cloned().map(Object::Proxy))
+            .chain(
+                self.host_certificates
+                    .iter()
+                    .cloned()
+                    .map(Object::HostCertificate),
+            )
+            .chain(self.stored_images.iter().cloned().map(Object::StoredImage))
+            .chain(self.targets.iter().cloned().map(Object::Target))
+            .chain(self.operations.iter().cloned().map(Object::Operation));
+        revisions.chain(objects.map(ImageItem::Object))
+    }
+}
+
+impl Image {
+    /// Creates an empty builder.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds an item.
+    ///
+    /// # Errors
+    /// Fails if the object has already been added.
+    pub fn add(&mut self, item: ImageItem) -> Result<(), LoadError> {
+        match item {
+            ImageItem::Revision {
+                service,
+                version,
+                spec,
+            } => {
+                self.state
+                    .revisions
+                    .insert((service, version), Revision { spec, tasks: 0 });
+                Ok(())
+            }
+            ImageItem::Object(object) => self.add_object(object),
+        }
+    }
+
+    fn add_object(&mut self, object: Object) -> Result<(), LoadError> {
+        let state = &mut self.state;
+        macro_rules! load {
+            ($table:ident, $row:expr) => {{
+                let row = $row;
+                state.time = state.time.max(row.meta.updated_at);
+                if state.$table.get(row.id).is_some() {
+                    return Err(LoadError::Twice(row.id.to_string()));
+                }
+                state.digest.add(&*row);
+                state.$table.load(row);
+            }};
+        }
+        match object {
+            Object::Cluster(row) => load!(clusters, row),
+            Object::Node(row) => load!(nodes, row),
+            Object::Service(row) => {
+                state.keep_revision(&row);
+                state.ports.insert(&row);
+                load!(services, row);
+            }
+            Object::Task(row) => {
+                let row = Arc::new(state.shared(Arc::unwrap_or_clone(row)));
+                state.count_task(&row, true);
+                load!(tasks, row);
+            }
+            Object::Network(row) => load!(networks, row),
+            Object::Secret(row) => load!(secrets, row),
+            Object::Config(row) => load!(configs, row),
+            Object::Volume(row) => load!(volumes, row),
+            Object::Extension(row) => load!(extensions, row),
+            Object::Resource(row) => load!(resources, row),
+            Object::User(row) => load!(users, row),
+            Object::Stack(row) => load!(stacks, row),
+            Object::UserAuthority(row) => load!(user_authorities, row),
+            Object::Webhook(row) => load!(webhooks, row),
+            Object::Claim(row) => {
+                state.claim_index.insert(&row);
+                load!(claims, row);
+            }
+            Object::Inventory(row) => load!(inventories, row),
+            Object::Ingress(row) => load!(ingresses, row),
+            Object::Proxy(row) => load!(proxies, row),
+            Object::HostCertificate(row) => load!(host_certificates, row),
+            Object::StoredImage(row) => load!(stored_images, row),
+            Object::Target(row) => load!(targets, row),
+            Object::Operation(row) => load!(operations, row),
+        }
+        Ok(())
+    }
+
+    /// Returns the state that consists of the added items, at `version`.
+    pub fn finish(self, version: u64) -> State {
+        State {
+            version,
+            ..self.state
+        }
+    }
+
+    /// Returns an edited copy of `source` for read-only use. The added items must not include
+    /// tasks: `tasks` is the result of [`TaskTable::map`] on those of `source`. The digest does not
+    /// cover them.
+    pub fn finish_as(self, source: &State, tasks: TaskTable) -> State {
+        debug_assert!(self.state.tasks.is_empty(), "tasks are given as a table");
+        let counted = self.state.revisions.iter().map(|(key, revision)| {
+            let tasks = source.revisions.get(key).map_or(0, |r| r.tasks);
+            let spec = revision.spec.clone();
+            (*key, Revision { spec, tasks })
+        });
+        State {
+            version: source.version,
+            time: source.time,
+            revisions: counted.collect(),
+            tasks,
+            ..self.state
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Backup targets and the operations on volumes. Both tables are small.
+
+use std::sync::Arc;
+
+use types::{Operation, Target};
+
+use crate::state::State;
+use crate::table::Table;
+
+impl State {
+    /// Backup targets.
+    pub fn targets(&self) -> &Table<Target> {
+        &self.targets
+    }
+
+    /// The backup target of this name.
+    pub fn target(&self, name: &str) -> Option<&Arc<Target>> {
+        self.targets.by_name(name).next()
+    }
+
+    /// Operations that are active or have ended recently.
+    pub fn operations(&self) -> &Table<Operation> {
+        &self.operations
+    }
+
+    /// Returns the operation that blocks tasks from using a volume, if any.
+    // RENAME: operation_holding
+    pub fn hold_on(&self, volume: &str) -> Option<&Arc<Operation>> {
+        let mut all = self.operations.iter();
+        all.find(|operation| operation.holds_volume() && operation.concerns(volume))
+    }
+}
