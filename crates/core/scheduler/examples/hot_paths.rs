@@ -1,11 +1,13 @@
-//! The scheduler's hot paths, each in a function of its own, so that a profiler can count what
-//! each costs: `hot_paths NODES TASKS SHAPE`. A shape is one or more words joined by `-`: the
-//! services that tasks belong to (`none`, `one`, `each` its own), how these rank nodes (`binpack`,
-//! `random`), what they wish (`constraint`, `affinity`, `racks`; `wishes` is the first two), and
-//! what happens in the end (`wake`: node events while all wait; `again`: tasks that are replaced).
+//! Runs each hot path of the scheduler in a separate function, so that a profiler can measure it.
 //!
-//! `cargo xtask callgrind` runs it and compares the counts with those on record. It measures no
-//! time.
+//! Usage: `hot_paths NODES TASKS SHAPE`. A shape consists of these words, joined by `-`:
+//!
+//! - Services: `none`, `one` for all tasks, or one for `each` task.
+//! - Strategy: `binpack` or `random`.
+//! - Soft placement rules: `constraint`, `affinity`, `wishes` (both of them) or `racks`.
+//! - Final events: `wake` changes nodes while all tasks are pending, and `again` replaces tasks.
+//!
+//! `cargo xtask callgrind` runs this program and compares instruction counts with a baseline.
 
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ use types::{
 
 const CPU: i64 = 1_000_000_000;
 
-/// Events of a shape that has some.
+/// The number of events in the shapes `wake` and `again`.
 const EVENTS: usize = 100;
 
 fn main() {
@@ -46,7 +48,7 @@ fn says(shape: &str, word: &str) -> bool {
     shape.split('-').any(|w| w == word)
 }
 
-/// Places everything; how many tasks have a node then.
+/// Schedules all tasks and returns the number that were assigned.
 fn run(nodes: u64, tasks: u64, shape: &str) -> Result<usize, LoadError> {
     let mut state = cluster(nodes, tasks, shape)?;
     let now = Timestamp::from_secs(1_000_000);
@@ -84,7 +86,7 @@ fn path_plan(scheduler: &mut Scheduler, state: &State, now: Timestamp) -> Plan {
 fn path_apply(state: &State, plan: Plan, now: Timestamp) -> (State, Commit) {
     let mut draft = Draft::new(state, now);
     for step in plan.steps {
-        // What does not fit would be dropped; the number of placed tasks shows it.
+        // A dropped step shows in the number of assigned tasks.
         let _ = draft.add(step);
     }
     let (_, commit, next) = draft.finish();
@@ -96,8 +98,7 @@ fn path_observe(scheduler: &mut Scheduler, commit: &Commit) {
     commit.changes.iter().for_each(|c| scheduler.observe(c));
 }
 
-/// What one event costs: a node that changes while many tasks wait for room that no node has, or a
-/// task that is replaced.
+/// Handles one event: a node change or a task replacement.
 #[inline(never)]
 fn path_event(
     scheduler: &mut Scheduler,
@@ -109,7 +110,7 @@ fn path_event(
     scheduler.plan(state, now, &mut SeededEntropy::new(1))
 }
 
-/// Has tasks die one after the other, each replaced by an equal one.
+/// Completes tasks one at a time, and replaces each with an identical task.
 fn replace(mut state: State, scheduler: &mut Scheduler) -> State {
     let now = Timestamp::from_secs(1_000_001);
     let mut entropy = SeededEntropy::new(9);

@@ -1,6 +1,4 @@
-//! What the tasks on one node take, and what is left of it.
-//!
-//! Follows the loads it is given; never reads a task or decides where one goes.
+//! Resource accounting: the CPU, memory, generic resources and host ports in use on one node.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +7,27 @@ use types::{GenericResource, Node, Resources};
 
 use crate::requirements::{HostPort, Load, Requirements};
 
-/// What the tasks on one node take.
+/// The total reservations of the tasks on one node.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Account {
     /// Tasks that occupy the node.
     pub(crate) held: u32,
-    /// Those of them that are not meant to stop.
+    /// Tasks that occupy the node and have not been asked to stop.
     pub(crate) active: u32,
-    /// CPU set aside, in billionths of a core.
+    /// Reserved CPU, in billionths of a core.
     pub(crate) nano_cpus: i64,
-    /// Memory set aside, in bytes.
+    /// Reserved memory, in bytes.
     pub(crate) memory_bytes: i64,
-    /// What tasks take that are told to stop and have not ended.
+    /// The reservations of tasks that are stopping.
     leaving: Share,
-    /// What tasks take that may be displaced, by priority, lowest first.
+    /// The reservations of preemptible tasks, in ascending order of priority.
     displaceable: Vec<(u8, Share)>,
     discrete: BTreeMap<String, i64>,
     named: BTreeMap<(String, String), u32>,
     ports: BTreeMap<HostPort, u32>,
 }
 
-/// What some of the tasks on a node take.
+/// The reservations of a subset of a node's tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     /// Tasks.
@@ -41,7 +39,7 @@ pub(crate) struct Share {
 }
 
 impl Account {
-    /// Counts a task in.
+    /// Adds the load of a task.
     pub(crate) fn add(&mut self, load: &Load) {
         debug_assert!(
             !(load.promised && load.active),
@@ -72,7 +70,7 @@ impl Account {
         }
     }
 
-    /// Counts a task out that was counted in with the same load.
+    /// Removes a load that was added earlier.
     pub(crate) fn remove(&mut self, load: &Load) {
         assert!(
             self.held > 0,
@@ -116,7 +114,7 @@ impl Account {
         );
     }
 
-    /// The share that a load is counted in besides the whole, if it can become free.
+    /// Returns the stopping or preemptible share that a load belongs to, if any.
     fn share(&mut self, load: &Load) -> Option<&mut Share> {
         if load.promised {
             return None;
@@ -136,13 +134,12 @@ impl Account {
         Some(&mut self.displaceable[at].1)
     }
 
-    /// What tasks take that are told to stop and have not ended.
+    /// Returns the reservations of tasks that are stopping.
     pub(crate) fn leaving(&self) -> Share {
         self.leaving
     }
 
-    /// What would become free if all tasks ended that are told to stop or may be displaced by one
-    /// of this priority.
+    /// Returns the reservations of tasks that are stopping or that `priority` can preempt.
     pub(crate) fn below(&self, priority: u8) -> Share {
         debug_assert!(
             self.displaceable.is_sorted_by(|a, b| a.0 < b.0),
@@ -156,8 +153,8 @@ impl Account {
         })
     }
 
-    /// How full the node would be with such a task, in percent of CPU plus percent of memory, as
-    /// classic Swarm counts: what the task does not ask for counts as full.
+    /// Returns classic Swarm's binpack score: percent of CPU plus percent of memory, including the
+    /// new task. A resource that the task does not reserve counts as 100.
     pub(crate) fn weight(&self, asked: &Requirements, node: &Node) -> u32 {
         let nothing = Resources::default();
         let has = node.description.as_ref().map_or(&nothing, |d| &d.resources);
@@ -177,7 +174,7 @@ impl Account {
         self.ports.contains_key(port)
     }
 
-    /// The first resource that does not suffice, with what is wanted and what is free of it.
+    /// Returns the first resource that is insufficient for the task.
     pub(crate) fn lacks<'a>(&self, asked: &'a Requirements, node: &Node) -> Option<Lack<'a>> {
         if asked.nano_cpus <= 0 && asked.memory_bytes <= 0 && !asked.takes_units() {
             return None;
@@ -211,8 +208,8 @@ impl Account {
         })
     }
 
-    /// The units a task gets: names where the node names them, in the node's order; counts else.
-    /// Nothing where [`Account::lacks`] finds a lack.
+    /// Picks the generic resources for a task: named units in the node's order, or else a count.
+    /// The caller must have checked [`NodeUsage::shortage`].
     pub(crate) fn claim(&self, asked: &Requirements, node: &Node) -> Vec<GenericResource> {
         if !asked.takes_units() {
             return Vec::new();
@@ -276,14 +273,14 @@ impl Account {
     }
 }
 
-/// A resource that does not suffice.
+/// An insufficient resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Lack<'a> {
     /// `cpu`, `memory` or the kind of a generic resource.
     pub(crate) resource: &'a str,
-    /// How much is asked.
+    /// The requested amount.
     pub(crate) wanted: i64,
-    /// How much is free; negative where the node is overcommitted.
+    /// The free amount, which is negative if the node is overcommitted.
     pub(crate) free: i64,
 }
 

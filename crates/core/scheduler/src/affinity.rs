@@ -1,11 +1,11 @@
-//! Affinities: expressions over what already runs on a node, and over the images it holds.
+//! Affinities: expressions over the tasks and images on a node.
 //!
-//! `service==web` asks for a node with a task of the service `web`, `task==web.3` for the node of
-//! that task, `volume==data` for one where a task mounts the named volume `data`, `image==redis*`
-//! for one that holds such an image; `!=` asks for the opposite, and `~` makes it a wish. Tasks
-//! count while they occupy a node and are not told to stop.
+//! `service==web` selects nodes with a task of the service `web`, and `task==web.3` the node of
+//! that task. `volume==data` selects nodes where a task mounts the named volume `data`, and
+//! `image==redis*` nodes that have a matching image. `!=` makes an anti-affinity, and `~` makes the
+//! expression soft.
 //!
-//! The language is that of `expression`. Nothing here ranks nodes or keeps an index.
+//! This module matches single objects. The scheduler determines which of them are on a node.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,20 +22,20 @@ use crate::expression::{
 use crate::images;
 use crate::index::occupied;
 
-/// One expression.
+/// A parsed affinity.
 pub type Affinity = Expression<Key, Pattern>;
 
-/// Beginning of keys that name a label of services.
+/// The prefix of keys that name a service label.
 const LABEL_PREFIX: &str = "service.labels.";
 
-/// Beginning of keys that name a label of containers.
+/// The prefix of keys that name a container label.
 const CONTAINER_LABEL_PREFIX: &str = "container.labels.";
 
-/// Label of the task of a standalone container whose successor is placed. Its other labels count no
-/// more: a container that shuns its like must not shun the one that it replaces.
+/// Marks the task of a standalone container that is being replaced. Affinities ignore its other
+/// labels, so that an anti-affinity does not keep the replacement off the node.
 pub const REPLACED_LABEL: &str = "swarm.replaced";
 
-/// What on a node is compared.
+/// The kind of object that an affinity matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Key {
     /// `service`: names and ids of services that have tasks there.
@@ -44,7 +44,7 @@ pub enum Key {
     Task,
     /// `volume`: named volumes that services with tasks there mount.
     Volume,
-    /// `image`: images that the node says it holds, with or without tag.
+    /// `image`: images that the node reports, with or without a tag.
     Image,
     /// `service.labels.NAME`: that label of services that have tasks there.
     ServiceLabel(String),
@@ -52,7 +52,7 @@ pub enum Key {
     ContainerLabel(String),
 }
 
-/// Reads one expression.
+/// Parses an affinity.
 ///
 /// # Errors
 /// If it is not an expression or its key is unknown.
@@ -85,8 +85,7 @@ impl Vocabulary for Key {
 }
 
 impl Affinity {
-    /// Whether the first task of a service of this name could never satisfy it, because only tasks
-    /// of the service itself can.
+    /// Whether this is a hard affinity to `service` itself, which its first task can never satisfy.
     pub fn waits_for_itself(&self, service: &str) -> bool {
         let named = self.value.exact();
         self.key == Key::Service
@@ -95,42 +94,42 @@ impl Affinity {
             && named.is_some_and(|name| name.eq_ignore_ascii_case(service))
     }
 
-    /// Whether its value matches a text.
+    /// Whether the value matches `text`.
     pub fn names(&self, text: &str) -> bool {
         self.value.matches(text)
     }
 
-    /// Whether it names an image, with or without its tag.
+    /// Whether the value matches an image name, with or without its tag.
     pub fn names_image(&self, image: &str) -> bool {
         self.names(image) || self.names(images::without_tag(image))
     }
 
-    /// Whether it asks for what it names, and does not shun it.
+    /// Whether the operator is `==`, as opposed to an anti-affinity.
     pub fn wants(&self) -> bool {
         self.operator == Operator::Equal
     }
 
-    /// Whether it depends on the node alone and not on what runs there.
+    /// Whether the result depends only on the node, and not on its tasks.
     pub(crate) fn is_static(&self) -> bool {
         self.key == Key::Image
     }
 
-    /// Whether single tasks matter, not only the services they belong to.
+    /// Whether the key selects individual tasks rather than services.
     pub(crate) fn asks_for_tasks(&self) -> bool {
         matches!(self.key, Key::Task | Key::ContainerLabel(_))
     }
 
-    /// Whether it holds, given whether a node has what it names.
+    /// Whether the affinity is satisfied, given whether the node has a matching object.
     pub(crate) fn holds(&self, found: bool) -> bool {
         self.operator.holds(found)
     }
 
-    /// Whether a node holds an image that it names.
+    /// Whether the node reports a matching image.
     pub(crate) fn finds_image(&self, node: &Node) -> bool {
         images::held(node).any(|image| self.names_image(image))
     }
 
-    /// Whether it names a service, or something that the service's tasks bring along.
+    /// Whether a service matches, by its name, ID, labels or volumes.
     pub(crate) fn names_service(&self, service: &Service) -> bool {
         let spec = &service.spec;
         match &self.key {
@@ -153,7 +152,7 @@ impl Affinity {
         }
     }
 
-    /// Services that it names.
+    /// Returns the services that an affinity matches.
     pub(crate) fn services(&self, view: &State) -> BTreeSet<ServiceId> {
         if self.is_static() || self.asks_for_tasks() {
             return BTreeSet::new();
@@ -164,12 +163,12 @@ impl Affinity {
             .collect()
     }
 
-    /// Whether a task that it names occupies the node; `without` is not looked at.
+    /// Whether a matching task other than `without` is active on the node.
     pub(crate) fn finds_task(&self, view: &State, node: NodeId, without: Option<TaskId>) -> bool {
         there(view, node, without).any(|t| self.names_task(t))
     }
 
-    /// Whether it is one that names the task.
+    /// Whether a task matches, by its name, ID or container labels.
     pub(crate) fn names_task(&self, task: &Task) -> bool {
         if let Key::ContainerLabel(name) = &self.key {
             let own = |name| task.labels().and_then(|labels| labels.get(name));
@@ -185,7 +184,7 @@ impl Affinity {
             || short.is_some_and(|s| self.value.matches(s))
     }
 
-    /// Whether a node has what it names, read from a state alone; `without` is not looked at.
+    /// Whether the node has a matching object, ignoring the task `without`. Needs no index.
     pub(crate) fn finds(&self, view: &State, node: &Node, without: Option<TaskId>) -> bool {
         match self.key {
             Key::Image => self.finds_image(node),
@@ -201,7 +200,7 @@ impl Affinity {
     }
 }
 
-/// Tasks that count for affinities: they occupy the node and are not told to stop.
+/// Returns the tasks that count for affinities: those that occupy the node and are not stopping.
 fn there(view: &State, node: NodeId, without: Option<TaskId>) -> impl Iterator<Item = &Arc<Task>> {
     let counts = move |task: &&Arc<Task>| {
         occupied(task).is_some()

@@ -1,14 +1,14 @@
-//! Waiting tasks whose volumes may decide their node, and what makes them worth another look.
+//! Tracks pending tasks with named volumes, and the changes that can pin them to a different node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use store::Change;
 use types::{NodeId, Task, TaskId, TaskState};
 
-/// What the latest review of a task was decided from.
+/// The inputs of the latest pinning decision for a task.
 #[derive(Debug, Default)]
 pub(crate) struct Review {
-    /// Nodes whose availability or room may change the result.
+    /// Nodes whose availability or capacity may change the result.
     pub(crate) nodes: BTreeSet<NodeId>,
     /// Volumes whose claims may change the result.
     pub(crate) volumes: Vec<String>,
@@ -33,7 +33,7 @@ impl Anchors {
         self.reviews.is_empty() && self.stale.is_empty()
     }
 
-    /// Follows a change of anything but a task.
+    /// Applies a change to any object other than a task.
     pub(crate) fn observe(&mut self, change: &Change) {
         match change {
             _ if self.reviews.is_empty() => {}
@@ -54,7 +54,7 @@ impl Anchors {
         }
     }
 
-    /// Follows a task that changed, appeared or was removed.
+    /// Applies the creation, update or removal of a task.
     pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>) {
         match (old, new) {
             (_, Some(task)) if waits(task) => _ = self.stale.insert(task.id),
@@ -66,7 +66,7 @@ impl Anchors {
         }
     }
 
-    /// Something changed on a node.
+    /// Invalidates the reviews that depend on a node.
     pub(crate) fn node_changed(&mut self, node: NodeId) {
         if self.by_node.is_empty() {
             return;
@@ -77,7 +77,7 @@ impl Anchors {
         self.stale.extend(watching.map(|(_, task)| *task));
     }
 
-    /// A task is to be reviewed in the next plan.
+    /// Marks a task for review in the next plan.
     pub(crate) fn set_stale(&mut self, task: TaskId) {
         self.stale.insert(task);
     }

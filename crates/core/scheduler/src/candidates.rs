@@ -1,10 +1,11 @@
-//! Finds the nodes among which a group of equal tasks is spread.
+//! Finds the candidate nodes for a group of identical tasks.
 //!
-//! Two ways to the same answer: a few tasks look at nodes in the order that is kept for their
-//! class and stop as soon as there are enough; many tasks look at every node that passes the rules
-//! about itself, once. Nodes that the group sees differently than its class (those with tasks of
-//! the service, or of services that affinities name) are looked at apart; where they are many, a
-//! group that comes back has an order of its own.
+//! There are two methods with the same result. A large group scans all feasible nodes once. A small
+//! group walks the sorted ranking of its class and stops when it has enough nodes.
+//!
+//! Nodes that run the group's service, or a service that its affinities match, rank differently for
+//! the group than for its class. These *exceptions* are evaluated separately. A recurring group
+//! with many exceptions gets its own ranking in the [`RankingCache`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,33 +25,33 @@ use crate::ranking_cache::RankingCache;
 use crate::requirements::Load;
 use crate::spread::{Candidate, Leaf, Order, Rank, Tree, order};
 
-/// Looking at a node in the order kept costs about four times as much as in place order.
+/// Visiting a node through the ranking costs about four times as much as in a sequential scan.
 const ORDERED_LOOK_COST: usize = 4;
 
-/// Nodes with the image that are looked at on their own, besides one for each task. Where more
-/// hold it, some of them are soon found among the least loaded.
+/// Nodes that have the image are treated as exceptions up to this number, plus one per task. If
+/// more nodes have it, the ranking soon reaches some of them.
 const HOLDERS_FEW: usize = 64;
 
-/// Draws for each task until enough nodes are found; beyond it every node is looked at.
+/// Random draws per task before the search falls back to a full scan.
 const DRAWS_PER_TASK_MAX: usize = 8;
 
-/// A group of equal tasks and what is known for it.
+/// The candidate search for one group.
 pub(crate) struct Search<'a> {
-    /// The state the plan is made on.
+    /// The cluster state that the plan is based on.
     pub(crate) view: &'a State,
     /// The group.
     pub(crate) key: GroupKey,
-    /// What its tasks ask.
+    /// The equivalence class of its tasks.
     pub(crate) class: &'a mut Class,
-    /// Orders of nodes of groups that come back.
+    /// The rankings of recurring groups.
     pub(crate) ranking_cache: &'a mut RankingCache,
     /// Recent failures of its spec, by node.
     pub(crate) failed: Option<&'a BTreeMap<NodeId, Tally>>,
     /// How nodes are ranked.
     pub(crate) strategy: Strategy,
-    /// What draws follow from.
+    /// The seed of the `random` strategy.
     pub(crate) seed: u64,
-    /// Nodes that hold the image, if any says so.
+    /// The nodes that report the image, if any.
     pub(crate) holders: Option<Arc<BTreeSet<Place>>>,
 }
 
@@ -65,8 +66,8 @@ impl Search<'_> {
         Tree::flat(found.unwrap_or_else(|| best(self.all(index), tasks)))
     }
 
-    /// Puts one task on a node that ranked so: its new rank and what the task takes, if there is
-    /// room.
+    /// Charges one task to a candidate. Returns the node's new rank and the task's load, or `None`
+    /// if the node is full.
     pub(crate) fn place(
         &self,
         index: &mut NodeIndex,
@@ -89,13 +90,13 @@ impl Search<'_> {
         Some((self.rank(index, place, service_tasks, before.order.0), load))
     }
 
-    /// The node at a place with its rank, if there is room.
+    /// Ranks a node, if it has capacity.
     fn candidate(&self, index: &NodeIndex, place: Place) -> Option<Candidate> {
         let service_tasks = index.service_tasks(self.key.service, place);
         self.counted(index, place, service_tasks)
     }
 
-    /// The same where the service's active tasks there are known.
+    /// Like [`Self::candidate`], given the number of the service's active tasks on the node.
     fn counted(&self, index: &NodeIndex, place: Place, service_tasks: u32) -> Option<Candidate> {
         let most = self.class.asked.max_replicas;
         let below = most == 0 || u64::from(service_tasks) < most;
@@ -103,8 +104,8 @@ impl Search<'_> {
         room.then(|| (self.rank(index, place, service_tasks, 0), place))
     }
 
-    /// Every node that has room, in the order of places. The service's counts are in that order
-    /// too and are read along with it.
+    /// Scans all feasible nodes. The service's task counts are also sorted by position, so one
+    /// merge pass reads both.
     fn all(&self, index: &NodeIndex) -> Vec<Candidate> {
         let counts = index.service(self.key.service);
         let mut counts = counts.into_iter().flatten().peekable();
@@ -158,9 +159,9 @@ impl Search<'_> {
         node.map_or_else(Vec::new, |n| entry.account.claim(&self.class.asked, n))
     }
 
-    /// Of each branch as many of the best nodes as there are tasks, besides those that are looked
-    /// at anyway: no task can rank any further node first. Nodes that are ranked last because
-    /// tasks failed there come on top. `None` if every node had better be looked at.
+    /// Returns the exceptions and the best `tasks` nodes of each branch; no other node can win.
+    /// Nodes with a failure penalty do not count toward that number. Returns `None` if a full scan
+    /// is cheaper.
     fn first_ranked(&mut self, index: &mut NodeIndex, tasks: usize) -> Option<Vec<Candidate>> {
         let looks = tasks.saturating_mul(self.class.leaf_count() as usize);
         let left = (self.class.fitting().len() / ORDERED_LOOK_COST).checked_sub(looks + 1)?;
@@ -184,8 +185,8 @@ impl Search<'_> {
         }
     }
 
-    /// Nodes whose rank for the group is another than for its class; `None` if they are more than
-    /// `most`, or not known.
+    /// Returns the nodes that rank differently for the group than for its class, or `None` if they
+    /// are unknown or exceed `limit`.
     fn apart(&self, index: &NodeIndex, tasks: usize, most: usize) -> Option<BTreeSet<Place>> {
         let own = self.strategy == Strategy::Spread || self.class.asked.max_replicas > 0;
         let own = own.then_some(self.key.service);
@@ -203,7 +204,7 @@ impl Search<'_> {
         Some(apart)
     }
 
-    /// Where the group files the node at a place, if it takes a task.
+    /// Returns a node's entry in the group's own ranking, if the node can take a task.
     fn file(&self, index: &NodeIndex, place: Place) -> Option<Filed> {
         if !self.class.fits(place) {
             return None;
@@ -221,7 +222,7 @@ impl Search<'_> {
         })
     }
 
-    /// Nodes that can take a task, of those that are looked at whatever their rank.
+    /// Ranks the exceptions that can take a task.
     fn looked_at(&self, index: &NodeIndex, apart: &BTreeSet<Place>) -> Vec<Candidate> {
         let fitting = apart.iter().filter(|place| self.class.fits(**place));
         fitting
@@ -229,7 +230,8 @@ impl Search<'_> {
             .collect()
     }
 
-    /// The nodes apart, and the best of the others in each branch; `None` if draws find too few.
+    /// Returns the exceptions and the best other nodes of each branch, or `None` if random draws
+    /// find too few.
     fn by_ranking(
         &self,
         index: &NodeIndex,
@@ -286,9 +288,8 @@ impl Search<'_> {
         found
     }
 
-    /// A node at random, again and again, until there are as many as tasks; `None` if that takes
-    /// too long. Nodes for which more soft expressions fail are not drawn before the others are
-    /// used up.
+    /// Draws random nodes until there is one per task, or returns `None` after too many draws.
+    /// Nodes that satisfy more soft expressions are used up first.
     fn drawn<'f>(
         &self,
         index: &NodeIndex,
@@ -330,8 +331,7 @@ impl Search<'_> {
         Some(found)
     }
 
-    /// Candidates by branch. Tasks of the service count for their branch also where the node takes
-    /// no more.
+    /// Groups candidates by branch. The service's tasks on full nodes also count for their branch.
     fn by_preference(&self, index: &NodeIndex, candidates: Vec<Candidate>) -> Tree {
         let mut leaves: BTreeMap<LeafId, Leaf> = BTreeMap::new();
         for candidate in candidates {
@@ -350,14 +350,14 @@ impl Search<'_> {
     }
 }
 
-/// What nodes are sorted by that a group sees as its class does.
+/// The sort key of a class's ranking: unsatisfied soft expressions, then the strategy's order.
 type Level = (u8, Order);
 
-/// When enough nodes have been looked at in order.
+/// Decides when a walk through the ranking can stop.
 struct Enough {
     tasks: usize,
-    /// Of equally good nodes those with the image come first, so that all of a level are looked
-    /// at until enough of them have it.
+    /// Whether the image breaks ties. If so, the walk continues through a level until enough of its
+    /// nodes have the image.
     by_image: bool,
     good: usize,
     /// The level at which there were as many nodes as tasks.
@@ -402,11 +402,11 @@ impl Enough {
     }
 }
 
-/// When a node's clock rings next, after it rang at `before`; 0 is the start. The node whose clock
-/// rings first gets the task.
+/// Returns a node's next time in a race of random clocks, given its previous time (initially 0).
+/// The node with the earliest time gets the task.
 ///
-/// The times between two rings are distributed exponentially (piecewise linear between powers of
-/// two), so whichever clocks rang before, each is as likely as any other to be the next.
+/// Intervals are exponentially distributed (piecewise linear between powers of two). That
+/// distribution is memoryless, so every node is equally likely to be next.
 pub(crate) fn draw(seed: u64, node: NodeId, before: u32) -> u32 {
     let bytes = node.to_bytes();
     let (high, low) = bytes.split_at(8);
@@ -422,14 +422,13 @@ pub(crate) fn draw(seed: u64, node: NodeId, before: u32) -> u32 {
     before.saturating_add(pause)
 }
 
-/// What the draws for a group follow from: its first task.
+/// Derives a group's random seed from the ID of its first task.
 pub(crate) fn seed_of(first: Option<&TaskId>) -> u64 {
     let id = first.map_or(0, |id| id.get());
     u64::try_from((id >> 64) ^ (id & u128::from(u64::MAX))).unwrap_or(0)
 }
 
-/// The best candidates, as many as there are tasks. Each has room for a task, so that no task can
-/// go to a worse one.
+/// Keeps the best `tasks` candidates. Each can take at least one task, so no worse one is needed.
 fn best(mut candidates: Vec<Candidate>, tasks: usize) -> Vec<Candidate> {
     if (1..candidates.len()).contains(&tasks) {
         candidates.select_nth_unstable(tasks);

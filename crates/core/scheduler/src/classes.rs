@@ -1,7 +1,6 @@
-//! Classes of tasks that ask the same of a node, each with the nodes that can take them.
+//! Equivalence classes: tasks with identical requirements share their filter results.
 //!
-//! The verdict on every node is worked out once per class and then kept current as nodes change,
-//! so that placing a task asks no rule about nodes that are out anyway.
+//! The node filters run once per class and node, and again only when the node changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,67 +20,67 @@ use crate::requirements::Requirements;
 use crate::resolved_affinities::ResolvedAffinities;
 use crate::spread::{order, path};
 
-/// Classes kept although no task waits in them, so that the next restart of a service finds its
-/// class worked out. 64 verdict lists of 100,000 nodes are 32 MiB.
+/// The number of classes without pending tasks that stay cached for the next restart of their
+/// service. 64 verdict lists of 100,000 nodes take 32 MiB.
 const IDLE_CLASSES_MAX: usize = 64;
 
-/// Idle classes, the latest ones, whose order of nodes is kept too: 5 MiB each at 100,000 nodes.
+/// The number of recent idle classes that also keep their ranking: 5 MiB each at 100,000 nodes.
 const IDLE_RANKINGS_MAX: usize = 8;
 
-/// The branch of a place without a node.
+/// The branch of a vacant position.
 const NO_LEAF: LeafId = LeafId::MAX;
 
-/// Names a class; never used again.
+/// Identifies a class. IDs are not reused.
 pub(crate) type ClassId = u32;
 
-/// What the rules about a node say.
+/// The result of filtering a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// There is no node at this place.
+    /// The position is vacant.
     Absent,
     /// The node passes.
     Fits,
-    /// The first rule that it fails.
+    /// The first filter that rejects the node.
     Fails(Filter),
 }
 
-/// Tasks that ask the same of a node.
+/// Tasks with identical requirements.
 #[derive(Debug)]
 pub(crate) struct Class {
-    /// What they ask.
+    /// Their requirements.
     pub(crate) asked: Requirements,
     constraints: Constraints,
     /// Affinities to what runs on a node.
     pub(crate) affinities: ResolvedAffinities,
-    /// How many soft expressions about the node itself do not hold, by place, if there are any.
+    /// The number of unsatisfied static soft expressions per position. Empty if the class has none.
     misses: Vec<u8>,
     tasks: usize,
     verdicts: Vec<Verdict>,
     fitting: Vec<Place>,
     /// The branch of each node, if there are placement preferences.
     leaves: Vec<LeafId>,
-    /// Branches that nodes are in or were in.
+    /// The branches that have or once had a node.
     paths: BTreeMap<Vec<String>, LeafId>,
     ranking: Option<Ranking>,
     known: bool,
-    /// What its groups wait for, while some do.
+    /// The unschedulable groups, if any.
     pub(crate) waiting: Option<Waiting>,
 }
 
-/// Groups of a class that found no room.
+/// The groups of a class that fit on no node.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     /// The groups.
     pub(crate) groups: BTreeSet<GroupKey>,
-    /// The whole verdict on every node, as far as it was looked at.
+    /// The latest verdict of all filters, per position.
     pub(crate) verdicts: Vec<Verdict>,
-    /// When the reason was last worked out.
+    /// When the pending reason was last computed.
     pub(crate) told_at: Timestamp,
     /// Whether the reason has changed since.
     pub(crate) stale: bool,
 }
 
-/// All classes that tasks wait in, and some that tasks waited in lately.
+/// All classes with pending tasks, and a cache of recently used ones.
 #[derive(Debug, Default)]
 pub(crate) struct Classes {
     ids: BTreeMap<Arc<Requirements>, ClassId>,
@@ -94,8 +93,8 @@ pub(crate) struct Classes {
     last: Option<Recent>,
 }
 
-/// The class of the task asked about last. Tasks come in runs of one spec, and what they share
-/// tells that they ask the same without a look at it.
+/// The most recent class lookup. Consecutive tasks usually share a spec, so comparing pointers
+/// avoids computing their requirements.
 #[derive(Debug)]
 struct Recent {
     spec: Arc<ServiceSpec>,
@@ -123,17 +122,17 @@ impl Class {
         }
     }
 
-    /// Places of nodes that pass all rules about the node itself, in order.
+    /// Returns the sorted positions of the nodes that pass the node filters.
     pub(crate) fn fitting(&self) -> &[Place] {
         &self.fitting
     }
 
-    /// Whether the node at a place passes all rules about the node itself.
+    /// Whether a node passes the node filters.
     pub(crate) fn fits(&self, place: Place) -> bool {
         self.verdicts.get(place as usize) == Some(&Verdict::Fits)
     }
 
-    /// The first rule that a node fails now, what runs there included.
+    /// Returns the verdict on a node, including the filters that depend on its tasks.
     pub(crate) fn verdict(&self, place: Place, index: &NodeIndex, view: &State) -> Verdict {
         let entry = index.entry(place);
         match (self.verdicts.get(place as usize), &entry.node) {
@@ -151,7 +150,7 @@ impl Class {
         }
     }
 
-    /// The whole verdict on every node.
+    /// Returns [`Class::verdict`] for every position.
     pub(crate) fn verdicts(&self, index: &NodeIndex, view: &State) -> Vec<Verdict> {
         index
             .entries()
@@ -159,7 +158,7 @@ impl Class {
             .collect()
     }
 
-    /// How many soft expressions do not hold at a place.
+    /// Counts the soft expressions that a node does not satisfy.
     pub(crate) fn misses(&self, place: Place, index: &NodeIndex, view: &State) -> u32 {
         let of_node = self
             .misses
@@ -169,7 +168,7 @@ impl Class {
         of_node + self.affinities.misses(index, view, place)
     }
 
-    /// Branches of the placement preferences that nodes are in or were in.
+    /// Returns the branches of the placement preferences that have or once had a node.
     pub(crate) fn paths(&self) -> &BTreeMap<Vec<String>, LeafId> {
         &self.paths
     }
@@ -180,7 +179,7 @@ impl Class {
         paths.max(1)
     }
 
-    /// The branch of the node at a place, if there is one.
+    /// Returns the branch of a node, or `None` for a vacant position.
     pub(crate) fn leaf(&self, place: Place) -> Option<LeafId> {
         if self.asked.spread.is_empty() {
             return Some(0);
@@ -189,7 +188,7 @@ impl Class {
         leaf.filter(|leaf| *leaf != NO_LEAF)
     }
 
-    /// Brings the order of nodes with room up to date.
+    /// Brings the ranking up to date.
     pub(crate) fn rank(&mut self, strategy: Strategy, index: &mut NodeIndex) {
         let mut ranking = self.ranking.take();
         Ranking::follow(&mut ranking, strategy, index, |place, index| {
@@ -198,7 +197,7 @@ impl Class {
         self.ranking = ranking;
     }
 
-    /// Nodes with room in order, as of the last [`Class::rank`].
+    /// Returns the ranking as of the last [`Class::rank`].
     pub(crate) fn ranking(&self) -> Option<&Ranking> {
         self.ranking.as_ref()
     }
@@ -219,7 +218,7 @@ impl Class {
         self.ranking.as_ref().map(Ranking::content)
     }
 
-    /// Where the node at a place is filed, if it has room.
+    /// Returns a node's entry in the ranking, if the node has capacity.
     fn file(&self, place: Place, strategy: Strategy, index: &NodeIndex) -> Option<Filed> {
         if !self.fits(place) {
             return None;
@@ -313,7 +312,7 @@ impl Class {
 }
 
 impl Waiting {
-    /// Takes note of the verdict on a node. Returns whether it is another than before.
+    /// Records the verdict on a node, and returns whether it changed.
     pub(crate) fn note(&mut self, place: Place, verdict: Verdict) -> bool {
         let at = place as usize;
         if self.verdicts.len() <= at {
@@ -322,7 +321,8 @@ impl Waiting {
         std::mem::replace(&mut self.verdicts[at], verdict) != verdict
     }
 
-    /// How many nodes fail each rule; nodes that pass all others are at the service's maximum.
+    /// Counts the nodes that each filter rejects. A node without a rejection must be at its replica
+    /// limit.
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for verdict in &self.verdicts {
@@ -337,7 +337,7 @@ impl Waiting {
 }
 
 impl Classes {
-    /// The class of a task that waits, made if it is new.
+    /// Adds a pending task to its class, which is created if necessary.
     pub(crate) fn enter(&mut self, task: &Task) -> ClassId {
         let id = self.id_of(task);
         let class = self.classes.get_mut(&id).expect("a named class is kept");
@@ -348,7 +348,7 @@ impl Classes {
         id
     }
 
-    /// A task of a class waits no more. The class is kept for a while.
+    /// Removes a pending task from a class. An empty class stays cached for a while.
     pub(crate) fn leave(&mut self, id: ClassId) {
         let Some(class) = self.classes.get_mut(&id) else {
             return;
@@ -396,7 +396,7 @@ impl Classes {
         id
     }
 
-    /// A class with the verdict on every node.
+    /// Returns a class, after filtering all nodes if this is its first use.
     pub(crate) fn known(
         &mut self,
         id: ClassId,
@@ -415,26 +415,26 @@ impl Classes {
         Some(class)
     }
 
-    /// Every class that is kept.
+    /// Iterates over all classes.
     #[cfg(test)]
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Class> {
         self.classes.values_mut()
     }
 
-    /// A class that is kept.
+    /// Returns a class, unless it was evicted.
     pub(crate) fn get_mut(&mut self, id: ClassId) -> Option<&mut Class> {
         self.classes.get_mut(&id)
     }
 
-    /// The node at a place changed.
+    /// Filters a changed node again for every class.
     pub(crate) fn node_changed(&mut self, place: Place, entry: &Entry) {
         for class in self.classes.values_mut().filter(|c| c.known) {
             class.learn(place, entry);
         }
     }
 
-    /// A service changed, appeared or went. Returns the classes whose affinities name other
-    /// services now.
+    /// Applies a service change, and returns the classes whose affinities now match different
+    /// services.
     pub(crate) fn service_changed(&mut self, id: ServiceId, new: Option<&Service>) -> Vec<ClassId> {
         let mut moved = Vec::new();
         for class_id in &self.bound {
@@ -446,7 +446,7 @@ impl Classes {
         moved
     }
 
-    /// Classes with hard affinities to single tasks.
+    /// Returns the classes with hard affinities to individual tasks.
     pub(crate) fn careful(&self) -> BTreeSet<ClassId> {
         let bound = self.bound.iter().copied();
         bound
@@ -472,7 +472,7 @@ impl Classes {
             self.classes.len(),
             "one class for each set of requirements"
         );
-        // Idle until a task enters; a class that none enters goes with the other idle ones.
+        // Start as idle, so that a class that never gets a task is evicted too.
         self.idle.push(id);
         id
     }

@@ -1,10 +1,8 @@
-//! Placement constraints: `key==value` and `key!=value` expressions over what is known of a node.
+//! Placement constraints: `key==value` and `key!=value` expressions over the attributes of a node.
 //!
-//! The language is SwarmKit's with classic Swarm's globs, regular expressions, soft expressions
-//! and keys on top. All hard expressions of a task must hold; a missing label or description
-//! counts as empty text. What SwarmKit accepts and then never matches (an unknown key, a malformed
-//! address) is refused here, with the key that was probably meant. Nothing here knows of tasks,
-//! resources or other nodes.
+//! The language is SwarmKit's, plus classic Swarm's globs, regular expressions, soft expressions
+//! and keys. A missing label or description counts as an empty string. Expressions that SwarmKit
+//! accepts but never matches (an unknown key, a malformed address) are rejected here.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,14 +12,14 @@ use types::{Node, Subnet};
 use crate::expression::{self, Expression, LabelKeys, Pattern, Problem, Vocabulary};
 pub use crate::expression::{Operator, ParseError, Strength};
 
-/// Beginnings of keys that end in a label's name.
+/// The prefixes of keys that name a label.
 const NODE_LABEL: &str = "node.labels.";
 const ENGINE_LABEL: &str = "engine.labels.";
 
-/// One expression.
+/// A parsed constraint.
 pub type Constraint = Expression<Key, Value>;
 
-/// What of a node is compared.
+/// The node attribute that a constraint compares.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
     /// `node.id`.
@@ -47,16 +45,17 @@ pub enum Key {
     EngineLabel(String),
 }
 
-/// What it is compared with.
+/// The value that an attribute is compared with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// A text.
+    /// A string pattern.
     Text(Pattern),
     /// An address within a subnet; a single address is a subnet of one.
     Subnet(Subnet),
 }
 
-/// Reads one expression. `==` is looked for before `!=`; blanks around key and value are ignored.
+/// Parses a constraint. `==` takes precedence over `!=`, and spaces around the key and the value
+/// are ignored.
 ///
 /// # Errors
 /// If it is not an expression, its key is unknown or its value can never match.
@@ -71,10 +70,10 @@ pub fn parse(text: &str) -> Result<Constraint, ParseError> {
     })
 }
 
-/// Reads all expressions of a placement.
+/// Parses a list of constraints.
 ///
 /// # Errors
-/// The first that is malformed.
+/// Returns the error of the first malformed constraint.
 pub fn parse_all(texts: &[String]) -> Result<Vec<Constraint>, ParseError> {
     texts.iter().map(|text| parse(text)).collect()
 }
@@ -84,7 +83,7 @@ pub fn matches(constraint: &Constraint, node: &Node) -> bool {
     constraint.operator.holds(constraint.finds(node))
 }
 
-/// Whether all hard expressions, as written, hold for a node. One that cannot be read never holds.
+/// Whether a node satisfies all hard constraints. A malformed constraint is never satisfied.
 pub fn check_all(texts: &[String], node: &Node) -> bool {
     texts.iter().all(|text| {
         parse(text).is_ok_and(|constraint| constraint.is_soft() || matches(&constraint, node))
@@ -121,8 +120,8 @@ impl Vocabulary for Key {
 }
 
 impl Constraint {
-    /// The label, with its value, that operators can give any node to make this hold; `None` if
-    /// it is about something else, or leaves open which value.
+    /// Returns the node label and value that satisfy the constraint, if it has the form
+    /// `node.labels.NAME==VALUE` with an exact value.
     pub fn label_wanted(&self) -> Option<(&str, &str)> {
         match (&self.key, self.operator, &self.value) {
             (Key::NodeLabel(name), Operator::Equal, Value::Text(Pattern::Exact(value))) => {
@@ -150,7 +149,7 @@ impl Constraint {
 }
 
 impl Key {
-    /// What a node has there; empty where it has nothing.
+    /// Returns a node's value for this key, or an empty string.
     pub fn read<'a>(&self, node: &'a Node) -> Cow<'a, str> {
         let described = node.description.as_deref();
         let engine_label =
@@ -172,7 +171,7 @@ impl Key {
         Cow::Borrowed(found.unwrap_or_default())
     }
 
-    /// Whether the node itself says what is there, so that a compromised node can lie about it.
+    /// Whether the node reports this attribute itself, so that a compromised node can forge it.
     pub fn is_self_reported(&self) -> bool {
         match self {
             Self::Hostname

@@ -1,8 +1,8 @@
-//! What the scheduler sees for one task: which nodes fall out by which rule, what is short, and
-//! how the remaining nodes rank. A pure function of a state, for people and tools who ask.
+//! Explains the scheduling of one task: which filters reject which nodes, which resources are
+//! insufficient, and how the remaining nodes rank.
 //!
-//! It uses the scheduler's own rules and looks only at tasks on nodes that pass the rules about
-//! the node itself.
+//! This is a pure function of the cluster state. It uses the scheduler's filters, and reads only
+//! the tasks of nodes that pass the node filters.
 
 use std::collections::BTreeMap;
 
@@ -25,33 +25,32 @@ use crate::preempt;
 use crate::requirements::{Load, Requirements};
 use crate::spread::{Rank, order, path};
 
-/// Example nodes per rule: enough to recognise the pattern, few enough to read.
+/// The maximum number of example nodes per filter.
 pub const EXAMPLES_MAX: usize = 3;
 
-/// Ranked nodes that are listed.
+/// The maximum number of ranked nodes in an explanation.
 pub const RANKED_MAX: usize = 5;
 
-/// What the scheduler sees for a task.
+/// The filter results and ranking for one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// Task.
     pub task: TaskId,
-    /// The node it has.
+    /// The task's node, if it has one.
     pub node: Option<NodeId>,
-    /// Nodes looked at: all, or the one node that the task was made for.
+    /// The number of nodes evaluated: all of them, or one for a preassigned task.
     pub evaluated: usize,
-    /// Rules that nodes fail, most nodes first.
+    /// The filters that reject nodes, in descending order of rejections.
     pub filtered: Vec<Filtered>,
     /// Resources that nodes are short of, among nodes that pass the other rules.
     pub exhausted: Vec<Exhausted>,
-    /// The best nodes that can take it, best first; for a placed task as if it were not there.
+    /// The best suitable nodes, best first. The task's own load is ignored.
     pub ranked: Vec<Ranked>,
-    /// Nodes that can take it.
+    /// The number of nodes that pass all filters.
     pub suitable: usize,
-    /// Of the nodes that cannot, the one that comes closest: it passes the most rules, and is
-    /// least short of what it lacks.
+    /// The rejected node that passes the most filters and has the smallest shortage.
     pub nearest: Option<Nearest>,
-    /// Where tasks of lower priority end to make room for it.
+    /// The preemptions in progress for this task.
     pub coming: Vec<Coming>,
     /// How nodes are ranked for it.
     pub strategy: Strategy,
@@ -61,49 +60,49 @@ pub struct Explanation {
     pub volume_reason: Option<String>,
 }
 
-/// Room that is on its way.
+/// A node on which preempted tasks are stopping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Coming {
     /// Node.
     pub node: NodeId,
     /// Its host name.
     pub hostname: String,
-    /// Tasks that were displaced there and have not ended.
+    /// The preempted tasks that have not ended yet.
     pub ending: Vec<TaskId>,
 }
 
 /// The node that comes closest to taking the task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Nearest {
-    /// The rule that it fails.
+    /// The filter that rejects the node.
     pub filter: Filter,
     /// The node and what is wrong.
     pub example: Example,
-    /// The constraint or affinity that does not hold there, as people write it.
+    /// The unsatisfied constraint or affinity, as the user wrote it.
     pub expression: Option<String>,
     /// The label, with its value, that would make a constraint hold there.
     pub label: Option<(String, String)>,
 }
 
-/// A rule that nodes fail.
+/// The nodes that one filter rejects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filtered {
-    /// The rule.
+    /// The filter.
     pub filter: Filter,
-    /// How many nodes fail it first.
+    /// The number of nodes for which this is the first failing filter.
     pub nodes: usize,
     /// Some of them.
     pub examples: Vec<Example>,
 }
 
-/// A node that fails a rule.
+/// A rejected node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Example {
     /// Node.
     pub node: NodeId,
     /// Its host name.
     pub hostname: String,
-    /// What is wrong, in words.
+    /// The reason, for display.
     pub detail: String,
 }
 
@@ -112,45 +111,44 @@ pub struct Example {
 pub struct Exhausted {
     /// `cpu` (billionths of a core), `memory` (bytes) or the kind of a generic resource (units).
     pub resource: String,
-    /// How many nodes are short of it first.
+    /// The number of nodes on which this is the first insufficient resource.
     pub nodes: usize,
     /// What the task reserves.
     pub wanted: i64,
-    /// The most that is free on one of them.
+    /// The largest free amount on any of these nodes.
     pub free_max: i64,
 }
 
 impl Exhausted {
-    /// What the task reserves, as people read it.
+    /// Formats the task's reservation.
     pub fn wanted_text(&self) -> String {
         amount(&self.resource, self.wanted)
     }
 
-    /// The most that is free on one of them, as people read it.
+    /// Formats the largest free amount.
     pub fn free_text(&self) -> String {
         amount(&self.resource, self.free_max)
     }
 }
 
-/// A node that can take the task, with what ranks it, the most important first.
+/// A suitable node and its ranking criteria.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ranked {
     /// Node.
     pub node: NodeId,
     /// Its host name.
     pub hostname: String,
-    /// The branches that the placement preferences put it in, widest first, each with the active
-    /// tasks of the service in it: fewest first.
+    /// The node's branch for each placement preference, with the number of the service's active
+    /// tasks in it. Fewer is better.
     pub branches: Vec<(String, u64)>,
-    /// Recent failures of the task's spec there, if they are enough to count: fewest first.
+    /// Recent failures of the spec on the node, or 0 below the threshold. Fewer is better.
     pub failures: u32,
-    /// Soft expressions, as written, that do not hold: fewest first.
+    /// The unsatisfied soft expressions. Fewer is better.
     pub missed: Vec<String>,
-    /// How full the node would be with the task, in percent of CPU plus percent of memory; what it
-    /// does not reserve counts as full. `binpack` takes the highest.
+    /// Percent of CPU plus percent of memory, including the task. A resource that the task does not
+    /// reserve counts as 100. `binpack` picks the highest.
     pub weight: u32,
-    /// Whether the node says that it holds the image; `None` if no node says so. Decides between
-    /// nodes that are equal otherwise.
+    /// Whether the node reports the image, or `None` if no node does. Breaks ties.
     pub holds_image: Option<bool>,
     /// Active tasks of the service there.
     pub service_tasks: u32,
@@ -159,7 +157,7 @@ pub struct Ranked {
 }
 
 impl Explanation {
-    /// Why the task fits nowhere, as its status says it; empty if it fits somewhere.
+    /// Returns the pending reason as in the task's status, or an empty string if a node fits.
     pub fn reason(&self) -> String {
         if self.suitable > 0 {
             return String::new();
@@ -175,7 +173,7 @@ impl Explanation {
     }
 }
 
-/// What the scheduler sees for a task; `None` if there is no such task.
+/// Explains a task, or returns `None` if it does not exist.
 pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
     let task = view.tasks().get(id)?;
     let mut look = Look::new(view, task, now);
@@ -197,7 +195,7 @@ pub fn misfit(view: &State, task: &Task, node: &Node) -> Option<String> {
     look.nearest.map(|(_, nearest)| nearest.example.detail)
 }
 
-/// The look at one task in progress.
+/// Collects the explanation of one task, node by node.
 struct Look<'a> {
     view: &'a State,
     task: &'a Task,
@@ -217,10 +215,10 @@ struct Look<'a> {
     suitable: Vec<(Score, Ranked)>,
 }
 
-/// How close a node comes: rules passed, then thousandths of what is wanted that are free.
+/// The first failing filter, then the available thousandths of the missing resource.
 type Closeness = (Filter, i64);
 
-/// What a node is sorted by: tasks in its branches, then its rank.
+/// The sort key of a node: the tasks in its branches, then its rank.
 type Score = (Vec<u64>, Rank, NodeId);
 
 impl<'a> Look<'a> {
@@ -367,7 +365,7 @@ impl<'a> Look<'a> {
         hard.find(|a| !a.holds(a.finds(self.view, node, without)))
     }
 
-    /// What is wrong with a node on which a hard affinity does not hold.
+    /// Describes the first hard affinity that a node does not satisfy.
     fn unmet_affinity(&self, node: &Node) -> Option<String> {
         if self.constraints.affinities.is_none() {
             let errors = self.asked.affinities.iter().map(|a| affinity::parse(a));
@@ -391,8 +389,8 @@ impl<'a> Look<'a> {
         })
     }
 
-    /// What the other tasks take on a node, with what others are promised there, and how many of
-    /// them are of the same service.
+    /// Returns the usage of a node by other tasks and their nominations, and the number of those
+    /// tasks that belong to the same service.
     fn count(&mut self, node: &Node) -> (Account, u32) {
         let view = self.view;
         let mut account = Account::default();
@@ -430,7 +428,7 @@ impl<'a> Look<'a> {
         self.fails_by(filter, 0, node, detail);
     }
 
-    /// The same where so many thousandths of what is wanted are there.
+    /// Records a rejection. `share` is the available part of the missing resource, in thousandths.
     fn fails_by(&mut self, filter: Filter, share: i64, node: &Node, detail: String) {
         let example = Example {
             node: node.id,
@@ -633,7 +631,7 @@ impl<'a> Look<'a> {
     }
 }
 
-/// The image of a service's task as nodes list it, if any node says that it holds it.
+/// Returns the name under which nodes report the image of a service's task, if any does.
 fn image(view: &State, task: &Task) -> Option<String> {
     task.service_id?;
     let is_held = |name: &String| {
@@ -662,7 +660,7 @@ fn branches(view: &State, task: &Task, asked: &Requirements) -> BTreeMap<Vec<Str
     branches
 }
 
-/// An amount as people read it: CPUs, MiB or units.
+/// Formats an amount as CPUs, MiB or units.
 pub fn amount(resource: &str, value: i64) -> String {
     match resource {
         "cpu" => format!(

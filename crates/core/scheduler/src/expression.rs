@@ -1,31 +1,27 @@
-//! Expressions that users place tasks with: `KEY==VALUE` and `KEY!=VALUE`, hard or soft.
+//! The syntax that constraints and affinities share: `KEY==VALUE` and `KEY!=VALUE`.
 //!
-//! What constraints and affinities have in common: operators, values, the look-up of keys and the
-//! refusal of what can never match. It knows no keys; those are `constraint`'s and `affinity`'s.
-//!
-//! A value is compared as a whole and regardless of case. With a `*` in it, it is a glob; between
-//! slashes it is a regular expression, unanchored, its case as written. A `~` after the operator
-//! makes the expression soft: a wish that ranks nodes and excludes none.
+//! A plain value must match the whole string, ignoring case. A value with `*` is a glob. A value
+//! between slashes is an unanchored, case-sensitive regular expression. A `~` after the operator
+//! makes the expression soft: it ranks nodes but excludes none.
 
 use std::fmt;
 
 use regex_lite::{Regex, RegexBuilder};
 
-/// Characters that values may hold besides letters, digits and blanks; regular expressions may
-/// hold any that can be printed.
+/// The punctuation allowed in values. Regular expressions may contain any printable character.
 const VALUE_PUNCTUATION: &str = ":-_.*()?+[]\\^$|/@";
 
-/// Longest regular expression, in bytes: what a person can still read.
+/// The maximum length of a regular expression, in bytes.
 const REGEX_LEN_MAX: usize = 256;
 
-/// Largest program that a regular expression may become, in bytes. The time of a match grows with
-/// program times text; this is some thousand steps for each character.
+/// The maximum size of a compiled regular expression, in bytes. Matching time is proportional to
+/// it; this limit allows a few thousand steps per character.
 const REGEX_SIZE_MAX: usize = 64 << 10;
 
 /// Deepest nesting of groups in a regular expression.
 const REGEX_NEST_MAX: u32 = 32;
 
-/// A longer text matches no regular expression: what nodes say of themselves has no other bound.
+/// Longer strings never match a regular expression. Nothing else limits what nodes report.
 const REGEX_TEXT_LEN_MAX: usize = 4 << 10;
 
 /// How a value is compared.
@@ -40,24 +36,24 @@ pub enum Operator {
 /// Whether an expression must hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strength {
-    /// A node for which it does not hold is out.
+    /// Excludes the nodes that do not satisfy the expression.
     Hard,
-    /// A node for which it does not hold ranks behind those for which it does.
+    /// Lowers the rank of the nodes that do not satisfy the expression.
     Soft,
 }
 
-/// What a text is compared with.
+/// A string pattern.
 #[derive(Debug, Clone)]
 pub enum Pattern {
     /// The same text, regardless of case.
     Exact(String),
     /// `*` stands for any text, everything else for itself regardless of case.
     Glob(String),
-    /// Found anywhere in the text.
+    /// Matches anywhere in the string.
     Regex(Regex),
 }
 
-/// An expression that was read: what is compared, how, and with what.
+/// A parsed expression with a key of type `K` and a value of type `V`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expression<K, V> {
     pub(crate) key: K,
@@ -66,23 +62,23 @@ pub struct Expression<K, V> {
     pub(crate) value: V,
 }
 
-/// Beginnings of keys that end in a label's name, with what makes the key of the name.
+/// The prefixes of label keys, each with the constructor that takes the label's name.
 pub(crate) type LabelKeys<K> = &'static [(&'static str, fn(String) -> K)];
 
-/// Keys that expressions of one kind may have.
+/// The key type of one kind of expression.
 pub(crate) trait Vocabulary: Clone + PartialEq + 'static {
-    /// What such an expression is called.
+    /// The name of this kind of expression in error messages.
     const WHAT: &'static str;
-    /// Fixed keys, as they are shown; of several names for one the first.
+    /// The keys without a parameter. If a key has several names, the first is displayed.
     const FIXED: &'static [(&'static str, Self)];
     /// Keys of labels.
     const LABELS: LabelKeys<Self>;
 
-    /// The name, if it is the key of a label.
+    /// Returns the prefix and the label name, if this is a label key.
     fn label(&self) -> Option<(&'static str, &str)>;
 }
 
-/// An expression taken apart.
+/// An expression whose key and value are not parsed yet.
 #[derive(Debug, Clone, Copy)]
 struct Parts<'a> {
     key: &'a str,
@@ -91,11 +87,11 @@ struct Parts<'a> {
     value: &'a str,
 }
 
-/// Why a text is not an expression.
+/// An invalid expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {text:?} {problem}")]
 pub struct ParseError {
-    /// What it should be: `constraint` or `affinity`.
+    /// The kind of expression: `constraint` or `affinity`.
     pub what: &'static str,
     /// The whole text.
     pub text: String,
@@ -106,7 +102,7 @@ pub struct ParseError {
 /// What is wrong with an expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// Neither `==` nor `!=` in it.
+    /// The text contains neither `==` nor `!=`.
     #[error("has no operator, write KEY==VALUE or KEY!=VALUE")]
     NoOperator,
     /// The key is not a name.
@@ -123,13 +119,13 @@ pub enum Problem {
         /// The known key that looks most like it.
         nearest: String,
     },
-    /// The key names labels but no label.
+    /// The key is a label prefix without a name.
     #[error("names no label, write {0}NAME")]
     NoLabel(&'static str),
     /// The value is empty.
     #[error("has no value, write KEY==VALUE or KEY!=VALUE")]
     NoValue,
-    /// The value holds a character that values cannot hold.
+    /// The value contains a forbidden character.
     #[error("has the character {0:?}, which a value cannot hold")]
     Value(char),
     /// The value of `node.ip` is neither an address nor a network nor a pattern.
@@ -138,7 +134,7 @@ pub enum Problem {
     /// The regular expression is too long.
     #[error("has a regular expression of {0} bytes, the longest is {REGEX_LEN_MAX}")]
     RegexLength(usize),
-    /// The regular expression cannot be read, or would cost too much.
+    /// The regular expression is malformed or too expensive.
     #[error(
         "has a regular expression that cannot be used ({0}), write a simpler one or a glob with *"
     )]
@@ -148,12 +144,12 @@ pub enum Problem {
 // === impl Expression ===
 
 impl<K, V> Expression<K, V> {
-    /// What is compared.
+    /// Returns the key.
     pub fn key(&self) -> &K {
         &self.key
     }
 
-    /// How it is compared.
+    /// Returns the operator.
     pub fn operator(&self) -> Operator {
         self.operator
     }
@@ -176,7 +172,7 @@ impl<K: fmt::Display, V: fmt::Display> fmt::Display for Expression<K, V> {
     }
 }
 
-/// Reads an expression whose value is read by `value`, which is told the key.
+/// Parses an expression. The closure `value` parses its value, given the key.
 pub(crate) fn read<K: Vocabulary, V>(
     text: &str,
     value: impl FnOnce(&K, &str) -> Result<V, Problem>,
@@ -198,7 +194,7 @@ pub(crate) fn read<K: Vocabulary, V>(
     })
 }
 
-/// Writes a key as it is shown.
+/// Writes the canonical name of a key.
 pub(crate) fn show_key<K: Vocabulary>(key: &K, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if let Some((prefix, name)) = key.label() {
         return write!(f, "{prefix}{name}");
@@ -207,8 +203,7 @@ pub(crate) fn show_key<K: Vocabulary>(key: &K, f: &mut fmt::Formatter<'_>) -> fm
     f.write_str(fixed.map_or("", |(name, _)| name))
 }
 
-/// The key of a label that a text names, if its beginning (regardless of case) says so; the name
-/// may be missing.
+/// Parses a label key. The prefix is case-insensitive, and the name may be empty.
 pub(crate) fn label_key<K: Vocabulary>(text: &str) -> Option<K> {
     K::LABELS.iter().find_map(|(prefix, key)| {
         let (head, name) = text.split_at_checked(prefix.len())?;
@@ -234,7 +229,7 @@ fn known_key<K: Vocabulary>(text: &str) -> Result<K, Problem> {
     }
 }
 
-/// The known key with the fewest edits to `key`; a label's name is carried over.
+/// Returns the known key with the smallest edit distance, preserving any label name.
 fn nearest_key<K: Vocabulary>(key: &str) -> String {
     let lower = key.to_ascii_lowercase();
     // The last part of a key alone, such as `hostname`, is as good as the key.
@@ -257,8 +252,7 @@ fn nearest_key<K: Vocabulary>(key: &str) -> String {
     nearest.map(|(_, known)| known).unwrap_or_default()
 }
 
-/// Takes an expression apart and checks its shape. `==` is looked for before `!=`, as in SwarmKit;
-/// blanks around key and value are ignored.
+/// Splits an expression and checks its characters. `==` takes precedence over `!=`, as in SwarmKit.
 fn split(text: &str) -> Result<Parts<'_>, Problem> {
     let found = [("==", Operator::Equal), ("!=", Operator::NotEqual)]
         .into_iter()
@@ -307,7 +301,7 @@ fn check_value(value: &str) -> Result<(), Problem> {
     }
 }
 
-/// What is between the slashes of a regular expression.
+/// Strips the slashes from a regular expression.
 fn regex_of(value: &str) -> Option<&str> {
     value.strip_prefix('/')?.strip_suffix('/')
 }
@@ -330,7 +324,7 @@ fn edits(a: &str, b: &str) -> usize {
 // === impl Pattern ===
 
 impl Pattern {
-    /// Reads a value.
+    /// Parses a value.
     ///
     /// # Errors
     /// If it is a regular expression that is too long, malformed or too costly.
@@ -357,8 +351,8 @@ impl Pattern {
             .map_err(|error| Problem::Regex(error.to_string()))
     }
 
-    /// Whether a text matches. Nothing matches a pattern that is not there: an empty text matches
-    /// neither globs nor regular expressions.
+    /// Whether `text` matches. An empty string stands for a missing attribute, so it matches no
+    /// glob or regular expression.
     pub fn matches(&self, text: &str) -> bool {
         match self {
             Self::Exact(wanted) => same_text(text, wanted),
@@ -369,7 +363,7 @@ impl Pattern {
         }
     }
 
-    /// The text, where only one matches.
+    /// Returns the string of an exact pattern.
     pub fn exact(&self) -> Option<&str> {
         match self {
             Self::Exact(text) => Some(text),
@@ -382,8 +376,8 @@ fn same_text(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b) || a.to_lowercase() == b.to_lowercase()
 }
 
-/// Each piece between stars is taken at its first place after the one before: what is left is
-/// the longest there can be, so no other choice can match where this one does not.
+/// Matches each piece between stars at its earliest occurrence. That leaves the longest possible
+/// remainder, so backtracking is unnecessary.
 fn glob_matches(glob: &str, text: &str) -> bool {
     let (glob, text) = (glob.to_lowercase(), text.to_lowercase());
     let mut pieces = glob.split('*');

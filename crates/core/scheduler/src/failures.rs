@@ -13,7 +13,7 @@ use types::{NodeId, ServiceId, Task, TaskReason, Timestamp};
 /// How long a failure counts (SwarmKit's monitor period).
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// From this many failures on they count at all (SwarmKit's number).
+/// The number of failures at which a node is penalized, as in SwarmKit.
 pub(crate) const FAILURES_MIN: u32 = 5;
 
 /// Failures remembered; beyond it the oldest are forgotten early. 100,000 are 333 a second for
@@ -43,18 +43,18 @@ impl Tally {
     }
 }
 
-/// Recent failures. They count for their time although the records of the tasks may be deleted
-/// before: whoever looks where the scheduler would put a task has to remember what it remembers.
+/// Recent task failures. A failure counts until it expires, even if its task is deleted earlier.
+/// Code that predicts the scheduler's choices must therefore keep its own instance.
 #[derive(Debug, Default)]
 pub struct Failures {
-    /// Each with whether it is a rejection.
+    /// Failures by time. The flag marks rejections.
     log: BTreeMap<(Timestamp, u64), (SpecKey, NodeId, bool)>,
     counts: BTreeMap<SpecKey, BTreeMap<NodeId, Tally>>,
     recorded: u64,
 }
 
 impl Failures {
-    /// Those that the records of all tasks tell of.
+    /// Collects the failures of the tasks in the cluster state.
     pub fn new(view: &State, now: Timestamp) -> Self {
         let mut failures = Self::default();
         view.tasks().iter().for_each(|t| failures.record(t));
@@ -62,7 +62,7 @@ impl Failures {
         failures
     }
 
-    /// Follows a change.
+    /// Applies a change.
     pub fn observe(&mut self, change: &Change) {
         if let Change::Task(diff) = change {
             self.follow(diff.old.as_deref(), diff.new.as_deref());
@@ -115,7 +115,7 @@ impl Failures {
         }
     }
 
-    /// When the first node is forgiven the failures of a spec; `None` if none is held against one.
+    /// Returns when the first penalty for a spec expires, or `None` if no node is penalized.
     pub(crate) fn forgiven_at(&self, spec: SpecKey) -> Option<Timestamp> {
         let mut held = self.of(spec)?.clone();
         held.retain(|_, tally| tally.counts());
@@ -160,7 +160,7 @@ impl Failures {
     }
 }
 
-/// The penalty of a node: its failures, if they are enough to count.
+/// Returns the number of failures on a node, or 0 below the threshold.
 pub(crate) fn penalty(failed: Option<&BTreeMap<NodeId, Tally>>, node: NodeId) -> u32 {
     let tally = failed.and_then(|f| f.get(&node));
     tally.filter(|t| t.counts()).map_or(0, |t| t.failures)
@@ -171,7 +171,7 @@ pub(crate) fn spec_key(task: &Task) -> SpecKey {
     (task.service_id, task.spec_version)
 }
 
-/// When it failed, by a manager's clock where one recorded it.
+/// Returns the time of a failure, preferring the manager's clock to the agent's.
 fn moment(task: &Task) -> Timestamp {
     if task.status.applied_at.is_set() {
         task.status.applied_at

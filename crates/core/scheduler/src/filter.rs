@@ -1,7 +1,7 @@
-//! The rules that say whether a node can take a task, in the order in which they are asked.
+//! The filters that decide whether a node can run a task.
 //!
-//! Rules about the node itself come first, rules about what already runs there last, so that a
-//! count of "insufficient resources" speaks only of nodes that the task could otherwise use.
+//! *Node filters* depend only on the node, and run first. Filters that depend on its tasks run
+//! last, so that "insufficient resources" counts only nodes that the task could otherwise use.
 
 use types::node::NodeDescription;
 use types::{Availability, Node, NodeState};
@@ -11,14 +11,14 @@ use crate::affinity::{self, Affinity};
 use crate::constraint::{self, Constraint};
 use crate::requirements::{Plugin, Requirements, normal_arch};
 
-/// A rule.
+/// A filter. The variants are in evaluation order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
     /// Cluster volumes are not supported.
     Volumes,
     /// The node has the local volumes that the task must not start without.
     Pinning,
-    /// The node answers.
+    /// The node is ready.
     Ready,
     /// The node is neither paused nor drained.
     Availability,
@@ -28,7 +28,7 @@ pub enum Filter {
     Plugins,
     /// Constraint expressions.
     Constraints,
-    /// The node reads run options, and has the runtime and the devices that they name.
+    /// The node supports run options, and has the runtime and the devices that they name.
     RunOptions,
     /// The node's operator allows the run options.
     Consent,
@@ -38,11 +38,11 @@ pub enum Filter {
     Resources,
     /// Fixed ports on the node.
     HostPorts,
-    /// Most tasks of the service on one node.
+    /// The limit on the service's replicas per node.
     MaxReplicas,
 }
 
-/// All rules in order.
+/// All filters, in evaluation order.
 pub const FILTERS: [Filter; 13] = [
     Filter::Volumes,
     Filter::Pinning,
@@ -60,7 +60,7 @@ pub const FILTERS: [Filter; 13] = [
 ];
 
 impl Filter {
-    /// Name for tools.
+    /// Returns the machine-readable name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Volumes => "volumes",
@@ -79,7 +79,7 @@ impl Filter {
         }
     }
 
-    /// What it means that `nodes` nodes fail it, in the words SwarmKit's users know.
+    /// Describes the rejection of `nodes` nodes, in SwarmKit's wording.
     pub fn reason(self, nodes: usize) -> String {
         let plural = if nodes == 1 { "" } else { "s" };
         match self {
@@ -106,7 +106,7 @@ impl Filter {
     }
 }
 
-/// How many nodes fail each rule.
+/// The number of nodes that each filter rejects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts([usize; FILTERS.len()]);
 
@@ -119,7 +119,7 @@ impl Counts {
         self.0[filter as usize]
     }
 
-    /// Rules that nodes fail, most nodes first.
+    /// Returns the filters that reject nodes, in descending order of rejections.
     pub(crate) fn by_weight(&self) -> Vec<(Filter, usize)> {
         let mut all: Vec<_> = FILTERS
             .into_iter()
@@ -130,7 +130,7 @@ impl Counts {
         all
     }
 
-    /// Why a task waits, for its status.
+    /// Formats the pending reason for a task's status.
     pub(crate) fn text(&self) -> String {
         let reasons: Vec<String> = self
             .by_weight()
@@ -144,17 +144,17 @@ impl Counts {
     }
 }
 
-/// Constraint and affinity expressions, read once.
+/// Parsed constraints and affinities.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Constraints {
-    /// Those over what is known of a node; `None` if one cannot be read, which no node satisfies.
+    /// `None` if a constraint is malformed, in which case no node fits.
     pub(crate) constraints: Option<Vec<Constraint>>,
-    /// Those over what a node runs and holds; `None` as above.
+    /// `None` if an affinity is malformed, in which case no node fits.
     pub(crate) affinities: Option<Vec<Affinity>>,
 }
 
 impl Constraints {
-    /// How many soft expressions about the node itself do not hold.
+    /// Counts the unsatisfied soft constraints and soft image affinities.
     pub(crate) fn misses(&self, node: &Node) -> u8 {
         let constraints = self.constraints.iter().flatten();
         let missed = constraints.filter(|c| c.is_soft() && !constraint::matches(c, node));
@@ -165,7 +165,7 @@ impl Constraints {
         u8::try_from(missed.count() + without).unwrap_or(u8::MAX)
     }
 
-    /// Whether soft expressions about the node itself can rank it.
+    /// Whether there is a soft constraint or a soft image affinity.
     pub(crate) fn ranks(&self) -> bool {
         let constraints = self.constraints.iter().flatten();
         let mut images = self.affinities.iter().flatten();
@@ -174,7 +174,7 @@ impl Constraints {
     }
 }
 
-/// Reads the constraint and affinity expressions of a task.
+/// Parses the constraints and affinities of a task.
 pub(crate) fn read_constraints(asked: &Requirements) -> Constraints {
     let affinities = asked.affinities.iter().map(|text| affinity::parse(text));
     Constraints {
@@ -183,7 +183,7 @@ pub(crate) fn read_constraints(asked: &Requirements) -> Constraints {
     }
 }
 
-/// The first rule about the node itself that it fails.
+/// Returns the first node filter that rejects a node.
 pub(crate) fn check_node(
     asked: &Requirements,
     constraints: &Constraints,
@@ -233,7 +233,7 @@ pub(crate) fn lacks_encryption(asked: &Requirements, node: &Node) -> bool {
     (is_covered || asks(types::data_path::PLUGIN)) && !node.can_encrypt()
 }
 
-/// The rule about run options that a node fails, and the rest of a sentence that says why.
+/// Returns the run-option filter that rejects a node, and the reason as a sentence fragment.
 pub(crate) fn check_run_options(asked: &Requirements, node: &Node) -> Option<(Filter, String)> {
     let needs = asked.run.as_ref()?;
     let silent = NodeDescription::default();
@@ -244,8 +244,8 @@ pub(crate) fn check_run_options(asked: &Requirements, node: &Node) -> Option<(Fi
     lacking.or_else(|| needs.refused(described).map(|why| (Filter::Consent, why)))
 }
 
-/// The first rule about what runs on the node that it fails, but for [`Filter::Affinity`], which
-/// depends on other services, and [`Filter::MaxReplicas`], which depends on the task's own.
+/// Checks resources and host ports. The caller checks [`Filter::Affinity`] and
+/// [`Filter::MaxReplicas`], which need task counts per service.
 pub(crate) fn check_room(asked: &Requirements, node: &Node, account: &Account) -> Option<Filter> {
     if account.lacks(asked, node).is_some() {
         return Some(Filter::Resources);
@@ -263,9 +263,9 @@ fn on_platform(asked: &Requirements, described: &NodeDescription) -> bool {
     })
 }
 
-/// Whether an engine has a plugin. A node without an engine, and an engine that lists no log
-/// driver at all, do not say what they have: the executor will. Networks and runtimes are only
-/// where the node says so.
+/// Whether a node has a plugin. Volume and log drivers are assumed to exist on a node without an
+/// engine, and so are log drivers on an engine that lists none; the executor checks them later. All
+/// other plugins must be listed.
 pub(crate) fn has_plugin(described: &NodeDescription, wanted: &Plugin) -> bool {
     let engine = &described.engine;
     let says_nothing = engine.version.is_empty()

@@ -1,16 +1,15 @@
-//! Images that nodes say they hold.
+//! The names of the images that nodes report.
 //!
-//! Our agents report them in an engine label; stock engines report none. What is not reported is
-//! not there, as far as placement goes: an image is then pulled where it may already be.
+//! Agents list them in an engine label. Stock engines report none, so placement assumes that they
+//! have none.
 
 use types::Node;
 use types::node::IMAGES_LABEL;
 
-/// Registry and repository that references leave out.
+/// The default registry and repository prefixes, which engines omit.
 const IMPLIED: [&str; 3] = ["docker.io/library/", "docker.io/", "index.docker.io/"];
 
-/// Names of the images that a node says it holds: with tags, or with the digest that they were
-/// pulled by.
+/// Returns the images that a node reports, each with its tag or the digest that it was pulled by.
 pub(crate) fn held(node: &Node) -> impl Iterator<Item = &str> {
     let described = node.description.as_deref();
     let label = described.and_then(|d| d.engine.labels.get(IMAGES_LABEL));
@@ -30,8 +29,7 @@ pub(crate) fn without_tag(image: &str) -> &str {
     }
 }
 
-/// What nodes may call the image of a reference: by its digest where it was pulled by that, else by
-/// its tag.
+/// Returns the names under which a node may report an image: by digest first, then by tag.
 pub(crate) fn reported(reference: &str) -> impl Iterator<Item = String> {
     let pinned = reference.split_once('@');
     let by_digest =
@@ -39,14 +37,13 @@ pub(crate) fn reported(reference: &str) -> impl Iterator<Item = String> {
     by_digest.into_iter().chain(tagged(reference))
 }
 
-/// A name without what is implied.
+/// Strips the default registry and repository.
 fn explicit(name: &str) -> &str {
     let implied = IMPLIED.iter().find_map(|prefix| name.strip_prefix(prefix));
     implied.unwrap_or(name)
 }
 
-/// A reference without digest and what is implied, with its tag. `None` if it has a digest and no
-/// tag.
+/// Returns the short `NAME:TAG` form, or `None` if the reference has a digest and no tag.
 fn tagged(reference: &str) -> Option<String> {
     let (name, pinned) = match reference.split_once('@') {
         Some((name, _)) => (name, true),

@@ -1,5 +1,5 @@
-//! Whether an update to another image leaves a task on its node. The orchestrator acts on this,
-//! and a rehearsal predicts it.
+//! Decides whether an image update keeps a task on its node. The orchestrator and dry runs share
+//! this logic.
 
 use types::ServiceSpec;
 

@@ -1,7 +1,6 @@
-//! Nodes with what their tasks take, kept as ordered sets and counts.
+//! An index of nodes, their resource usage, and the number of tasks per service on each.
 //!
-//! Every update costs what changed, not what there is. The index only follows: it never decides,
-//! and what it holds is a function of the nodes and tasks it was told of.
+//! Updates are incremental. The content is a function of the observed nodes and tasks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,42 +11,42 @@ use crate::account::Account;
 use crate::images;
 use crate::requirements::Load;
 
-/// Place of a node in the index; small and dense, and reused after the node is gone.
+/// The position of a node in the index. Positions are dense, and are reused after a removal.
 pub(crate) type Place = u32;
 
 /// The service that tasks are counted under; tasks without one are counted together.
 pub(crate) type ServiceKey = Option<ServiceId>;
 
-/// Changes that are remembered at least; otherwise as many as there are nodes.
+/// The minimum capacity of the change log, which grows with the number of nodes.
 const LOG_MIN: usize = 1_000;
 
-/// A node and what its tasks take.
+/// A node and its usage.
 #[derive(Debug)]
 pub(crate) struct Entry {
     /// Id.
     pub(crate) id: NodeId,
     /// The node; `None` while only tasks refer to it.
     pub(crate) node: Option<Arc<Node>>,
-    /// What its tasks take.
+    /// The reservations of its tasks.
     pub(crate) account: Account,
-    /// Images that it says it holds.
+    /// The images that it reports.
     images: Vec<String>,
-    /// Where the log names it last.
+    /// The offset of its latest entry in the change log.
     logged: u64,
     dirty: bool,
 }
 
-/// Places in the order in which they changed, for those who keep an order of nodes.
+/// The positions of changed nodes, from which rankings update themselves.
 #[derive(Debug)]
 struct Log {
-    /// Position of the first place that is kept.
+    /// The offset of the oldest retained entry.
     first: u64,
     places: VecDeque<Place>,
-    /// The furthest that anybody has read. What is named from there on is not named again.
+    /// The highest offset that any reader has reached. An unread position is not logged twice.
     read: u64,
 }
 
-/// Nodes with what their tasks take.
+/// All nodes and their usage.
 #[derive(Debug, Default)]
 pub(crate) struct NodeIndex {
     places: BTreeMap<NodeId, Place>,
@@ -60,53 +59,53 @@ pub(crate) struct NodeIndex {
 }
 
 impl NodeIndex {
-    /// The place of a node.
+    /// Returns the position of a node.
     pub(crate) fn place(&self, id: NodeId) -> Option<Place> {
         self.places.get(&id).copied()
     }
 
-    /// What is at a place.
+    /// Returns the entry at a position.
     pub(crate) fn entry(&self, place: Place) -> &Entry {
         &self.entries[place as usize]
     }
 
-    /// All entries in the order of their places, vacant ones too.
+    /// Iterates over all entries by position, including vacant ones.
     pub(crate) fn entries(&self) -> impl ExactSizeIterator<Item = (Place, &Entry)> {
         let entries = self.entries.iter().enumerate();
         entries.map(|(at, entry)| (place_at(at), entry))
     }
 
-    /// Places that changed from a position of the log on; `None` if it does not reach back there.
+    /// Returns the positions that changed since `offset`, or `None` if the log was truncated.
     pub(crate) fn changed_since(&self, position: u64) -> Option<Vec<Place>> {
         let skip = position.checked_sub(self.log.first)?;
         let skip = usize::try_from(skip).ok()?;
         Some(self.log.places.iter().skip(skip).copied().collect())
     }
 
-    /// How many those are.
+    /// Counts the positions that [`Self::changed_since`] would return.
     pub(crate) fn changes_since(&self, position: u64) -> Option<usize> {
         debug_assert!(position <= self.log.end(), "nobody has read ahead");
         let reaches = position >= self.log.first;
         reaches.then(|| usize::try_from(self.log.end() - position).unwrap_or(usize::MAX))
     }
 
-    /// Takes note that the log has been read, and returns the position that it goes on from.
+    /// Marks the log as read, and returns the offset for the next read.
     pub(crate) fn read_changes(&mut self) -> u64 {
         self.log.read = self.log.end();
         self.log.read
     }
 
-    /// Places of nodes that say they hold an image, if there are any.
+    /// Returns the nodes that report an image, if any.
     pub(crate) fn holders(&self, image: &str) -> Option<&Arc<BTreeSet<Place>>> {
         self.holders.get(image)
     }
 
-    /// Active tasks of a service by place, where there are any.
+    /// Returns the nonzero counts of a service's active tasks, by position.
     pub(crate) fn service(&self, service: ServiceKey) -> Option<&BTreeMap<Place, u32>> {
         self.services.get(&service)
     }
 
-    /// Active tasks of a service at a place.
+    /// Counts a service's active tasks on a node.
     pub(crate) fn service_tasks(&self, service: ServiceKey, place: Place) -> u32 {
         let places = self.services.get(&service);
         places.and_then(|p| p.get(&place)).copied().unwrap_or(0)
@@ -125,7 +124,7 @@ impl NodeIndex {
         place
     }
 
-    /// Removes a node. What its tasks take is kept until they are gone too.
+    /// Removes a node. Its usage remains until its tasks are gone too.
     pub(crate) fn remove_node(&mut self, id: NodeId) -> Option<Place> {
         let place = self.place(id)?;
         self.entries[place as usize].node = None;
@@ -135,7 +134,7 @@ impl NodeIndex {
         Some(place)
     }
 
-    /// Counts a task in, if it occupies a node.
+    /// Adds a task, if it occupies a node.
     pub(crate) fn add_task(&mut self, task: &Task) {
         if let Some(node) = occupied(task) {
             let place = self.place_for(node);
@@ -143,7 +142,7 @@ impl NodeIndex {
         }
     }
 
-    /// Counts a task out, if it occupied a node.
+    /// Removes a task, if it occupied a node.
     pub(crate) fn remove_task(&mut self, task: &Task) {
         debug_assert!(
             occupied(task).is_none_or(|node| self.place(node).is_some()),
@@ -155,7 +154,7 @@ impl NodeIndex {
         }
     }
 
-    /// Counts a load in at a place. Returns the active tasks of the service there.
+    /// Adds a load to a node, and returns the number of the service's active tasks there.
     pub(crate) fn charge(&mut self, place: Place, service: ServiceKey, load: &Load) -> u32 {
         debug_assert!(!load.promised, "room to come is set aside instead");
         self.entries[place as usize].account.add(load);
@@ -169,7 +168,7 @@ impl NodeIndex {
         *count
     }
 
-    /// Counts a load out that was counted in there.
+    /// Reverts [`Self::charge`].
     pub(crate) fn discharge(&mut self, place: Place, service: ServiceKey, load: &Load) {
         self.entries[place as usize].account.remove(load);
         self.mark(place);
@@ -178,26 +177,25 @@ impl NodeIndex {
         }
     }
 
-    /// Sets aside at a place what a task will take there that waits for others to end. It is no
-    /// change of the node: nobody is woken by it.
+    /// Reserves capacity for a nominated task. The node is not marked dirty, so no task is retried.
     pub(crate) fn set_aside(&mut self, place: Place, load: &Load) {
         debug_assert!(load.promised, "tasks that are placed are charged instead");
         self.entries[place as usize].account.add(load);
         self.write_down(place);
     }
 
-    /// Takes back what was set aside.
+    /// Reverts [`Self::reserve`].
     pub(crate) fn take_back(&mut self, place: Place, load: &Load) {
         self.entries[place as usize].account.remove(load);
         self.write_down(place);
     }
 
-    /// What was set aside at a place is so no more: whoever waits may fit there now.
+    /// Marks a node dirty after a nomination was dropped, because pending tasks may now fit.
     pub(crate) fn reopen(&mut self, place: Place) {
         self.mark(place);
     }
 
-    /// Places where something changed since the last call.
+    /// Returns the positions that changed since the last call.
     pub(crate) fn take_dirty(&mut self) -> Vec<Place> {
         let dirty = std::mem::take(&mut self.dirty);
         for place in &dirty {
@@ -220,7 +218,7 @@ impl NodeIndex {
         };
         let place = match self.vacant.pop() {
             Some(place) => {
-                // Who comes after a node that is gone takes over where its place is listed.
+                // Keep `logged` and `dirty`: they describe the position, not the node.
                 let left = &mut self.entries[place as usize];
                 debug_assert!(
                     left.node.is_none() && left.account.held == 0,
@@ -244,7 +242,7 @@ impl NodeIndex {
         place
     }
 
-    /// Gives a place free that neither a node nor a task needs.
+    /// Frees a position that has neither a node nor a task.
     fn release(&mut self, place: Place) {
         let entry = &self.entries[place as usize];
         if entry.node.is_none() && entry.account.held == 0 {
@@ -298,7 +296,7 @@ impl NodeIndex {
         self.write_down(place);
     }
 
-    /// Has those who keep an order of nodes file a place anew.
+    /// Logs a position, so that rankings sort it again.
     fn write_down(&mut self, place: Place) {
         let entry = &mut self.entries[place as usize];
         if entry.logged >= self.log.read {
@@ -307,7 +305,7 @@ impl NodeIndex {
         entry.logged = self.log.end();
         self.log.places.push_back(place);
         if self.log.places.len() > LOG_MIN.max(self.entries.len()) {
-            // Who is that far behind is better off with a look at every node.
+            // For a reader this far behind, a full scan is cheaper.
             let half = self.log.places.len() / 2;
             self.log.places.drain(..half);
             self.log.first += half as u64;
@@ -326,7 +324,7 @@ impl Default for Log {
         Self {
             first: 1,
             places: VecDeque::new(),
-            // Nobody keeps an order yet, so that nothing needs to be written down.
+            // Nothing is logged until the first ranking reads the log.
             read: 0,
         }
     }
@@ -336,7 +334,7 @@ fn place_at(at: usize) -> Place {
     Place::try_from(at).expect("nodes are far fewer than 2^32")
 }
 
-/// The node that a task occupies. The record of an attachment is no load, and nothing to be near.
+/// Returns the node that a task occupies. Network attachments count for neither load nor affinity.
 pub(crate) fn occupied(task: &Task) -> Option<NodeId> {
     task.node_id
         .filter(|_| task.is_active() && !task.is_attachment())

@@ -1,12 +1,10 @@
 //! Places tasks on nodes: filters, ranking, explanation.
 //!
-//! [`Scheduler`] is the leader's stage between PENDING and ASSIGNED. It keeps an index of nodes
-//! and of tasks that wait, follows it change by change, and answers [`Scheduler::plan`] with
-//! assignments. [`simulate`] rehearses what a declaration would lead to. [`explain`] answers for
-//! one task what the scheduler would see now, from a state alone. [`constraint`] and [`affinity`]
-//! read expressions for everybody who needs them.
+//! [`Scheduler`] is the leader's stage between PENDING and ASSIGNED. It maintains an index of nodes
+//! and pending tasks, and [`Scheduler::plan`] returns assignments. [`simulate`] performs a dry run
+//! of a service spec, [`explain`] reports why a task fits or not, and [`rebalance`] proposes moves.
 //!
-//! Nothing here reads a clock, does I/O or changes a state; nothing here restarts or moves a task.
+//! This crate reads no clock, does no I/O and never modifies the cluster state.
 
 mod account;
 pub mod affinity;

@@ -1,4 +1,4 @@
-//! What volumes ask of a task's node, in the words of its status.
+//! The nodes that a task's volumes pin it to, and the related pending reasons.
 
 use store::State;
 use types::{NodeId, Task};
@@ -7,7 +7,7 @@ use volumes::{Binding, Conflict, Required};
 use crate::constraint;
 use crate::filter::Filter;
 
-/// What the volumes of a task ask of its node.
+/// Returns the nodes that a task's volumes require or prefer.
 ///
 /// # Errors
 /// If no node can have all of its data.
@@ -20,7 +20,7 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, Conflict> {
     volumes::binding(view, task, &is_allowed)
 }
 
-/// Why a task waits whose volumes conflict.
+/// Formats the pending reason of a task whose volumes conflict.
 pub(crate) fn blocked(view: &State, conflict: &Conflict) -> String {
     format!("no suitable node ({})", conflict.describe(view))
 }

@@ -1,14 +1,12 @@
-//! Room for urgent tasks: which tasks of lower priority must go so that one that fits nowhere fits.
+//! Preemption: selects the lower-priority tasks that must stop so that a pending task fits.
 //!
-//! Decides for one task and one node at a time, by the same rules as placing. A task that makes
-//! room goes on taking what it takes until it has ended, so the urgent one waits for that; what it
-//! will take is promised to it meanwhile, so that nobody smaller slips in. Promises follow from
-//! the tables: tasks that are told to stop already count as room that is coming, so a new leader
-//! that looks again finds the same room and displaces nobody else.
+//! Victims keep their reservations until they have ended. Meanwhile a [`Nomination`] reserves the
+//! capacity for the preemptor, so that smaller tasks cannot take it. Nominations are not stored:
+//! stopping tasks count as future capacity, so a new leader finds the same capacity and preempts
+//! nothing more.
 //!
-//! Never displaced are tasks of the same or a higher priority, tasks of services with a task per
-//! node, tasks without a service, tasks that may not be restarted, and tasks that the urgent one
-//! has an affinity to.
+//! A victim must be [`preemptible`], have a lower priority than the preemptor, and not be the
+//! target of one of its affinities.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,57 +24,57 @@ use crate::queue::GroupKey;
 use crate::requirements::{Load, Requirements, displaceable};
 use crate::resolved_affinities::ResolvedAffinities;
 
-/// Nodes on which room could be made that are compared; beyond it more of them are not looked for.
+/// The maximum number of viable nodes that one search compares.
 const CHOICES_MAX: usize = 64;
 
-/// Tasks that room is made for in one plan.
+/// The maximum number of preemption searches in one plan.
 pub(crate) const ROOMS_PER_PLAN_MAX: usize = 64;
 
-/// What a task waits for whose room is on its way, as its status says it.
+/// The pending reason of a nominated task.
 pub(crate) const WAITS: &str = "waiting for other tasks to end and make room";
 
-/// Room that is on its way for a task.
+/// Capacity that is reserved for a task until its victims have ended.
 #[derive(Debug, Clone)]
 pub(crate) struct Promise {
-    /// The task's group; `None` if it was made for the node.
+    /// The task's group, or `None` if the task is preassigned.
     pub(crate) group: Option<GroupKey>,
-    /// Where.
+    /// The position of the nominated node.
     pub(crate) place: Place,
-    /// The node there.
+    /// The nominated node.
     pub(crate) node: NodeId,
-    /// What the task will take.
+    /// The reserved capacity.
     pub(crate) load: Load,
-    /// Tasks that are displaced for it.
+    /// The tasks that it preempts.
     pub(crate) victims: Vec<TaskId>,
-    /// Tasks whose room it counts on too and that the same plan displaces for others.
+    /// Victims of other preemptors in the same plan, whose capacity this task also needs.
     relied_on: Vec<TaskId>,
 }
 
-/// A task that looks for room.
+/// The search for victims on behalf of one task.
 pub(crate) struct Preemption<'a> {
     pub(crate) view: &'a State,
     pub(crate) index: &'a NodeIndex,
-    /// What it asks.
+    /// The task's requirements.
     pub(crate) asked: &'a Requirements,
     pub(crate) affinities: &'a ResolvedAffinities,
     pub(crate) priority: u8,
     pub(crate) service: Option<ServiceId>,
-    /// Its group; `None` if it was made for a node.
+    /// The task's group, or `None` if the task is preassigned.
     pub(crate) group: Option<GroupKey>,
     /// Recent failures of its spec, by node.
     pub(crate) failed: Option<&'a BTreeMap<NodeId, Tally>>,
-    /// Tasks that are displaced already, for others.
+    /// The tasks that this plan already preempts.
     pub(crate) leaving: &'a BTreeSet<TaskId>,
 }
 
-/// How much a choice costs; the least is the best: number of victims, their highest priority, the
-/// sum of priorities, and how long the oldest has lived.
+/// The number of victims, their highest priority, the sum of their priorities, and the age of the
+/// oldest. Lower is better.
 type Cost = (usize, u8, u32, Reverse<Timestamp>);
 
 impl Preemption<'_> {
-    /// The cheapest room that can be made at these places, which pass all rules about the node.
+    /// Returns the cheapest nomination among nodes that pass the node filters.
     pub(crate) fn room(&self, places: &[Place]) -> Option<Promise> {
-        // Room that comes anyway costs nobody anything, wherever it is.
+        // Prefer any node that needs no new victims.
         let coming = places.iter().filter(|place| self.is_enough(**place));
         let mut coming = coming.filter_map(|place| self.room_at(*place));
         if let Some((_, promise)) = coming.find(|(cost, _)| cost.0 == 0) {
@@ -100,7 +98,7 @@ impl Preemption<'_> {
         best.map(|(_, promise)| promise)
     }
 
-    /// Whether what is told to stop leaves enough CPU and memory.
+    /// Whether the tasks that are already stopping will free enough CPU and memory.
     fn is_enough(&self, place: Place) -> bool {
         let entry = self.index.entry(place);
         let leaving = entry.account.leaving();
@@ -148,7 +146,7 @@ impl Preemption<'_> {
         Some((cost(self.view, &victims), promise))
     }
 
-    /// Whether there would be enough CPU and memory if everybody went who may have to.
+    /// Whether preempting all eligible tasks would free enough CPU and memory.
     fn may_help(&self, node: &Node, account: &Account) -> bool {
         let below = account.below(self.priority);
         below.tasks > 0 && self.suffices(node, account, below)
@@ -170,7 +168,7 @@ impl Preemption<'_> {
         )
     }
 
-    /// Whether nothing speaks against the node that room could not change.
+    /// Checks the replica limit, the failure penalty and affinities, which preemption cannot fix.
     fn is_open(&self, place: Place, node: NodeId) -> bool {
         let most = self.asked.max_replicas;
         let here = u64::from(self.index.service_tasks(self.service, place));
@@ -184,8 +182,8 @@ impl Preemption<'_> {
             && !self.affinities.need(task)
     }
 
-    /// The fewest of these tasks whose end makes room; `None` if even the end of all does not.
-    /// Afterwards the account is without them.
+    /// Selects a minimal set of victims and removes them from `usage`. Returns `None` if even all
+    /// of `lower` are not enough.
     fn victims<'t>(
         &self,
         node: &Node,
@@ -215,7 +213,7 @@ impl Preemption<'_> {
         if !fits(account) {
             return None;
         }
-        // Some may have been taken in vain; the most urgent are spared first.
+        // Spare the victims that turn out to be unnecessary, highest priority first.
         for at in (0..taken.len()).rev() {
             let load = Load::of(taken[at]);
             account.add(&load);
@@ -230,8 +228,8 @@ impl Preemption<'_> {
     }
 }
 
-/// The priority that another task must exceed to displace this one: that of its service, if it was
-/// raised since the task was made.
+/// Returns the priority of a preemptible task: its own or its service's current one, whichever is
+/// higher.
 fn priority(view: &State, task: &Task) -> Option<u8> {
     let service = task.service_id.and_then(|id| view.services().get(id));
     let present = service.map_or(0, |s| s.spec.options.priority);
@@ -250,31 +248,30 @@ fn cost(view: &State, victims: &[&Arc<Task>]) -> Cost {
 }
 
 impl Promise {
-    /// Whether a task that waits may still take it.
+    /// Whether a pending task can still use the nominated node.
     pub(crate) fn is_for(&self, task: &Task) -> bool {
         task.node_id.is_none_or(|node| node == self.node)
     }
 
-    /// Whether a task that was to make room is still meant to run: the step that was to tell it
-    /// so was dropped.
+    /// Whether a victim is still meant to run, because the step that stops it was dropped.
     pub(crate) fn is_broken(&self, view: &State) -> bool {
         let wanted = |t: &Arc<Task>| t.is_runnable() && t.node_id == Some(self.node);
         let mut ending = self.victims.iter().chain(&self.relied_on);
         ending.any(|id| view.tasks().get(*id).is_some_and(wanted))
     }
 
-    /// Has the victims stop, all together or none, if there are any.
+    /// Returns the step that stops all victims atomically, or `None` if there are no victims.
     pub(crate) fn step(&self, view: &State, urgent: &Task, now: Timestamp) -> Option<Step> {
         let victims = self.victims.iter().filter_map(|id| view.tasks().get(*id));
         let mut step = Step::default();
         step.guards.push(Guard::task(urgent));
         let node = view.nodes().get(self.node).map(|n| Guard::node(n));
-        // Should the node take no more tasks by then, they would go in vain.
+        // Stopping the victims is pointless if the node becomes unavailable first.
         step.guards.extend(node);
         for victim in victims {
             step.guards.push(Guard::task(victim));
             let service = victim.service_id.and_then(|id| view.services().get(id));
-            // It may be as urgent by then.
+            // The victim's priority may be raised before the step is applied.
             let service = service.map(|s| Guard::service(s));
             let service = service.filter(|guard| !step.guards.contains(guard));
             step.guards.extend(service);
@@ -300,7 +297,7 @@ impl Promise {
     }
 }
 
-/// The task that another was displaced for and that still waits for its room.
+/// Returns the pending task that is waiting for `victim` to end.
 pub(crate) fn makes_room_for<'s>(view: &'s State, victim: &Task) -> Option<&'s Arc<Task>> {
     let Eviction::PreemptedBy(urgent) = view.eviction(victim)? else {
         return None;
@@ -312,7 +309,7 @@ pub(crate) fn makes_room_for<'s>(view: &'s State, victim: &Task) -> Option<&'s A
     (waits && ends).then_some(urgent)
 }
 
-/// What a task will take on a node that room is made for it on.
+/// Returns the load to reserve for a nominated task.
 pub(crate) fn promised_load(asked: &Requirements, account: &Account, node: &Node) -> Load {
     Load {
         nano_cpus: asked.nano_cpus,
@@ -325,7 +322,7 @@ pub(crate) fn promised_load(asked: &Requirements, account: &Account, node: &Node
     }
 }
 
-/// Why a task is displaced, as its status says it.
+/// Formats the status message of a victim.
 fn reason(view: &State, victim: &Task, urgent: &Task) -> String {
     let high = &urgent.service_spec;
     format!(

@@ -1,6 +1,4 @@
-//! Tasks that wait for the scheduler, by what they wait for.
-//!
-//! Follows the tasks it is told of. What is tried again when is decided by the scheduler.
+//! The queue of pending tasks. The scheduler decides when to retry them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +13,7 @@ use crate::failures::SpecKey;
 /// The priority of a service; the highest comes first.
 pub(crate) type Urgency = Reverse<u8>;
 
-/// Tasks that are placed together: one spec of one service, asking the same of a node.
+/// Identifies tasks that are scheduled together: same service, spec version and requirements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
     pub(crate) urgency: Urgency,
@@ -25,12 +23,12 @@ pub(crate) struct GroupKey {
 }
 
 impl GroupKey {
-    /// What its failures are counted under.
+    /// Returns the key under which the group's failures are counted.
     pub(crate) fn spec(self) -> SpecKey {
         (self.service, self.spec_version)
     }
 
-    /// Whether a task may be in it, whatever it asks.
+    /// Whether a task has the group's service and spec version.
     fn is_of(self, task: &Task) -> bool {
         self.service == task.service_id && self.spec_version == task.spec_version
     }
@@ -54,12 +52,12 @@ impl GroupKey {
     }
 }
 
-/// Equal tasks without a node.
+/// Identical tasks without a node.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     /// The tasks.
     pub(crate) tasks: BTreeSet<TaskId>,
-    /// Why they wait, once all of them have been told.
+    /// The pending reason, if it was written to all of the tasks.
     pub(crate) told: Option<Arc<str>>,
 }
 
@@ -68,15 +66,15 @@ pub(crate) struct Group {
 enum Wait {
     /// A node.
     Node,
-    /// The check of the node that it was made for.
+    /// The validation of its preassigned node.
     Check(NodeId),
-    /// Its end: it is not wanted any more and never had a node.
+    /// Its shutdown: it was cancelled before it was assigned.
     End,
     /// An operator: its volumes conflict.
     Operator,
 }
 
-/// What its volumes make of a task that would otherwise be ranked with its group.
+/// The restriction that volumes put on a task, which then bypasses its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Anchor {
     /// It runs on this node or waits.
@@ -89,15 +87,15 @@ pub(crate) enum Anchor {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     groups: BTreeMap<GroupKey, Group>,
-    /// Groups to try; the others know that they fit nowhere.
+    /// The groups to try. The others are known to be unschedulable.
     ready: BTreeSet<GroupKey>,
     made_for: BTreeMap<NodeId, BTreeSet<TaskId>>,
     /// Nodes whose tasks are to be checked.
     unchecked: BTreeSet<NodeId>,
     unwanted: BTreeSet<TaskId>,
     anchors: BTreeMap<TaskId, Anchor>,
-    /// The group that a task left last. Those that are placed together leave together, and a look
-    /// into it is cheaper than to work out again what a task asks.
+    /// The group of the last removed task. Tasks of a group are usually removed together, and a
+    /// lookup is cheaper than computing their requirements again.
     left: Option<GroupKey>,
 }
 
@@ -117,7 +115,7 @@ impl Queue {
         })
     }
 
-    /// Queues a waiting task again, under what its volumes ask for now.
+    /// Changes the pin of a pending task, and queues the task again.
     pub(crate) fn set_anchor(
         &mut self,
         task: &Task,
@@ -136,7 +134,7 @@ impl Queue {
         }
     }
 
-    /// A task changed, appeared or went.
+    /// Applies the creation, update or removal of a task.
     pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>, classes: &mut Classes) {
         let was = old.and_then(|task| self.wait_of(task));
         let is = new.and_then(|task| self.wait_of(task));
@@ -147,8 +145,8 @@ impl Queue {
             && was == is
             && asks_alike(old, new)
         {
-            // A text that this stage wrote is no reason to look again. Any other change is: a
-            // step made for the version before was dropped.
+            // The scheduler's own status message needs no retry. Any other change does, because it
+            // invalidates steps that guard the previous version.
             if old.status.err == new.status.err {
                 self.retry(new, is, classes);
             }
@@ -165,24 +163,24 @@ impl Queue {
         }
     }
 
-    /// The group of a key.
+    /// Returns a group.
     pub(crate) fn group(&self, key: GroupKey) -> Option<&Group> {
         self.groups.get(&key)
     }
 
-    /// The group of a key, for change.
+    /// Returns a group mutably.
     pub(crate) fn group_mut(&mut self, key: GroupKey) -> Option<&mut Group> {
         self.groups.get_mut(&key)
     }
 
-    /// The first group to try of an urgency, after `after`.
+    /// Returns the first ready group of a priority that follows `after`.
     pub(crate) fn next_ready(&self, urgency: Urgency, after: Option<GroupKey>) -> Option<GroupKey> {
         let from = after.map_or(Included(GroupKey::first(urgency)), Excluded);
         let until = Included(GroupKey::last(urgency));
         self.ready.range((from, until)).next().copied()
     }
 
-    /// A group to try that is like another one but for its version.
+    /// Returns a ready group with the service and priority of `like`, and the given spec version.
     pub(crate) fn ready_at(&self, version: u64, like: GroupKey) -> Option<GroupKey> {
         let first = GroupKey {
             spec_version: Some(version),
@@ -196,7 +194,7 @@ impl Queue {
         self.ready.range(first..=last).next().copied()
     }
 
-    /// The most urgent of the groups to try that come after all of `after`.
+    /// Returns the highest priority below `after` that has a ready group.
     pub(crate) fn next_urgency(&self, after: Option<Urgency>) -> Option<Urgency> {
         debug_assert!(
             self.ready.len() <= self.groups.len(),
@@ -212,20 +210,20 @@ impl Queue {
         first.map(|key| key.urgency)
     }
 
-    /// The first group to try of some classes.
+    /// Returns the first ready group that belongs to one of `classes`.
     pub(crate) fn first_of(&self, classes: &BTreeSet<ClassId>) -> Option<GroupKey> {
         let mut ready = self.ready.iter();
         ready.find(|key| classes.contains(&key.class)).copied()
     }
 
-    /// A group is to be tried.
+    /// Marks a group for a retry.
     pub(crate) fn set_ready(&mut self, key: GroupKey) {
         if self.groups.contains_key(&key) {
             self.ready.insert(key);
         }
     }
 
-    /// A group knows that it fits nowhere.
+    /// Marks a group as unschedulable.
     pub(crate) fn set_waiting(&mut self, key: GroupKey) {
         self.ready.remove(&key);
     }
@@ -235,41 +233,41 @@ impl Queue {
         self.unchecked.iter().copied()
     }
 
-    /// Tasks made for a node.
+    /// Returns the pending tasks that are preassigned or pinned to a node.
     pub(crate) fn made_for(&self, node: NodeId) -> impl Iterator<Item = TaskId> {
         self.made_for.get(&node).into_iter().flatten().copied()
     }
 
-    /// The tasks made for a node are to be checked, if there are any.
+    /// Marks the preassigned tasks of a node for a retry.
     pub(crate) fn set_unchecked(&mut self, node: NodeId) {
         if self.made_for.contains_key(&node) {
             self.unchecked.insert(node);
         }
     }
 
-    /// All tasks made for a node are to be checked.
+    /// Marks all preassigned tasks for a retry.
     pub(crate) fn set_all_unchecked(&mut self) {
         self.unchecked.extend(self.made_for.keys());
     }
 
-    /// The tasks of a spec are to be tried again, wherever they wait.
+    /// Marks all tasks of a spec for a retry.
     pub(crate) fn retry_spec(&mut self, spec: SpecKey) {
         self.set_all_unchecked();
         let groups = self.groups.keys().filter(|key| key.spec() == spec);
         self.ready.extend(groups);
     }
 
-    /// The tasks made for a node know that they do not fit there.
+    /// Marks the preassigned tasks of a node as unschedulable.
     pub(crate) fn set_checked(&mut self, node: NodeId) {
         self.unchecked.remove(&node);
     }
 
-    /// Tasks that are not wanted any more and never had a node.
+    /// Returns the tasks that were cancelled before they were assigned.
     pub(crate) fn unwanted(&self) -> impl Iterator<Item = TaskId> {
         self.unwanted.iter().copied()
     }
 
-    /// All tasks in it.
+    /// Returns all queued tasks.
     #[cfg(test)]
     pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
         let grouped = self.groups.values().flat_map(|g| &g.tasks);
@@ -385,7 +383,7 @@ fn key_of(task: &Task, class: ClassId) -> GroupKey {
     }
 }
 
-/// Whether two versions of a task belong to one group: nothing that its class is made of changed.
+/// Whether two versions of a task belong to the same group.
 fn asks_alike(old: &Task, new: &Task) -> bool {
     Arc::ptr_eq(&old.service_spec, &new.service_spec)
         && old.spec_version == new.spec_version

@@ -1,9 +1,7 @@
-//! Nodes with room for a class of tasks, in the order in which a strategy takes them.
+//! A sorted list of the nodes that have capacity for a class of tasks.
 //!
-//! Built once, then kept: the index writes down which places changed, and before the order is used
-//! those are filed anew. So a task costs what happened since the last one, not a look at each node.
-//! Nothing here depends on a service; what does (its own tasks, affinities, failures) is looked at
-//! where it is.
+//! Before each use, only the nodes in the index's change log are sorted again. Criteria that depend
+//! on the service (its tasks, affinities and failures) are applied by the candidate search.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,39 +13,39 @@ use crate::spread::Order;
 /// Names a branch of the placement preferences within a class.
 pub(crate) type LeafId = u32;
 
-/// Where a node is filed; the least is taken first.
+/// The sort key of a node. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Filed {
     /// Its branch.
     pub(crate) leaf: LeafId,
-    /// Soft expressions about the node itself that do not hold.
+    /// The number of unsatisfied soft expressions.
     pub(crate) misses: u8,
-    /// What the strategy ranks by, for a service without tasks there. Where it draws: how many are
-    /// before it in its list.
+    /// The strategy's score for a service without tasks on the node. For `random`, the node's index
+    /// in its list.
     pub(crate) order: Order,
     /// The node.
     pub(crate) place: Place,
 }
 
-/// Nodes with room for a class.
+/// The nodes that have capacity for a class.
 #[derive(Debug)]
 pub(crate) struct Ranking {
     strategy: Strategy,
     filed: Vec<Option<Filed>>,
     sorted: BTreeSet<Filed>,
-    /// For draws: nodes of each branch by soft expressions that do not hold, in no order.
+    /// For `random`: unordered nodes, by branch and number of unsatisfied soft expressions.
     lists: BTreeMap<(LeafId, u8), Vec<Place>>,
-    /// How far it has read what changed.
+    /// The offset up to which the change log was applied.
     read: u64,
 }
 
-/// What a ranking holds, whatever happened before.
+/// The content of a ranking, independent of its history.
 #[cfg(test)]
 pub(crate) type Content = (Vec<Filed>, BTreeMap<(LeafId, u8), BTreeSet<Place>>);
 
 impl Ranking {
-    /// Brings the order of a strategy up to date, or makes it. `file` says where the node at a
-    /// place belongs, if it has room.
+    /// Builds or updates a ranking. `rank_entry` returns a node's sort key, or `None` if it is
+    /// full.
     pub(crate) fn follow(
         ranking: &mut Option<Self>,
         strategy: Strategy,
@@ -105,7 +103,7 @@ impl Ranking {
             .take_while(move |filed| filed.leaf == leaf)
     }
 
-    /// Nodes of a branch to draw from, those for which fewest soft expressions fail first.
+    /// Returns the lists that `random` draws from in a branch, best first.
     pub(crate) fn lists(&self, leaf: LeafId) -> impl Iterator<Item = &[Place]> {
         let lists = self.lists.range((leaf, 0)..=(leaf, u8::MAX));
         lists.map(|(_, places)| places.as_slice())
@@ -150,7 +148,7 @@ impl Ranking {
             let listed = places.swap_remove(at as usize);
             debug_assert_eq!(listed, place, "a node knows its position in its list");
             match places.get(at as usize) {
-                // The last one took its seat.
+                // `swap_remove` moved the last node to this index.
                 Some(moved) => {
                     if let Some(moved) = &mut self.filed[*moved as usize] {
                         moved.order.0 = at;
@@ -168,7 +166,7 @@ impl Ranking {
         });
     }
 
-    /// The order, and the lists with each in the order of places.
+    /// Returns the content in a comparable form.
     #[cfg(test)]
     pub(crate) fn content(&self) -> Content {
         let lists = self.lists.iter();
@@ -176,7 +174,7 @@ impl Ranking {
         (self.sorted.iter().copied().collect(), lists.collect())
     }
 
-    /// The strategy whose order it is.
+    /// Returns the strategy.
     #[cfg(test)]
     pub(crate) fn strategy(&self) -> Strategy {
         self.strategy

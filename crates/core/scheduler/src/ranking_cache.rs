@@ -1,8 +1,8 @@
-//! Orders of nodes for groups that are placed again and again and see most nodes differently than
-//! their class: a service that runs everywhere, one of whose tasks ended.
+//! An LRU cache of rankings for groups that cannot use the ranking of their class, such as a
+//! service that runs on every node and keeps replacing tasks.
 //!
-//! An order costs more to make than a look at every node, so it is made when a group comes back
-//! before many nodes have changed, and given up when it does not come back.
+//! Building a ranking costs more than a full scan, so a group gets one only if it recurs before
+//! many nodes have changed.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ use crate::index::NodeIndex;
 use crate::queue::GroupKey;
 use crate::ranking::Ranking;
 
-/// Nodes in all orders together; each takes some 60 bytes.
+/// The maximum number of nodes in all rankings together. Each takes about 60 bytes.
 const NODES_MAX: usize = 500_000;
 
-/// Groups that are remembered.
+/// The maximum number of cached groups.
 const GROUPS_MAX: usize = 1_000;
 
-/// Groups that were placed lately.
+/// Recently scheduled groups.
 #[derive(Debug, Default)]
 pub(crate) struct RankingCache {
     groups: BTreeMap<GroupKey, CachedRanking>,
-    /// The same by their last use.
+    /// The groups by last use.
     by_use: BTreeMap<u64, GroupKey>,
-    /// How many of them have an order.
+    /// The number of groups that have a ranking.
     ranked: usize,
     uses: u64,
 }
@@ -31,14 +31,15 @@ pub(crate) struct RankingCache {
 #[derive(Debug)]
 struct CachedRanking {
     ranking: Option<Ranking>,
-    /// How far the index had come when it was placed.
+    /// The offset of the change log when the group was last scheduled.
     read: u64,
     used: u64,
 }
 
 impl RankingCache {
-    /// The order of a group's nodes as it was left, to be brought up to date or made; `None` if a
-    /// look at every node is cheaper, because more changed than so much since it was placed.
+    /// Takes a group's ranking out of the cache. `Some(None)` asks the caller to build one. `None`
+    /// means that a full scan is cheaper: the group is new, or more than `changes_max` nodes
+    /// changed.
     pub(crate) fn take(
         &mut self,
         key: GroupKey,
@@ -54,12 +55,12 @@ impl RankingCache {
         None
     }
 
-    /// Keeps the order that was taken.
+    /// Stores a group's ranking.
     pub(crate) fn put(&mut self, key: GroupKey, ranking: Ranking, index: &mut NodeIndex) {
         self.add(key, Some(ranking), index);
     }
 
-    /// What the groups of a class see of nodes has changed.
+    /// Invalidates all groups of a class.
     pub(crate) fn forget(&mut self, class: ClassId) {
         let groups = self.groups.keys().filter(|key| key.class == class);
         let groups: Vec<GroupKey> = groups.copied().collect();
@@ -81,7 +82,7 @@ impl RankingCache {
             self.groups.len(),
             "a group has one last use"
         );
-        // Those placed longest ago make room.
+        // Evict the least recently used groups.
         let nodes = index.entries().len();
         while self.groups.len() > GROUPS_MAX || self.ranked * nodes > NODES_MAX {
             let Some((_, oldest)) = self.by_use.first_key_value() else {

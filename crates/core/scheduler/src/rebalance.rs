@@ -1,13 +1,11 @@
-//! Which tasks would be better placed elsewhere by now: the moves that level services over nodes
-//! that joined, came back or got room later.
+//! Plans the moves that spread services evenly after nodes have joined or gained capacity.
 //!
-//! A pure function of a state with the scheduler's own filters and ranking: a task moves only to
-//! the node where the scheduler would put it were it placed today, and only if that node then
-//! ranks lower than its present one would. Each move lowers the sum of the squared counts of its
-//! service (per branch of the preferences, then per node), or leaves those and lowers that of all
-//! tasks; so the moves end, and planning on their result proposes none.
+//! The planner is a pure function that uses the scheduler's filters and ranking. A task moves only
+//! to the node that the scheduler would pick now, and only if that node ranks strictly better.
 //!
-//! It decides neither when moves are carried out nor how many at a time, and it changes nothing.
+//! Each move lowers the sum of the squared task counts of its service (per branch, then per node),
+//! or else that of all tasks. Planning therefore terminates, and a second plan is empty. The
+//! orchestrator decides when to carry out the moves.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,21 +24,21 @@ use crate::index::occupied;
 use crate::requirements::{Load, Requirements};
 use crate::spread::path;
 
-/// What to look at.
+/// The scope of a rebalance.
 #[derive(Debug, Clone)]
 pub struct Scope {
-    /// The services to level; `None` is all.
+    /// The services to balance, or `None` for all.
     pub services: Option<BTreeSet<ServiceId>>,
-    /// Whether tasks also move to level the nodes as a whole where their service is level.
+    /// Whether to also balance the total number of tasks per node.
     pub overall: bool,
-    /// Most moves.
+    /// The maximum number of moves.
     pub moves_max: usize,
 }
 
 /// A task that would be better placed elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    /// The task that goes.
+    /// The task to replace.
     pub task: TaskId,
     /// Its service.
     pub service: ServiceId,
@@ -48,14 +46,14 @@ pub struct Move {
     pub slot: u64,
     /// Where it runs.
     pub from: NodeId,
-    /// Where its replacement would go as things stand.
+    /// The node that the scheduler would currently pick for the replacement.
     pub to: NodeId,
-    /// What it levels.
+    /// The imbalance that the move reduces.
     pub cause: Cause,
 }
 
 impl Move {
-    /// Why, for people: `node-3 runs 9 of 12 tasks of web, node-5, joined 2m ago, runs none`.
+    /// Formats the cause: `node-3 runs 9 of 12 tasks of web, node-5, joined 2m ago, runs none`.
     pub fn reason(&self, view: &State, now: Timestamp) -> String {
         let service = view.services().get(self.service);
         let service = service.map_or("its service", |s| &s.spec.annotations.name);
@@ -100,7 +98,7 @@ fn none_or(count: u64) -> String {
     }
 }
 
-/// A span under a day in its largest unit; older nodes are not worth a word.
+/// Formats a duration in its largest unit, or returns `None` if it is a day or more.
 fn recent(span: Duration) -> Option<String> {
     match span.as_secs() {
         s @ 0..60 => Some(format!("{s}s")),
@@ -110,17 +108,17 @@ fn recent(span: Duration) -> Option<String> {
     }
 }
 
-/// What a move levels, with the counts before it.
+/// The imbalance that a move reduces, with the counts before the move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
     /// A preference to spread over the values of a label.
     Branch {
-        /// Value on the node it leaves, and tasks of the service on nodes with it.
+        /// The source node's label value, and the number of the service's tasks on nodes with it.
         from: (String, u64),
-        /// The same of the node it goes to.
+        /// The same for the target node.
         to: (String, u64),
     },
-    /// Wishes of the service that do not hold on the two nodes.
+    /// The number of unsatisfied soft expressions on the two nodes.
     Wishes {
         /// On the node it leaves.
         from: u64,
@@ -145,41 +143,40 @@ pub enum Cause {
     },
 }
 
-/// Why a service is left as it is.
+/// The reason why a service is not rebalanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Skip {
-    /// It has one task per node, or runs to an end.
+    /// It is a global service or a job.
     Mode,
-    /// It is not spread.
+    /// Its strategy is not `spread`.
     Strategy(Strategy),
     /// An update is under way or waits for the user.
     Update,
-    /// It asks for or shuns what runs on a node, or another service does so with it: what one move
-    /// does to the others is not foreseen.
+    /// It has an affinity to tasks or services, or is the target of one. The planner cannot predict
+    /// how such moves interact.
     Affinity,
     /// Its tasks stay with their volumes.
     Volumes,
 }
 
-/// All that would be better elsewhere.
+/// The result of planning a rebalance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outlook {
     /// Moves, in the order in which they are made.
     pub moves: Vec<Move>,
     /// Services in scope that are left as they are.
     pub skipped: Vec<(ServiceId, Skip)>,
-    /// Whether more would move if more were asked for.
+    /// Whether [`Scope::moves_max`] cut the list short.
     pub more: bool,
 }
 
-/// Plans moves within a scope, as far as the records of tasks tell where they keep failing.
+/// Plans moves, considering only the failures of tasks that are still in the cluster state.
 pub fn plan(view: &State, scope: &Scope, now: Timestamp) -> Outlook {
     plan_knowing(view, scope, &Failures::new(view, now))
 }
 
-/// The same for whoever remembers failures as the scheduler does. Those of deleted records count
-/// too: the scheduler would not put a task there, and so a move would end where it began, and be
-/// made again and again.
+/// Plans moves with the same failure history as the scheduler, which includes deleted tasks.
+/// Without it, the scheduler could put a moved task back on its old node indefinitely.
 pub fn plan_knowing(view: &State, scope: &Scope, failures: &Failures) -> Outlook {
     let mut outlook = Outlook::default();
     let mut services = Vec::new();
@@ -250,7 +247,7 @@ fn with_affinity(view: &State) -> BTreeSet<ServiceId> {
 /// Position of a node among all.
 type At = usize;
 
-/// All nodes with what their tasks take, as it will be once all is settled.
+/// The projected usage of all nodes.
 struct NodeLoads<'a> {
     view: &'a State,
     failures: &'a Failures,
@@ -258,7 +255,7 @@ struct NodeLoads<'a> {
     places: BTreeMap<NodeId, At>,
     /// Tasks of each service on each node.
     here: BTreeMap<ServiceId, BTreeMap<At, u64>>,
-    /// Tasks that were moved: where they are now, and what they take there.
+    /// The new node and load of each moved task.
     moved: BTreeMap<TaskId, (At, Load)>,
 }
 
@@ -266,7 +263,7 @@ struct NodeLoads<'a> {
 struct ServiceTasks<'a> {
     service: ServiceId,
     asked: Requirements,
-    /// Nodes that pass the rules about the node itself and where the spec does not keep failing.
+    /// The nodes that pass the node filters and have no failure penalty.
     fitting: Vec<At>,
     /// The branch of each node.
     paths: Vec<Vec<String>>,
@@ -292,13 +289,13 @@ enum Depth {
 struct Found {
     /// The first level at which the two nodes differ; branches come first.
     level: usize,
-    /// By how much the node it goes to is lower there.
+    /// The target node's advantage at that level.
     gain: Reverse<u64>,
     from: At,
     to: At,
 }
 
-/// The moves so far; of a task that is moved again, the first reason and the last node.
+/// The moves so far. A task that moves twice keeps its first cause and its last target.
 #[derive(Default)]
 struct Moves {
     list: Vec<Move>,
@@ -368,8 +365,8 @@ impl<'a> NodeLoads<'a> {
         slots
     }
 
-    /// Counts the tasks of a service as they will be: what is about to be taken over counts no
-    /// more, what waits for a node counts where the scheduler is about to put it.
+    /// Projects a service's task counts: tasks that are being replaced are left out, and pending
+    /// tasks count on the node that the scheduler will pick.
     fn settle(&mut self, service: &'a Arc<Service>) {
         let mut here: BTreeMap<At, u64> = BTreeMap::new();
         for tasks in self.slots(service.id).values() {
@@ -394,7 +391,7 @@ impl<'a> NodeLoads<'a> {
         }
     }
 
-    /// A task counts no more, but takes what it takes until it has ended.
+    /// Removes a task from the active count, but keeps its reservations.
     fn retire(&mut self, task: &Task) {
         let load = Load::of(task);
         let at = occupied(task).and_then(|n| self.places.get(&n)).copied();
@@ -408,8 +405,7 @@ impl<'a> NodeLoads<'a> {
         }
     }
 
-    /// The tasks of a service, if there are any. Whatever version one is of, what replaces it is as
-    /// the service asks for now.
+    /// Collects the tasks of a service, if any. Replacements always use the current spec.
     fn service_tasks(&self, service: &'a Arc<Service>) -> Option<ServiceTasks<'a>> {
         // A slot in which one task takes over from another is left alone.
         let settled = |tasks: Vec<&'a Arc<Task>>| {
@@ -428,7 +424,8 @@ impl<'a> NodeLoads<'a> {
         Some(ServiceTasks::new(service.id, asked, tasks, failed, self))
     }
 
-    /// Levels services in turn until none moves any more: a move of one may make room for another.
+    /// Balances the services in turn until nothing moves, since one move may enable another.
+    /// Returns whether the limit cut the moves short.
     fn level_all(
         &mut self,
         services: &[&'a Arc<Service>],
@@ -451,8 +448,7 @@ impl<'a> NodeLoads<'a> {
         }
     }
 
-    /// Makes the moves of one service until it is level. Whether more would follow than may be
-    /// made.
+    /// Balances one service. Returns whether the limit cut the moves short.
     fn level(
         &mut self,
         service: &'a Arc<Service>,
@@ -608,13 +604,13 @@ impl<'a> ServiceTasks<'a> {
         room.min_by_key(rank).copied()
     }
 
-    /// What ranks a node within its branch.
+    /// Returns the sort key of a node within its branch.
     fn count(&self, at: At, node_loads: &NodeLoads<'_>) -> (u64, u64, u64, At) {
         let here = node_loads.here(self.service, at);
         (self.misses[at], here, node_loads.total(at), at)
     }
 
-    /// The move that levels most, if one does.
+    /// Returns the move that reduces the imbalance most, if any.
     fn best_move(&self, depth: Depth, node_loads: &NodeLoads<'_>) -> Option<Found> {
         let mut sources: BTreeMap<&[String], At> = BTreeMap::new();
         for at in self.movable.keys() {
@@ -642,8 +638,8 @@ impl<'a> ServiceTasks<'a> {
         found.min_by_key(|f| (f.level, f.gain, f.from))
     }
 
-    /// The order in which the scheduler, with a task of `from` to place, goes through the
-    /// branches: at each level the one with the fewest tasks, of equal ones the first by name.
+    /// Returns the key by which the scheduler would sort the branch of `to` when it replaces a task
+    /// on `from`: at each level the number of tasks, then the name.
     fn turn(&self, from: At, to: At, branches: &Branches<'_>) -> Vec<(u64, &str)> {
         let (from, path) = (&self.paths[from], &self.paths[to]);
         let shared = from.iter().zip(path).take_while(|(a, b)| a == b).count();
@@ -652,7 +648,7 @@ impl<'a> ServiceTasks<'a> {
         without.zip(path.iter().map(String::as_str)).collect()
     }
 
-    /// Whether a task on `from` would rather be on `to`, were it placed now.
+    /// Returns the move from `from` to `to`, if it is an improvement.
     fn compare(
         &self,
         from: At,
@@ -666,12 +662,13 @@ impl<'a> ServiceTasks<'a> {
         }
         let (old, new) = (&self.paths[from], &self.paths[to]);
         let shared = old.iter().zip(new).take_while(|(a, b)| a == b).count();
-        // Of equal branches the first by name is gone to, and so it may be the one it came from.
+        // Names break ties between branches, so the task may return to its old branch.
         let back = shared < old.len() && old[shared] < new[shared];
         let levels = |at| self.levels(branches, at).into_iter().skip(shared);
         let mut pairs: Vec<(u64, u64)> = levels(from).zip(levels(to)).collect();
         let service = self.service;
-        // A wish is not a task: nothing of it goes away with the task.
+        // Unlike task counts, misses do not drop when the task leaves. Offset the subtraction
+        // below.
         pairs.push((self.misses[from] + 1, self.misses[to]));
         pairs.push((node_loads.here(service, from), node_loads.here(service, to)));
         if depth == Depth::Nodes {

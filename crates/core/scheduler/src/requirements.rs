@@ -1,6 +1,4 @@
-//! What a task asks of a node, as one comparable value: tasks that ask the same share all work.
-//!
-//! Reads a task only; knows nothing of nodes.
+//! Extracts a task's requirements and load from its spec.
 
 use run_options::{Gpus, Needs, RunOptions};
 use types::container::MountKind;
@@ -20,13 +18,12 @@ use crate::spread::spread_keys;
 /// A port of a node.
 pub(crate) type HostPort = (u32, Protocol);
 
-/// What a task asks of a node, and how its equals are spread. Equal requirements fit on the same
-/// nodes.
+/// Everything about a task that affects its placement. Equal requirements fit on the same nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Requirements {
-    /// CPU to set aside, in billionths of a core.
+    /// CPU to reserve, in billionths of a core.
     pub(crate) nano_cpus: i64,
-    /// Memory to set aside, in bytes.
+    /// Memory to reserve, in bytes.
     pub(crate) memory_bytes: i64,
     /// Units of generic resources by kind.
     pub(crate) generic: Vec<(String, i64)>,
@@ -44,7 +41,7 @@ pub(crate) struct Requirements {
     pub(crate) platforms: Vec<(String, String)>,
     /// Ports of the node.
     pub(crate) ports: Vec<HostPort>,
-    /// Most active tasks of the service on one node; 0 is unlimited.
+    /// The maximum number of the service's active tasks per node, or 0 for unlimited.
     pub(crate) max_replicas: u64,
     /// Labels to spread over, most important first.
     pub(crate) spread: Vec<Key>,
@@ -64,7 +61,7 @@ pub(crate) struct Plugin {
 }
 
 impl Requirements {
-    /// What a task asks.
+    /// Returns the requirements of a task.
     pub(crate) fn of(task: &Task) -> Self {
         let options = &task.service_spec.options;
         let mut ports = declared_ports(task).iter();
@@ -131,7 +128,7 @@ impl Requirements {
     }
 }
 
-/// What a task takes on its node while it has one.
+/// The resources that an assigned task holds on its node.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Load {
     /// CPU in billionths of a core.
@@ -144,14 +141,14 @@ pub(crate) struct Load {
     pub(crate) ports: Vec<HostPort>,
     /// Whether it counts as active for ranking: it is not meant to stop.
     pub(crate) active: bool,
-    /// Whether it is only promised: the task that will take it waits for others to end.
+    /// Whether the load is only reserved by a nomination.
     pub(crate) promised: bool,
-    /// The priority that another task must exceed to displace it; `None` if none may.
+    /// The priority that a preemptor must exceed, or `None` if the task is not preemptible.
     pub(crate) displaceable: Option<u8>,
 }
 
 impl Load {
-    /// What a placed task takes.
+    /// Returns the load of an assigned task.
     pub(crate) fn of(task: &Task) -> Self {
         let reserved = task.spec().reservations();
         Self {
@@ -166,9 +163,9 @@ impl Load {
     }
 }
 
-/// The priority of a task that may be displaced. Those of services with a task per node may not,
-/// nor those that nobody would put elsewhere: without a service, with a restart policy that forbids
-/// another one, or of a job whose runs go on beside one another. Nor may those with claims.
+/// Returns the priority of a task, if it can be preempted. Only tasks that would restart on another
+/// node can be. That excludes tasks without a service, global tasks, tasks with volume claims or
+/// the restart condition `none`, and scheduled jobs that allow concurrent runs.
 pub(crate) fn displaceable(task: &Task) -> Option<u8> {
     let spec = &task.service_spec;
     let policy = spec.task.restart.as_ref();

@@ -1,8 +1,7 @@
-//! Affinities of a class of tasks to what runs on a node, with the services they name.
+//! Caches the services that the affinities of a class match.
 //!
-//! Services are looked up by expression once and then followed, so that asking about a node costs
-//! a look at the counts of those services there. Images are not among them: they depend on the node
-//! alone.
+//! Evaluating a node then needs only the task counts of those services. Image affinities depend
+//! only on the node, and belong to the node filters.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +20,12 @@ pub(crate) struct ResolvedAffinities {
 #[derive(Debug)]
 struct ResolvedAffinity {
     affinity: Affinity,
-    /// Services that it names.
+    /// The matching services.
     services: BTreeSet<ServiceId>,
 }
 
 impl ResolvedAffinities {
-    /// Takes the affinities to what runs on a node.
+    /// Collects all affinities except those to images.
     pub(crate) fn of(affinities: Option<&Vec<Affinity>>) -> Self {
         let dynamic = affinities.into_iter().flatten().filter(|a| !a.is_static());
         let resolved = |affinity: &Affinity| ResolvedAffinity {
@@ -38,14 +37,14 @@ impl ResolvedAffinities {
         }
     }
 
-    /// Looks up the services that they name.
+    /// Looks up the matching services.
     pub(crate) fn learn(&mut self, view: &State) {
         for resolved in &mut self.all {
             resolved.services = resolved.affinity.services(view);
         }
     }
 
-    /// A service changed, appeared or went. Returns whether other services are named now.
+    /// Applies a service change, and returns whether the set of matching services changed.
     pub(crate) fn follow(&mut self, id: ServiceId, new: Option<&Service>) -> bool {
         let mut moved = false;
         for resolved in &mut self.all {
@@ -57,32 +56,33 @@ impl ResolvedAffinities {
         moved
     }
 
-    /// Whether there are any.
+    /// Whether there are no affinities.
     pub(crate) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// Services that they name; where none has tasks, all nodes are alike to them. `None` if single
-    /// tasks matter.
+    /// Returns the matching services, or `None` if an affinity selects individual tasks. Nodes that
+    /// run none of these services all evaluate the same.
     pub(crate) fn services(&self) -> Option<impl Iterator<Item = ServiceId>> {
         let single = self.all.iter().any(|b| b.affinity.asks_for_tasks());
         let services = self.all.iter().flat_map(|b| b.services.iter().copied());
         (!single).then_some(services)
     }
 
-    /// Whether only nodes that have what they name are not out.
+    /// Whether a hard `==` affinity excludes all nodes without a match.
     pub(crate) fn bind(&self) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
         hard.any(|b| b.affinity.wants())
     }
 
-    /// Whether single tasks decide which nodes are out. What one plan places is not seen then.
+    /// Whether a hard affinity selects individual tasks. It cannot see the current plan's
+    /// assignments, so such tasks are scheduled one per plan.
     pub(crate) fn is_careful(&self) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
         hard.any(|b| b.affinity.asks_for_tasks())
     }
 
-    /// Whether a task is among what they ask to be there.
+    /// Whether `task` is the target of an `==` affinity.
     pub(crate) fn need(&self, task: &Task) -> bool {
         let service = |resolved: &ResolvedAffinity| {
             task.service_id
@@ -92,13 +92,13 @@ impl ResolvedAffinities {
         wanted.any(|b| service(b) || (b.affinity.asks_for_tasks() && b.affinity.names_task(task)))
     }
 
-    /// Whether all hard ones hold at a place.
+    /// Whether a node satisfies all hard affinities.
     pub(crate) fn hold(&self, index: &NodeIndex, view: &State, place: Place) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
         hard.all(|b| b.holds(index, view, place))
     }
 
-    /// How many soft ones do not hold at a place.
+    /// Counts the soft affinities that a node does not satisfy.
     pub(crate) fn misses(&self, index: &NodeIndex, view: &State, place: Place) -> u32 {
         let soft = self.all.iter().filter(|b| b.affinity.is_soft());
         let missed = soft.filter(|b| !b.holds(index, view, place));

@@ -1,8 +1,7 @@
-//! The stage that gives tasks their nodes.
+//! The pipeline stage that assigns tasks to nodes.
 //!
-//! It owns the indexes and works on a snapshot; it changes nothing but answers with a plan. What
-//! it counts as taken follows only the changes it is shown: within one plan it counts its own
-//! choices on top, and takes them back at the end.
+//! The index reflects only observed changes. While a plan is built, its assignments are charged to
+//! the index temporarily, and they are reverted at the end.
 
 mod anchored;
 mod made_for;
@@ -31,15 +30,15 @@ use crate::queue::{GroupKey, Queue, Urgency};
 use crate::ranking_cache::RankingCache;
 use crate::requirements::Load;
 
-/// Steps of one plan. Enough that the cost of a log append vanishes in it, few enough that other
-/// stages and users wait no more than some tens of milliseconds.
+/// The maximum number of steps in a plan. It amortizes the cost of a log append, and delays other
+/// stages and users by no more than tens of milliseconds.
 pub const STEPS_MAX: usize = 10_000;
 
-/// Least time between two changed texts of why a task waits. Nodes that come and go would
-/// otherwise have every waiting task rewritten each time.
+/// The minimum time between updates of a pending reason. Without it, a flapping node would rewrite
+/// every pending task each time.
 pub const TEXT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Gives tasks their nodes.
+/// Assigns tasks to nodes.
 #[derive(Debug)]
 pub struct Scheduler {
     index: NodeIndex,
@@ -50,39 +49,39 @@ pub struct Scheduler {
     failures: Failures,
     /// Classes in which groups wait because nothing fits.
     waiting: BTreeSet<ClassId>,
-    /// Room that is on its way, by the task it is for.
+    /// The nominations, by preemptor.
     promises: BTreeMap<TaskId, Promise>,
-    /// Whether the urgent ones that wait have looked for others to displace: the cluster allowed it
-    /// when the last plan was made, and no priority fell since.
+    /// Whether pending tasks have already tried to preempt: preemption was enabled during the last
+    /// plan, and no priority was lowered since.
     preempts: bool,
-    /// Specs whose tasks nobody makes room for because they kept failing, until then.
+    /// When to retry each spec whose preemption a failure penalty may have prevented.
     barred: BTreeMap<SpecKey, Timestamp>,
-    /// The group tried last: the next plan goes on behind it, so that no group starves others.
+    /// The last group tried. The next plan resumes after it, so that no group starves.
     cursor: Option<GroupKey>,
 }
 
-/// One plan being made.
+/// The state of one call to [`Scheduler::plan`].
 struct Run<'a> {
     view: &'a State,
     now: Timestamp,
     plan: Plan,
     /// Steps the plan may still take.
     budget: usize,
-    /// Something was left because the plan is full.
+    /// Whether work remains for the next plan.
     full: bool,
-    /// What the plan places, to be taken back from the accounts.
+    /// The loads that this plan has charged, which are reverted at its end.
     placed: Vec<(Place, ServiceKey, Load)>,
-    /// Classes of which no node has room, and why.
+    /// The classes that fit on no node, with their pending reason.
     exhausted: BTreeMap<ClassId, Arc<str>>,
     /// Classes whose groups are placed one task at a time.
     careful: BTreeSet<ClassId>,
     /// Groups that had their turn.
     tried: BTreeSet<GroupKey>,
-    /// What the cluster is set to.
+    /// The cluster's settings.
     options: ClusterOptions,
-    /// Tasks that this plan displaces.
+    /// The tasks that this plan preempts.
     displaced: BTreeSet<TaskId>,
-    /// Tasks that room was looked for in this plan.
+    /// The number of preemption searches so far.
     preemptions: usize,
     /// Volumes and slots whose claims this plan changes.
     claimed: BTreeSet<(String, u64)>,
@@ -90,7 +89,7 @@ struct Run<'a> {
 }
 
 impl Scheduler {
-    /// A scheduler that knows all of `view`: the ordinary path at the start of a leader.
+    /// Builds a scheduler from the cluster state, as a new leader does.
     pub fn new(view: &State, now: Timestamp) -> Self {
         let mut scheduler = Self {
             index: NodeIndex::default(),
@@ -115,8 +114,8 @@ impl Scheduler {
         scheduler
     }
 
-    /// Follows a change. Every change after the view given to [`Scheduler::new`] must be shown,
-    /// in order, those of its own plans too.
+    /// Applies a change. The caller must pass every change since [`Scheduler::new`] in order,
+    /// including those that result from the scheduler's own plans.
     pub fn observe(&mut self, change: &Change) {
         if let Change::Task(diff) = change {
             return self.task_changed(diff.old.as_deref(), diff.new.as_deref());
@@ -144,12 +143,11 @@ impl Scheduler {
         }
     }
 
-    /// What to do now: nodes for tasks that wait, an end for those not wanted any more, and a
-    /// reason for those that fit nowhere. `view` is the state after the last change observed.
+    /// Assigns pending tasks, shuts down cancelled ones, and reports why the rest do not fit.
+    /// `view` must be the state after the last observed change.
     ///
-    /// At most [`STEPS_MAX`] steps; if there is more to do, the plan asks to be woken at once.
-    /// `entropy` gives only the IDs of claims: what the `random` strategy draws follows from
-    /// task ids.
+    /// A plan has at most [`STEPS_MAX`] steps, and requests an immediate wake-up if work remains.
+    /// `entropy` only generates claim IDs; the `random` strategy is seeded from task IDs.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.failures.expire(now);
         let mut run = Run {
@@ -225,7 +223,7 @@ impl Scheduler {
         let place = match &diff.new {
             Some(node) => Some(self.index.set_node(node)),
             None => {
-                // Another node may take its place in the index before the next plan.
+                // Another node may reuse its position before the next plan.
                 self.queue.set_unchecked(diff.latest().id);
                 self.anchors.node_changed(diff.latest().id);
                 self.index.remove_node(diff.latest().id)
@@ -236,7 +234,7 @@ impl Scheduler {
         }
     }
 
-    /// Has those tried again for which a changed node may have made a difference.
+    /// Marks the tasks that changed nodes may affect for a retry.
     fn wake(&mut self, run: &mut Run) {
         let dirty = self.index.take_dirty();
         for place in &dirty {
@@ -251,7 +249,7 @@ impl Scheduler {
         }
     }
 
-    /// The same for one class. Returns whether any of its groups waits.
+    /// Like [`Self::wake`], for one class. Returns whether it has unschedulable groups.
     fn wake_class(&mut self, id: ClassId, dirty: &[Place], run: &mut Run) -> bool {
         let Some(class) = self.classes.get_mut(id) else {
             return false;
@@ -293,7 +291,7 @@ impl Scheduler {
         true
     }
 
-    /// Tasks that were given up before they had a node end here.
+    /// Shuts down the tasks that were cancelled before they were assigned.
     fn end_unwanted(&mut self, run: &mut Run) {
         for id in self.queue.unwanted() {
             let Some(task) = run.pending(id) else {
@@ -312,8 +310,8 @@ impl Scheduler {
         }
     }
 
-    /// Groups for which single tasks on a node decide: one task, before anything else is placed,
-    /// because only what the state holds is seen of single tasks.
+    /// Places one task that has a hard affinity to individual tasks. It must come first, because
+    /// such affinities read the cluster state and cannot see this plan's assignments.
     fn place_careful(&mut self, run: &mut Run) {
         let careful = self.classes.careful();
         if careful.is_empty() {
@@ -326,7 +324,7 @@ impl Scheduler {
         run.careful = careful;
     }
 
-    /// All groups, the most urgent first.
+    /// Places all groups, highest priority first.
     fn place_groups(&mut self, run: &mut Run) {
         let mut urgency = self.queue.next_urgency(None);
         while let Some(level) = urgency {
@@ -339,7 +337,8 @@ impl Scheduler {
         self.cursor = None;
     }
 
-    /// Groups of one urgency, beginning behind the one tried last. Returns whether each was tried.
+    /// Places the groups of one priority, starting after the cursor. Returns whether all were
+    /// tried.
     fn place_level(&mut self, level: Urgency, run: &mut Run) -> bool {
         let start = self.cursor.filter(|key| key.urgency == level);
         self.cursor = start;
@@ -365,8 +364,8 @@ impl Scheduler {
         }
     }
 
-    /// Before tasks that an update has yet to replace, places those that their service asks for
-    /// now: the room that an update makes is for what it made.
+    /// Places the tasks of a service's current spec before its outdated ones, so that the capacity
+    /// that an update frees goes to the replacements.
     fn place_present(&mut self, key: GroupKey, run: &mut Run) {
         let service = key.service.and_then(|id| run.view.services().get(id));
         let version = service.map(|s| s.spec_version);
@@ -381,7 +380,7 @@ impl Scheduler {
         }
     }
 
-    /// Places at most `most` tasks of a group.
+    /// Places at most `limit` tasks of a group.
     fn place_group(&mut self, key: GroupKey, most: usize, run: &mut Run) {
         let Some(group) = self.queue.group(key) else {
             return;
@@ -396,7 +395,7 @@ impl Scheduler {
             return;
         }
         if !kept {
-            // The room may be there by now, and for a more urgent group that had its turn before.
+            // The capacity may be free now. Let higher-priority groups try first in the next plan.
             return;
         }
         if self.make_room(key, &tasks[done..], run) {
@@ -404,11 +403,11 @@ impl Scheduler {
         }
     }
 
-    /// Sets aside what is promised, and forgets promises that are of no use any more.
+    /// Drops obsolete nominations, and reserves capacity for the others.
     fn set_promises_aside(&mut self, run: &mut Run) {
         let preempts = run.options.preemption;
         if preempts && !self.preempts {
-            // Whoever waits may find room now that it may be made.
+            // Preemption may now help any pending task.
             for id in &self.waiting {
                 let class = self.classes.get_mut(*id);
                 let waiting = class.and_then(|c| c.waiting.as_ref());
@@ -440,7 +439,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes back what is promised to some tasks: they are about to be tried again.
+    /// Removes the nominations of tasks that are about to be retried.
     fn take_promises(&mut self, tasks: &[TaskId]) -> BTreeMap<TaskId, Promise> {
         let mut taken = BTreeMap::new();
         if self.promises.is_empty() {
@@ -455,8 +454,8 @@ impl Scheduler {
         taken
     }
 
-    /// Promises again what is still to come to tasks that still wait. What is not needed or will
-    /// not come is for all others again. Whether each task that waits has kept its promise.
+    /// Restores the valid nominations of tasks that are still pending, and releases the others.
+    /// Returns whether every pending task kept its nomination.
     fn keep_promises(
         &mut self,
         key: GroupKey,
@@ -466,7 +465,7 @@ impl Scheduler {
     ) -> bool {
         debug_assert!(tasks.is_sorted(), "they are searched by halves");
         let mut kept = true;
-        // Nobody looked for room: another group that asks the same had found none.
+        // The search was skipped if another group of this class found no node.
         let untried = run.exhausted.contains_key(&key.class);
         for (id, promise) in promised {
             let place = promise.place;
@@ -488,7 +487,7 @@ impl Scheduler {
         kept
     }
 
-    /// Whether room that was promised is still to come.
+    /// Whether a nomination is still waiting for tasks to stop.
     fn is_coming(&self, promise: &Promise, run: &Run) -> bool {
         let account = &self.index.entry(promise.place).account;
         account.leaving().tasks > 0 && !promise.is_broken(run.view)
@@ -499,8 +498,7 @@ impl Scheduler {
         self.promises.insert(task, promise);
     }
 
-    /// Has tasks of lower priority end for urgent ones that fit nowhere, as many as it helps.
-    /// Returns whether no more can be done for them now.
+    /// Tries to preempt for each of the unschedulable `tasks`. Returns `false` if the plan is full.
     fn make_room(&mut self, key: GroupKey, tasks: &[TaskId], run: &mut Run) -> bool {
         if !run.options.preemption || key.urgency.0 == 0 || key.service.is_none() {
             return true;
@@ -526,14 +524,14 @@ impl Scheduler {
         true
     }
 
-    /// Nobody makes room where a spec keeps failing. When that is long ago somebody may, and
-    /// nothing else tells.
+    /// A failure penalty prevents preemption on a node. Its expiry causes no change event, so the
+    /// retry needs a timer.
     fn look_again_when_forgiven(&mut self, spec: SpecKey) {
         let at = self.failures.forgiven_at(spec);
         self.barred.extend(at.map(|at| (spec, at)));
     }
 
-    /// Has those tried again whose failures are forgiven by now.
+    /// Retries the specs whose failure penalty has expired.
     fn forgive(&mut self, now: Timestamp) {
         let queue = &mut self.queue;
         self.barred.retain(|spec, at| {
@@ -545,7 +543,7 @@ impl Scheduler {
         });
     }
 
-    /// Has those end that make room for a task, and sets the room aside for it.
+    /// Stops the victims and records the nomination.
     fn displace(&mut self, task: &Task, promise: Promise, run: &mut Run) {
         if let Some(step) = promise.step(run.view, task, run.now) {
             run.budget -= 1;
@@ -575,7 +573,7 @@ impl Scheduler {
         preemption.room(class.fitting())
     }
 
-    /// Places tasks of a group in order, as many as fit. Returns how many that are.
+    /// Places the tasks of a group in order until one does not fit. Returns the number placed.
     fn place_tasks(&mut self, key: GroupKey, tasks: &[TaskId], run: &mut Run) -> usize {
         if run.exhausted.contains_key(&key.class) {
             return 0;
@@ -616,7 +614,7 @@ impl Scheduler {
         tasks.len()
     }
 
-    /// The tasks of a group after the first `done` fit nowhere: they are told why, and wait.
+    /// Writes the pending reason to a group's tasks after the first `done`, and parks the group.
     fn defer(&mut self, key: GroupKey, done: usize, run: &mut Run) {
         let text = self.reason(key, run);
         let Some(group) = self.queue.group_mut(key) else {
@@ -640,7 +638,7 @@ impl Scheduler {
         self.queue.set_waiting(key);
     }
 
-    /// Why a group fits nowhere; it is counted among those that wait.
+    /// Registers a group as unschedulable, and returns its pending reason.
     fn reason(&mut self, key: GroupKey, run: &mut Run) -> Arc<str> {
         let Some(class) = self.classes.known(key.class, &self.index, run.view) else {
             return Arc::from("");
@@ -655,7 +653,7 @@ impl Scheduler {
         let before = waiting.counts();
         waiting.verdicts = verdicts;
         let counts = waiting.counts();
-        // Others may have been told something else.
+        // Other groups of the class may still show an older reason.
         waiting.stale = waiting.groups.len() > 1 && (waiting.stale || counts != before);
         if waiting.stale {
             run.plan
@@ -664,7 +662,7 @@ impl Scheduler {
             waiting.told_at = run.now;
         }
         let text: Arc<str> = counts.text().into();
-        // With a maximum per node it depends on the service whether a node has room.
+        // With a replica limit, another service of this class may still fit.
         if class.asked.max_replicas == 0 {
             run.exhausted.insert(key.class, text.clone());
         }
@@ -674,7 +672,7 @@ impl Scheduler {
 }
 
 impl<'a> Run<'a> {
-    /// A task that still waits.
+    /// Returns a task if it is still pending.
     fn pending(&self, id: TaskId) -> Option<&'a Arc<Task>> {
         let task = self.view.tasks().get(id)?;
         (task.status.state == TaskState::Pending).then_some(task)
@@ -721,7 +719,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Writes why a task waits, unless its status says so already. Returns whether it is said.
+    /// Writes a task's pending reason if it changed. Returns `false` if the plan is full.
     fn tell(&mut self, task: &Task, text: &str) -> bool {
         if *task.status.err == *text {
             return true;
@@ -749,8 +747,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Nodes that hold the image of a service's tasks; `None` if no node says so, or for tasks without
-/// a service, which are equal in all but what they run.
+/// Returns the nodes that report a group's image, if any. Tasks without a service get `None`,
+/// because their group may mix images.
 fn holders(
     key: GroupKey,
     first: Option<&TaskId>,
@@ -763,7 +761,7 @@ fn holders(
     images::reported(image).find_map(|name| index.holders(&name).cloned())
 }
 
-/// What affinities may name a service by.
+/// Returns the parts of a service that affinities can match.
 fn named_by(service: &Arc<Service>) -> (&Annotations, &[Mount]) {
     let spec = &service.spec;
     let container = spec.task.container();
@@ -771,7 +769,7 @@ fn named_by(service: &Arc<Service>) -> (&Annotations, &[Mount]) {
     (&spec.annotations, mounts)
 }
 
-/// Whether two versions of a task take the same on the same node.
+/// Whether two versions of a task put the same load on the same node.
 fn takes_alike(old: Option<&Task>, new: Option<&Task>) -> bool {
     let node = |task: Option<&Task>| task.and_then(occupied);
     if node(old).is_none() && node(new).is_none() {

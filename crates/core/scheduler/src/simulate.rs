@@ -1,11 +1,8 @@
-//! Rehearses a declaration: where the tasks of a service would go if its spec were stored now.
+//! Dry runs: predicts where the tasks of a service would run if its spec were stored now.
 //!
-//! A pure function of a state. The real scheduler plans on a copy of the tables, so that what it
-//! answers is what a leader would do if nothing else happened meanwhile; the copy is thrown away.
-//! Whether the spec is sound, and whether what it publishes is free, is asked elsewhere.
-//!
-//! It never starts, stops or changes anything, and it looks at every task once to build its
-//! index: for people who ask, not for loops.
+//! The real scheduler runs on a temporary copy of the cluster state. The caller validates the spec
+//! and checks its published ports. Each call indexes all tasks, so do not call it from a control
+//! loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,31 +18,31 @@ use types::{
 
 use crate::{Scheduler, constraint, in_place};
 
-/// Most rounds that an update is rehearsed in. A service whose update would take more is
-/// rehearsed with more slots at a time, so that the answer comes while somebody waits for it.
+/// The maximum number of update batches. Larger updates are simulated with a higher parallelism, to
+/// bound the response time.
 const ROUNDS_MAX: usize = 1_000;
 
-/// What storing a spec would lead to.
+/// The result of a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Simulation {
     /// The service of that name; `None` if it would be a new one.
     pub service: Option<ServiceId>,
     /// Tasks that would stay as they are.
     pub kept: usize,
-    /// Tasks that would be stopped without a successor. Which ones is not rehearsed.
+    /// The number of tasks that would stop without a replacement.
     pub surplus: usize,
-    /// Each task that would be made, in the order of slots.
+    /// The tasks that would be created, by slot.
     pub outcomes: Vec<SimulatedTask>,
-    /// Tasks of other services that would be displaced to make room.
+    /// The tasks of other services that would be preempted.
     pub displaced: Vec<TaskId>,
 }
 
-/// What would become of one new task.
+/// The predicted placement of a new task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SimulatedTask {
-    /// Its slot; 0 in services with a task per node.
+    /// Its slot, or 0 in a global service.
     pub slot: u64,
-    /// The node it would be made for, in services with a task per node.
+    /// Its preassigned node, in a global service.
     pub made_for: Option<NodeId>,
     /// The task it would replace.
     pub replaces: Option<TaskId>,
@@ -55,7 +52,7 @@ pub struct SimulatedTask {
     pub reason: String,
 }
 
-/// A task to be made.
+/// A task to create.
 #[derive(Debug, Clone, Copy)]
 struct Wanted {
     slot: u64,
@@ -63,7 +60,7 @@ struct Wanted {
     replaces: Option<TaskId>,
 }
 
-/// The present tasks of a service against what its new spec wants.
+/// The difference between a service's current tasks and its new spec.
 #[derive(Debug, Default)]
 struct Difference {
     kept: usize,
@@ -71,22 +68,22 @@ struct Difference {
     wanted: Vec<Wanted>,
 }
 
-/// A copy of the tables in which the scheduler plays on.
+/// A scheduler with a private copy of the cluster state.
 struct Rehearsal {
     state: State,
     scheduler: Scheduler,
     entropy: SeededEntropy,
-    /// The id of the task made last; they rise, so that slots are placed in their order.
+    /// The last task ID. IDs ascend, so that slots are scheduled in order.
     last: TaskId,
     now: Timestamp,
 }
 
-/// Where the tasks of a service would go if `spec` were stored now. A service of the same name is
-/// taken as updated, with the order and number of slots at a time that the spec says; otherwise
-/// it is a new one. Node draws of the `random` strategy are one possible outcome.
+/// Predicts the placement of a service's tasks. If a service with the same name exists, this
+/// simulates a rolling update with the spec's order and parallelism. For the `random` strategy, the
+/// result is one possible outcome.
 pub fn simulate(view: &State, spec: &ServiceSpec, now: Timestamp) -> Simulation {
     let mut rehearsal = Rehearsal::new(view, now);
-    // Whoever waits already has had its turn.
+    // Tasks that are already pending go first.
     rehearsal.settle();
     let known = view.services().by_name(&spec.annotations.name).next();
     let service = rehearsal.declare(known, spec);
@@ -104,7 +101,7 @@ pub fn simulate(view: &State, spec: &ServiceSpec, now: Timestamp) -> Simulation 
     }
 }
 
-// === impl Rehearsal ===
+// === impl DryRun ===
 
 impl Rehearsal {
     fn new(view: &State, now: Timestamp) -> Self {
@@ -150,7 +147,7 @@ impl Rehearsal {
         service
     }
 
-    /// Makes the wanted tasks round by round, as an update of the service would.
+    /// Creates the tasks in batches, as a rolling update would.
     fn replace(&mut self, service: &Service, wanted: &[Wanted]) -> Vec<SimulatedTask> {
         let (fresh, successors): (Vec<Wanted>, Vec<Wanted>) =
             wanted.iter().partition(|w| w.replaces.is_none());
@@ -184,8 +181,8 @@ impl Rehearsal {
         let made: Vec<TaskId> = wanted.iter().zip(homes).map(make).collect();
         loop {
             self.settle();
-            // An old task goes when its successor runs, and not where that found no node. The
-            // room it leaves may be what another one waits for.
+            // An old task stops only once its replacement is assigned. That may free the capacity
+            // that another replacement needs.
             let pairs = made.iter().zip(wanted);
             let outcomes: Vec<SimulatedTask> = pairs.map(|(id, w)| self.outcome(*id, *w)).collect();
             let placed = outcomes.iter().filter(|o| o.node.is_some());
@@ -211,7 +208,7 @@ impl Rehearsal {
         (stays && takes(node, &has.task)).then_some(node.id)
     }
 
-    /// Makes a task for its home if it fits there, and otherwise for any node.
+    /// Creates a task on `home` if it fits there, and otherwise on any node.
     fn make_at(&mut self, service: &Service, wanted: Wanted, home: Option<NodeId>) -> TaskId {
         if home.is_some() && wanted.node.is_none() {
             let there = Wanted {
@@ -258,7 +255,7 @@ impl Rehearsal {
         task
     }
 
-    /// The task and all it takes are gone, as they are once it has stopped.
+    /// Removes a task, which frees its reservations.
     fn stop(&mut self, task: TaskId) {
         if self.state.tasks().get(task).is_some() {
             self.act(vec![Action::Remove(Key::Task(task))]);
@@ -282,11 +279,11 @@ impl Rehearsal {
         self.apply(vec![store::Step::together(actions)]);
     }
 
-    /// Applies what fits and shows the scheduler what changed.
+    /// Applies steps, and notifies the scheduler of the changes.
     fn apply(&mut self, steps: Vec<store::Step>) {
         let mut draft = Draft::new(&self.state, self.now);
         for step in steps {
-            // A step that does not fit is one that a leader would drop.
+            // A leader would also drop a step that fails.
             let _ = draft.add(step);
         }
         let (_, commit, state) = draft.finish();
@@ -297,7 +294,7 @@ impl Rehearsal {
             .for_each(|c| self.scheduler.observe(c));
     }
 
-    /// Tasks that were meant to run in `view` and are not any more, for no reason of their own.
+    /// Returns the tasks that the dry run preempted.
     fn displaced(&self, view: &State, ended: &BTreeSet<TaskId>) -> Vec<TaskId> {
         let wanted = |t: &Task| t.desired_state <= TaskState::Complete;
         let tasks = view.tasks().iter().filter(|t| wanted(t));
@@ -326,7 +323,7 @@ impl Difference {
         }
     }
 
-    /// Numbered slots from `first` on, `count` of them.
+    /// Fills `count` numbered slots, starting at `first`.
     fn by_number(state: &State, service: &Service, first: u64, count: u64) -> Self {
         let mut slots: BTreeMap<u64, &Arc<Task>> = BTreeMap::new();
         let live = state.tasks().of_service(service.id);
@@ -398,7 +395,7 @@ impl Difference {
     }
 }
 
-/// Whether a service with a task per node has one there.
+/// Whether a global service runs a task on this node.
 fn takes(node: &Node, spec: &TaskSpec) -> bool {
     let placement = spec.placement.as_ref();
     node.status.state != NodeState::Down
@@ -407,8 +404,8 @@ fn takes(node: &Node, spec: &TaskSpec) -> bool {
         && placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
 }
 
-/// Whether a task may stay as it is under a new spec: it runs the same on a node that serves, and
-/// where only its placement differs, the new one allows the node.
+/// Whether a task needs no replacement: its spec differs at most in a placement that its node
+/// satisfies, and that node is neither down nor drained.
 fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     let old = &task.service_spec;
     let endpoint = |s: &ServiceSpec| s.endpoint.clone().unwrap_or_default();
@@ -430,7 +427,7 @@ fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     }
 }
 
-/// What a running task cannot do without being replaced for.
+/// Clears the fields that can change without replacing a task.
 fn bare(spec: &TaskSpec) -> TaskSpec {
     let mut spec = spec.clone();
     spec.placement = None;

@@ -1,7 +1,6 @@
-//! Ranking: which of the nodes that can take a task gets it.
+//! Picks the best candidate for each task, by placement preference and then by rank.
 //!
-//! Knows nodes by place and rank only. Whether a node still has room is asked of the caller each
-//! time one is chosen.
+//! The caller checks a node's capacity each time that node is picked.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -15,24 +14,24 @@ use crate::constraint::Key;
 use crate::expression::label_key;
 use crate::index::Place;
 
-/// How good a node is for a task; the least is the best.
+/// The rank of a node for a task. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    /// Recent failures, if they are enough to count (SwarmKit's rule).
+    /// Recent failures, or 0 below the threshold (SwarmKit's rule).
     pub(crate) failures: u32,
     /// Soft expressions that do not hold.
     pub(crate) misses: u32,
-    /// What the strategy ranks by.
+    /// The strategy's score.
     pub(crate) order: Order,
     /// The node does not hold the image.
     pub(crate) pulls: bool,
 }
 
-/// What a strategy ranks by, the most important first; the least is the best.
+/// A strategy's score and its tie-breaker. Lower is better.
 pub(crate) type Order = (u32, u32);
 
-/// The order of a node that has so many active tasks of the service and in all, is so full with
-/// the task (by `Account::weight`), and drew so. Spread is SwarmKit's, binpack classic Swarm's.
+/// Scores a node. `spread` compares task counts as SwarmKit does, and `binpack` compares
+/// `NodeUsage::weight` as classic Swarm does.
 pub(crate) fn order(
     strategy: Strategy,
     (service_tasks, tasks): (u32, u32),
@@ -46,13 +45,13 @@ pub(crate) fn order(
     }
 }
 
-/// A candidate in one word that compares as it does: what is compared a dozen times for each task
-/// costs one comparison. Failures and misses beyond what fits count as the most that does.
+/// A candidate packed into an integer with the same ordering, which makes the heap's comparisons
+/// cheap. Failures and misses saturate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Packed(u128);
 
 impl Packed {
-    /// Bits of failures and of misses.
+    /// Failures have 15 bits, and misses 16.
     const FAILURES_MAX: u32 = (1 << 15) - 1;
     const MISSES_MAX: u32 = (1 << 16) - 1;
 
@@ -80,8 +79,7 @@ impl Packed {
     }
 }
 
-/// A node that can take a task. Equal ranks are decided by place: every run of the same inputs
-/// gives the same plan.
+/// A node that can take a task. The position breaks ties, so plans are deterministic.
 pub(crate) type Candidate = (Rank, Place);
 
 /// The label keys that a placement spreads over. As in SwarmKit, anything but a label of the node
@@ -112,14 +110,14 @@ pub(crate) struct Tree {
     root: usize,
 }
 
-/// A branch with the tasks in it.
+/// The number of tasks in a branch, and the branch's index.
 type Child = (u64, usize);
 
 #[derive(Debug)]
 enum Branch {
-    /// Children, fewest tasks first; those without room are gone.
+    /// Children, fewest tasks first. Full ones are removed.
     Fork(BTreeSet<Child>),
-    /// Nodes, best first; those without room are gone.
+    /// Nodes, best first. Full ones are removed.
     Leaf(BinaryHeap<Reverse<Packed>>),
 }
 
@@ -164,10 +162,10 @@ impl Tree {
         }
     }
 
-    /// Gives the next task to the best node that still has room.
+    /// Assigns the next task to the best node with capacity, and returns that node's position.
     ///
-    /// `place` is asked to put it on a node that ranks so and answers with the node's new rank, or
-    /// `None` if there is no room. Returns the place, or `None` if no node has room.
+    /// `assign` charges the task to a candidate. It returns the new rank, or `None` if the node is
+    /// full.
     pub(crate) fn next(
         &mut self,
         place: &mut impl FnMut(Candidate) -> Option<Rank>,
@@ -210,7 +208,7 @@ fn best(
     place: &mut impl FnMut(Candidate) -> Option<Rank>,
 ) -> Option<Place> {
     loop {
-        // Changed in place: the heap is put in order once, not twice.
+        // Updating the top in place restores the heap once instead of twice.
         let mut top = heap.peek_mut()?;
         let candidate = top.0.candidate();
         match place(candidate) {

@@ -1,4 +1,4 @@
-//! Claims about the scheduler as a whole.
+//! Tests of the scheduler as a whole.
 
 mod affinities;
 mod explaining;

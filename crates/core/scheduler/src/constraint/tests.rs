@@ -1,4 +1,4 @@
-//! Claims about the constraint language, with SwarmKit's rules as numbers.
+//! Tests of the constraint language, including its compatibility with SwarmKit.
 
 use super::*;
 use crate::tests::fixtures::{labelled, node};

@@ -1,6 +1,5 @@
-//! Tasks with named volumes. Before anything is placed, each is anchored to the node that has its
-//! data, blocked, or left to the ranking. An anchored task is then placed like one that was made
-//! for its node.
+//! Schedules tasks with named volumes. Each is first pinned to the node that has its data, blocked,
+//! or left to the ranking. A pinned task is then treated like a preassigned one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +67,7 @@ impl Scheduler {
         }
     }
 
-    /// The node that a task is anchored to; `None` leaves it to the ranking.
+    /// Returns the node to pin a task to, or `None` to leave it to the ranking.
     fn choose(
         &self,
         task: &Arc<Task>,
@@ -88,7 +87,7 @@ impl Scheduler {
         home.or_else(|| self.spread_over(&applicant, required?, turns, run))
     }
 
-    /// Whether a node takes the task now or within moments.
+    /// Whether a node can take the task now or very soon.
     fn is_worth_waiting_for(&self, applicant: &Applicant, node: NodeId, run: &Run) -> bool {
         let Some(place) = self.index.place(node) else {
             return false;
@@ -104,14 +103,14 @@ impl Scheduler {
             None => true,
             // A new leader has not heard from the node yet.
             Some(Filter::Ready) => known.status.state == NodeState::Unknown,
-            // The task that it replaces may still hold the room.
+            // The task that it replaces may still hold the capacity.
             Some(Filter::Resources | Filter::HostPorts) => entry.account.leaving().tasks > 0,
             Some(_) => false,
         }
     }
 
-    /// One of the nodes that have a required volume: the least loaded ones in turn, or the first to
-    /// wait for. `None` if every node has the volume.
+    /// Picks among the nodes that have a required volume, round-robin from the least loaded. Falls
+    /// back to the first if none fits. Returns `None` if every node has the volume.
     fn spread_over(
         &self,
         applicant: &Applicant,
@@ -161,8 +160,8 @@ impl Scheduler {
 }
 
 impl Run<'_> {
-    /// What must accompany the assignment of a task with named volumes. `None` if this plan already
-    /// changes one of its claims: the next plan reviews the task with that change.
+    /// Returns the claim changes and guards for an assignment. Returns `None` if this plan already
+    /// changes one of the claims; the next plan then reviews the task again.
     pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {
         let all = volumes::uses(self.view, task);
         if all.is_empty() {
@@ -183,8 +182,8 @@ impl Run<'_> {
         Some(step)
     }
 
-    /// If only the feature level spares the task a claim, its assignment must not outlive that
-    /// level: the rise may enter the log between this plan and its proposal.
+    /// Guards an assignment that has no claim only because of the feature level. The level may be
+    /// raised between this plan and its proposal.
     fn without_claims(&self) -> Step {
         let mut step = Step::default();
         if self.view.feature_level() < VOLUME_CLAIMS {

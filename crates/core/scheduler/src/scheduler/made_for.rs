@@ -1,6 +1,5 @@
-//! Tasks that were made for a node, which are those of services with a task per node and standbys,
-//! and tasks that are anchored to one by a volume: each is placed there or says why not. An urgent
-//! one displaces others there and nowhere else.
+//! Schedules tasks whose node is already fixed: global tasks, standbys, and tasks that a volume
+//! pins. Each is assigned to that node or gets a pending reason. It can preempt only on that node.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -16,7 +15,7 @@ use crate::preempt::{Preemption, Promise, ROOMS_PER_PLAN_MAX, WAITS};
 use crate::requirements::{Load, Requirements, displaceable};
 use crate::resolved_affinities::ResolvedAffinities;
 
-/// A task and what it asks of its node.
+/// A pending task with its parsed requirements.
 pub(super) struct Applicant<'a> {
     pub(super) task: &'a Arc<Task>,
     asked: Requirements,
@@ -24,13 +23,13 @@ pub(super) struct Applicant<'a> {
     pub(super) affinities: ResolvedAffinities,
 }
 
-/// Whether an urgent task gets room that others have.
+/// The result of a preemption attempt.
 enum PreemptionResult {
-    /// Once they have ended.
+    /// The task fits once its victims have ended.
     Coming,
-    /// The next plan will tell.
+    /// The plan is full, so the next plan decides.
     Unknown,
-    /// No.
+    /// Preemption is not allowed or does not help.
     Denied,
 }
 
@@ -56,8 +55,8 @@ impl Scheduler {
         }
     }
 
-    /// Places a task on the node it was made for, or says why not. Returns whether all is said
-    /// until the node changes.
+    /// Assigns a task to its node, or reports why it does not fit. Returns `true` if no retry is
+    /// needed until the node changes.
     fn check_one(&mut self, task: &Arc<Task>, node: NodeId, run: &mut Run) -> bool {
         let place = self.index.place(node);
         let Some(place) = place.filter(|p| self.index.entry(*p).node.is_some()) else {
@@ -109,8 +108,8 @@ impl Scheduler {
         }
     }
 
-    /// Whether a standby needs room that the standby of an earlier update still holds. A
-    /// predecessor lends its ports and reservations to one task at a time.
+    /// Whether a standby needs capacity that the standby of an earlier update still holds. A
+    /// predecessor shares its ports and reservations with one task at a time.
     fn awaits_earlier_standby(&self, applicant: &Applicant, place: Place, run: &Run) -> bool {
         let (task, entry) = (applicant.task, self.index.entry(place));
         let (Some(node), Some(service)) = (&entry.node, task.service_id) else {
@@ -130,7 +129,7 @@ impl Scheduler {
             && filter::check_room(&applicant.asked, node, &room()).is_some()
     }
 
-    /// The first rule that the node fails.
+    /// Returns the first filter that rejects the node.
     pub(super) fn objection(
         &self,
         applicant: &Applicant,
@@ -141,7 +140,7 @@ impl Scheduler {
         let node = entry.node.as_ref()?;
         let asked = &applicant.asked;
         let here = u64::from(self.index.service_tasks(applicant.task.service_id, place));
-        // A standby takes its predecessor's place, so only what it asks beyond that is checked.
+        // A standby replaces its predecessor, so only its additional requirements are checked.
         let old = predecessor_on(node, applicant.task, run);
         let had = old.map(Requirements::of);
         let is_new = |same: fn(&Requirements, &Requirements) -> bool| {
@@ -184,8 +183,8 @@ impl Scheduler {
         run.placed.push((place, task.service_id, load));
     }
 
-    /// Has tasks of lower priority end on the node, if that helps. What was promised before and is
-    /// still to come is enough.
+    /// Keeps the task's nomination if it is still valid, and otherwise tries to preempt on the
+    /// node.
     fn room_for(
         &mut self,
         applicant: &Applicant,
@@ -222,7 +221,7 @@ impl Scheduler {
         };
         match preemption.room(&[place]) {
             Some(promise) => {
-                // One node is soon looked at: only what is found counts.
+                // Searching one node is cheap, so only successes count toward the limit.
                 run.preemptions += 1;
                 self.displace(task, promise, run);
                 PreemptionResult::Coming
@@ -241,7 +240,7 @@ fn predecessor_on<'a>(node: &Node, task: &Task, run: &Run<'a>) -> Option<&'a Tas
     (old.node_id == Some(node.id)).then_some(old.as_ref())
 }
 
-/// An account as it will be when a task has ended.
+/// Returns a node's usage without one of its tasks.
 fn without<'a>(account: &'a Account, task: Option<&Task>) -> Cow<'a, Account> {
     let mut account = Cow::Borrowed(account);
     if let Some(task) = task {

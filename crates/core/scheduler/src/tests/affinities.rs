@@ -1,4 +1,4 @@
-//! Where tasks go because of what runs on nodes, what nodes hold, and what users rather have.
+//! Tests of affinities, image locality and soft expressions.
 
 use std::sync::Arc;
 

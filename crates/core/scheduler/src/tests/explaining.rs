@@ -1,4 +1,4 @@
-//! What people are told about one task.
+//! Tests of scheduling explanations.
 
 use types::{Availability, NodeState, TaskState};
 

@@ -1,4 +1,4 @@
-//! Each rule, alone.
+//! Tests of each filter in isolation.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use types::{Availability, Driver, GenericResource, Node, NodeState, ServiceSpec}
 
 use crate::tests::fixtures::*;
 
-/// Where one task of a service goes among these nodes, and why it waits if it does.
+/// Schedules one task, and returns its node and its pending reason.
 fn one(
     nodes: impl IntoIterator<Item = Node>,
     edit: impl FnOnce(&mut ServiceSpec),

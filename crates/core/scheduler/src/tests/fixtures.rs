@@ -99,7 +99,7 @@ pub(crate) fn place(spec: &mut ServiceSpec, edit: impl FnOnce(&mut Placement)) {
     edit(spec.task.placement.get_or_insert_default());
 }
 
-/// Has a service publish a fixed port on the node of each task.
+/// Publishes a host-mode port.
 pub(crate) fn publish(spec: &mut ServiceSpec, port: u32) {
     let endpoint = spec.endpoint.get_or_insert_default();
     endpoint.ports.push(PortConfig {
@@ -110,7 +110,7 @@ pub(crate) fn publish(spec: &mut ServiceSpec, port: u32) {
     });
 }
 
-/// A state with a scheduler that follows it, as on a leader.
+/// A cluster state and a scheduler that observes it, as on a leader.
 pub(crate) struct World {
     pub(crate) state: State,
     pub(crate) scheduler: Scheduler,
@@ -163,7 +163,7 @@ impl World {
         (0..count).map(|_| self.pending_on(service, None)).collect()
     }
 
-    /// Adds a PENDING task, made for a node if one is given.
+    /// Adds a PENDING task, which is preassigned if `node` is given.
     pub(crate) fn pending_on(&mut self, service: u64, node: Option<NodeId>) -> TaskId {
         self.tasks += 1;
         let id = task_id(self.tasks);

@@ -1,4 +1,4 @@
-//! Urgent tasks displace others, and only where that helps.
+//! Tests of preemption and nominations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn allow_preemption(world: &mut World) {
     world.act([Action::Update(on.into())]);
 }
 
-/// A service of a priority whose tasks reserve so many CPUs.
+/// Creates a service with the given priority and CPU reservation.
 fn of_priority(world: &mut World, n: u64, priority: u8, cpus: i64) {
     world.create(service(n, |s: &mut ServiceSpec| {
         reserve(s, cpus * CPU, 0);
@@ -36,7 +36,7 @@ fn of_priority(world: &mut World, n: u64, priority: u8, cpus: i64) {
     }));
 }
 
-/// Tasks of a service, placed, each younger than the one before.
+/// Creates and schedules tasks, one second apart.
 fn running(world: &mut World, service: u64, count: u64) -> Vec<TaskId> {
     let one = |world: &mut World| {
         world.now = world.now.plus(Duration::from_secs(1));
@@ -142,7 +142,7 @@ fn equal_and_higher_priorities_and_services_with_a_task_per_node_stay() {
     assert_eq!(world.node_of(urgent), None);
 }
 
-/// A service of priority 70 with a task per node that reserves this many CPUs.
+/// Creates a global service with priority 70 and the given CPU reservation.
 fn global(world: &mut World, n: u64, cpus: i64) {
     world.create(service(n, |s| {
         s.mode = ServiceMode::Global;
@@ -476,7 +476,7 @@ fn a_step_that_was_dropped_is_made_again() {
     of_priority(&mut world, 2, 70, 4);
     let low = running(&mut world, 1, 1);
     world.pending(2, 1);
-    // Made and never applied: a guard failed.
+    // Discard the plan, as if a guard had failed.
     assert!(!world.plan().steps.is_empty());
     world.report(low[0], TaskState::Running);
     world.settle();
@@ -540,11 +540,10 @@ fn a_rehearsal_names_the_tasks_that_would_be_displaced() {
     assert!(displaced(&world).is_empty());
 }
 
-/// What services 1 to 4 are, by number: priority and CPUs.
+/// The priority and CPU reservation of services 1 to 4.
 const SERVICES: [(u8, i64); 4] = [(0, 1), (10, 2), (50, 1), (90, 3)];
 
-/// Ends what was told to stop, and makes a successor for each task that ended, as agents and the
-/// orchestrator do.
+/// Ends the preempted tasks and replaces them, as agents and the orchestrator do.
 fn react(world: &mut World) {
     for task in displaced(world) {
         let state = world.task(task).status.state;
@@ -592,7 +591,7 @@ proptest! {
         world.plan();
         let wake_at = world.plan().wake_at;
         prop_assert!(wake_at.is_none_or(|at| at > world.now), "asks to be woken for nothing");
-        // Nothing of lower priority runs on a node where its end would let a waiting one in.
+        // No further preemption would let a pending task fit.
         for waiting in world.state.tasks().unplaced() {
             let urgent = waiting.service_spec.options.priority;
             let wanted = waiting.spec().reservations().unwrap().nano_cpus;
@@ -608,7 +607,7 @@ proptest! {
     }
 }
 
-/// What tells a task to stop is one step, what counts on its room another: the first was dropped.
+/// The second preemptor relies on a victim of the first, whose step is dropped.
 #[test]
 fn who_counted_on_room_that_others_were_to_make_makes_it_when_those_do_not() {
     let mut world = preempting(1);
@@ -684,8 +683,8 @@ fn promised_room_that_is_there_goes_to_a_more_urgent_task_that_asks_the_same() {
     assert_eq!(world.node_of(most_urgent), Some(1));
 }
 
-/// Room comes for one of two tasks that ask the same. `meanwhile` says what becomes of another of
-/// lower priority on the node.
+/// Frees capacity for one of two tasks of the same class. `meanwhile` acts on another low-priority
+/// task on the node.
 fn check_that_room_goes_to_the_more_urgent(meanwhile: fn(&mut World, TaskId)) {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
@@ -704,7 +703,7 @@ fn check_that_room_goes_to_the_more_urgent(meanwhile: fn(&mut World, TaskId)) {
     assert_eq!(world.node_of(most_urgent), Some(1));
 }
 
-/// Another task that stays on the node alone looks like room to be made.
+/// The remaining low-priority task makes the node look like a candidate for preemption.
 #[test]
 fn room_that_came_for_one_of_two_that_ask_the_same_goes_to_the_more_urgent() {
     check_that_room_goes_to_the_more_urgent(|_, _| {});

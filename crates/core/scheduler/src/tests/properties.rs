@@ -1,4 +1,4 @@
-//! Claims that hold after any sequence of changes.
+//! Properties that hold after any sequence of changes.
 
 use std::collections::BTreeMap;
 
@@ -170,7 +170,7 @@ fn assert_nothing_is_overcommitted(world: &World) {
     }
 }
 
-/// What an index holds, by node, independent of the order in which it learnt it.
+/// Returns the content of an index, independent of insertion order.
 fn content(index: &NodeIndex) -> BTreeMap<types::NodeId, (bool, &Account)> {
     let counts = |(_, entry): (_, &'_ Entry)| entry.node.is_some() || entry.account.held > 0;
     index

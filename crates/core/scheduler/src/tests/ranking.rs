@@ -1,4 +1,4 @@
-//! Which node gets a task: SwarmKit's ranking and placement preferences.
+//! Tests of SwarmKit's ranking and of placement preferences.
 
 use types::task::PlacementPreference;
 use types::{ServiceSpec, TaskState};
@@ -64,7 +64,7 @@ fn tasks_told_to_stop_do_not_count_but_keep_their_resources() {
     assert_eq!(world.spread(&new), [(1, 1), (2, 1)].into());
 }
 
-/// Has a task of service 1 fail on node 1 `failures` times, then asks for the next.
+/// Fails `failures` tasks on node 1, and returns the node of the next task.
 fn node_after_failures(failures: u64, age_secs: u64) -> Option<u64> {
     let mut world = World::with([node(1)]);
     world.create(service(1, |_| {}));

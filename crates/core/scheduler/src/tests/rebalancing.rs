@@ -1,4 +1,4 @@
-//! Which tasks would be better placed elsewhere.
+//! Tests of the rebalance planner.
 
 use std::collections::BTreeSet;
 
@@ -365,7 +365,7 @@ fn crowded(counts: &[(u64, bool, bool)], zones: &[u8], joined: u64) -> World {
     for n in 3..3 + joined {
         world.create(labelled(n, "zone", &zone(n)));
     }
-    // Those that found no room before take it now.
+    // Schedule the tasks that did not fit before.
     world.settle();
     let tasks = world.state.tasks().iter();
     let placed = tasks.filter(|t| t.status.state == TaskState::Assigned);

@@ -1,5 +1,5 @@
-//! The scheduler against a naive one: every task is compared with every node by rules written down
-//! once more, with no index, no classes and no shortcuts.
+//! Compares the scheduler with a naive reference implementation, which evaluates every node for
+//! every task without indexes or caches.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::constraint;
 use crate::requirements::host_ports;
 use crate::tests::fixtures::*;
 
-/// What a service of the comparison asks for.
+/// The requirements of a generated service.
 #[derive(Debug, Clone)]
 struct Asked {
     cpus: i64,
@@ -114,7 +114,7 @@ fn nodes(count: u64) -> impl Iterator<Item = types::Node> {
     })
 }
 
-/// Tasks with a node, as the state and the choices so far have it.
+/// The assigned tasks, including those that the reference has placed so far.
 #[derive(Default)]
 struct Placed<'a> {
     tasks: Vec<(NodeId, &'a Task)>,
@@ -284,7 +284,7 @@ fn placed(state: &State) -> Placed<'_> {
     placed
 }
 
-/// Where each waiting task goes, the most urgent services first, each task in turn.
+/// Places each pending task in turn, highest priority first.
 fn naive(state: &State) -> BTreeMap<TaskId, NodeId> {
     let mut placed = placed(state);
     let mut waiting: Vec<&Arc<Task>> = state.tasks().unplaced().collect();
@@ -319,7 +319,7 @@ fn waves() -> impl Strategy<Value = Vec<Vec<(usize, u64)>>> {
     prop::collection::vec(wave, 1..4)
 }
 
-/// Has waves of tasks of some services placed, with some that end in between.
+/// Schedules waves of tasks, and completes some tasks between the waves.
 fn follow(
     count: u64,
     services: &[Asked],
@@ -370,8 +370,8 @@ fn went_where_the_naive_one_puts_them(
     Ok(())
 }
 
-/// Draws aside, a task goes to a branch with fewest tasks and to a node there for which fewest
-/// soft expressions fail.
+/// Checks that each task went to a branch with the fewest tasks, and there to a node with the
+/// fewest unsatisfied soft expressions.
 fn drew_among_the_best(
     world: &World,
     before: &State,
@@ -420,7 +420,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// So many nodes that few tasks are placed by the order kept, not by a look at each node.
+    /// Uses enough nodes that the scheduler walks its ranking instead of scanning.
     #[test]
     fn few_tasks_among_many_nodes_go_where_a_naive_scheduler_puts_them(
         count in 40u64..90,
@@ -447,7 +447,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Groups that come back have an order of nodes of their own, which follows what changes.
+    /// Exercises the ranking cache.
     #[test]
     fn a_service_that_runs_everywhere_has_tasks_replaced_where_a_naive_scheduler_puts_them(
         count in 12u64..40,

@@ -1,4 +1,4 @@
-//! What a rehearsal answers is what then happens.
+//! Tests that dry runs predict what the scheduler does.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ fn scaling_keeps_what_runs_and_fills_the_lowest_free_slots() {
     assert_eq!((fewer.kept, fewer.surplus, fewer.outcomes.len()), (1, 1, 0));
 }
 
-/// A service of one task of 3 CPUs on the only node, of 4, updated in an order.
+/// Simulates the update of a 3-CPU task on a single 4-CPU node.
 fn updated_on_a_full_node(order: UpdateOrder) -> crate::Simulation {
     let mut world = World::with([node(1)]);
     let with_order = |s: &mut ServiceSpec| {
@@ -177,7 +177,7 @@ fn ports_of_an_updated_endpoint_are_those_of_the_new_spec() {
     world.act([Action::Update(renamed.into())]);
 }
 
-/// The nodes foretold for two tasks on node 1, with node 2 empty, after an update to another image.
+/// Returns the predicted nodes after an image update of two tasks on node 1, with node 2 empty.
 fn after_a_new_image(cpus: i64) -> Vec<Option<types::NodeId>> {
     let version = |image: &str, cpus| {
         service(1, |s| {

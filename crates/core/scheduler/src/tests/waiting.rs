@@ -1,4 +1,4 @@
-//! Tasks that cannot be placed, tasks made for a node, and what a plan leaves alone.
+//! Tests of unschedulable tasks, preassigned tasks and plan limits.
 
 use store::{Action, Draft, Key};
 use types::{Availability, NodeState, Service, TaskState};
