@@ -1,14 +1,13 @@
-//! Addresses on cluster networks: each slot of a service keeps its own.
+//! IP address management (IPAM) for one overlay network. Each slot of a service keeps its address.
 //!
-//! What is held is read from the committed tasks and services and from nothing else, so a new
-//! leader, a migration or a restart of the task changes no address. An address belongs to the slot
-//! as long as a record of the slot names it: a slot's next task takes the address of the one
-//! before, also while that one is still stopping or its node is down, and a standby does so while
-//! it still runs. Only a task that runs beside another (start-first, runs of a job) gets one more.
-//! The address is free again when the slot is given up: when the last record that names it is gone,
-//! or when all of them are on their way out and have ended.
+//! Allocations are derived from the tasks, services and nodes in the cluster state, so they survive
+//! a leader change. An address belongs to a slot while any task of that slot lists it. The next
+//! task inherits it, even if its predecessor is still stopping or its node is down; a standby
+//! inherits it while the predecessor runs. Only a task that runs alongside another (start-first
+//! updates, job runs) gets a second address.
 //!
-//! A service keeps its virtual address as long as it is on the network.
+//! An address is released when every task that lists it is deleted, or has ended and is marked for
+//! removal. A service keeps its virtual IP for as long as it is on the network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,21 +24,21 @@ use types::{
 
 use crate::claims::{Claim, Claims, parse};
 
-/// Why there is no address.
+/// The reason why an address cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// The network's subnet cannot be read, or has no room for hosts.
+    /// The network's subnet is malformed, or has no host addresses.
     #[error("network {network} has no subnet to take addresses from: {subnet:?}")]
     NoSubnet {
         /// Name of the network.
         network: String,
-        /// What it has.
+        /// The unusable subnet.
         subnet: String,
     },
     /// The network is gone.
     #[error("network {network} was removed from the cluster")]
     Removed {
-        /// As the spec names it.
+        /// The network's name or ID in the spec.
         network: String,
     },
     /// Every address is in use.
@@ -50,34 +49,34 @@ pub enum AddressError {
         /// The subnet.
         subnet: String,
     },
-    /// The address that was asked for is none of the network's.
+    /// The requested address is not a host address of the subnet.
     #[error("{address} is not a host address in {subnet} of network {network}")]
     Outside {
-        /// As it was asked for.
+        /// The requested address.
         address: IpAddr,
         /// Name of the network.
         network: String,
         /// The subnet.
         subnet: String,
     },
-    /// Somebody else has the address that was asked for.
+    /// The requested address is in use.
     #[error("address {address} is already in use on network {network}")]
     Taken {
-        /// As it was asked for.
+        /// The requested address.
         address: IpAddr,
         /// Name of the network.
         network: String,
     },
 }
 
-/// Who holds an address.
+/// The owner of an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
-    /// The network itself: gateway or set aside.
+    /// The network itself: its gateway or a reserved address.
     Network,
     /// A node, in the mesh.
     Node(NodeId),
-    /// A service: its virtual address.
+    /// A service, as its virtual IP.
     Service(ServiceId),
     /// A slot of a service.
     Slot(ServiceId, SlotKey),
@@ -90,7 +89,7 @@ impl Holder {
         matches!(self, Self::Slot(..) | Self::Task(_))
     }
 
-    /// Who holds the addresses of a task.
+    /// Returns the owner of a task's addresses.
     pub fn of(task: &Task) -> Self {
         match task.service_id {
             Some(service) => Self::Slot(service, SlotKey::of(task)),
@@ -104,13 +103,13 @@ impl Holder {
 struct User {
     task: TaskId,
     holder: Holder,
-    /// It was told to stop, and all managers know what to make of an address that two tasks have.
+    /// Whether the task is stopping, and the feature level lets two tasks list one address.
     hands_over: bool,
     is_node_lost: bool,
 }
 
 impl User {
-    /// A task that is given its address now.
+    /// Describes a task that gets its address in this plan.
     fn new(task: &Task) -> Self {
         Self {
             task: task.id,
@@ -129,8 +128,8 @@ impl User {
         }
     }
 
-    /// Whether its address may go to this task: to a successor that is held back until it has
-    /// ended, or to any successor if its end is not waited for.
+    /// Whether `next` may inherit the address. A successor may if it waits for this task to end, or
+    /// if this task's node is lost.
     fn yields_to(&self, next: &Task) -> bool {
         let is_successor = self.hands_over && self.holder == Holder::of(next);
         let waits = next.desired_state < TaskState::Running;
@@ -143,8 +142,7 @@ fn is_node_lost(view: &State, task: &Task) -> bool {
     node.is_some_and(|node| node.is_none_or(|node| node.status.state == NodeState::Down))
 }
 
-/// The addresses of one network while a plan is made: those that records claim, and those that the
-/// plan has given out.
+/// The addresses of one network during one plan: the stored claims and the plan's allocations.
 #[derive(Debug)]
 pub(crate) struct Held {
     view: State,
@@ -153,23 +151,23 @@ pub(crate) struct Held {
     network: String,
     subnet: Subnet,
     hosts: RangeInclusive<u128>,
-    /// Those of the network itself.
+    /// The gateway and the reserved addresses that are within the allocation range.
     own: BTreeSet<u128>,
-    /// The same, with those outside the range.
+    /// The gateway and all reserved addresses.
     set_aside: Vec<IpAddr>,
     given: BTreeMap<u128, Holder>,
-    /// What services and nodes were given.
+    /// This plan's allocations to services and nodes.
     given_for: BTreeMap<Holder, u128>,
     /// The tasks that were given an address.
     users: BTreeMap<u128, Vec<User>>,
-    /// None below is free.
+    /// All lower addresses are taken.
     searched: u128,
-    /// None is left: whoever asks next need not look.
+    /// Whether a search found the pool exhausted, so that later ones can be skipped.
     is_full: bool,
 }
 
 impl Held {
-    /// Begins with the claims of these tables.
+    /// Creates the pool of a network from the stored claims.
     ///
     /// # Errors
     /// If the network has no subnet.
@@ -221,19 +219,19 @@ impl Held {
         self.claims.to(self.id, self.subnet.address(number))
     }
 
-    /// The addresses that are claimed from this one on.
+    /// Returns the claimed addresses, starting at `from`.
     fn claimed(&self, from: u128) -> impl DoubleEndedIterator<Item = u128> {
         let addresses = self.subnet.address(from)..=self.subnet.address(*self.hosts.end());
         self.claims.within(self.id, addresses).map(number)
     }
 
-    /// The addresses that the records of a holder name.
+    /// Returns the addresses that a holder claims.
     fn had(&self, holder: Holder) -> impl Iterator<Item = u128> {
         let had = self.claims.of_holder(self.id, holder);
         had.filter_map(|address| self.number(address))
     }
 
-    /// Who holds an address: whoever uses it, else whoever has the first claim.
+    /// Returns the owner of an address: its current user, or else the first claimant.
     fn holder_of(&self, number: u128) -> Option<Holder> {
         let last = self.claims_to(number).next_back();
         let live = last.filter(|claim| matches!(claim, Claim::Live(..)));
@@ -253,9 +251,9 @@ impl Held {
         live.chain(self.users.get(&number).into_iter().flatten().copied())
     }
 
-    /// Gives a task its address, in CIDR notation: the lowest of its slot that no other task goes
-    /// on using, else a free one. Addresses are given out upwards, so the lowest is the slot's
-    /// first, whichever records are kept.
+    /// Allocates a task's address, in CIDR notation: the lowest available address of its slot, or
+    /// else a free one. Addresses are allocated in ascending order, so the lowest is the slot's
+    /// first.
     ///
     /// # Errors
     /// If every address is held.
@@ -268,8 +266,8 @@ impl Held {
         Ok(self.write(number))
     }
 
-    /// Gives a task the address that it asks for, in CIDR notation. That may lie outside the range,
-    /// which people set to keep such addresses from others.
+    /// Allocates a requested address, in CIDR notation. It may be outside the allocation range,
+    /// which users narrow to keep static addresses free.
     ///
     /// # Errors
     /// If it is not in the subnet, or is held.
@@ -298,7 +296,7 @@ impl Held {
         Ok(self.write(number))
     }
 
-    /// Whether a task can have an address that its slot had: nobody else may have it by now.
+    /// Whether a task can reuse an earlier address of its slot.
     fn is_for(&self, task: &Task, number: u128) -> bool {
         let predecessor = self.view.predecessor(task).map(|old| old.id);
         let yields = |user: User| user.yields_to(task) || Some(user.task) == predecessor;
@@ -306,7 +304,7 @@ impl Held {
         is_idle && self.holder_of(number).is_none_or(Holder::is_of_tasks)
     }
 
-    /// Gives a service or a node its address, in CIDR notation: the one it has, else a free one.
+    /// Returns the address of a service or node in CIDR notation, and allocates one if necessary.
     ///
     /// # Errors
     /// If every address is held.
@@ -319,7 +317,7 @@ impl Held {
         Ok(self.write(number))
     }
 
-    /// Takes back what was just given to a task.
+    /// Reverts an allocation of this plan.
     pub(crate) fn take_back(&mut self, task: &Task, address: &str) {
         let Some(number) = parse(address).and_then(|address| self.number(address)) else {
             return;
@@ -353,8 +351,8 @@ impl Held {
         Ok(number)
     }
 
-    /// The address after the highest that is held, so that one that was given up is not used again
-    /// soon; else the lowest free one.
+    /// Picks the address after the highest one in use, which delays the reuse of released
+    /// addresses. Falls back to the lowest free address, then to that of an idle slot.
     fn free(&mut self) -> Option<u128> {
         let (first, last) = (*self.hosts.start(), *self.hosts.end());
         let highest = self.own.last().max(self.given.keys().next_back()).copied();
@@ -370,7 +368,7 @@ impl Held {
         }
     }
 
-    /// The lowest that nobody holds.
+    /// Returns the lowest free address.
     fn gap(&self) -> Option<u128> {
         let mut claimed = self.claimed(self.searched).peekable();
         (self.searched..=*self.hosts.end()).find(|number| {
@@ -380,7 +378,7 @@ impl Held {
         })
     }
 
-    /// One that a slot keeps although nothing of it runs.
+    /// Returns the address of a slot whose tasks have all ended.
     fn idle(&self) -> Option<u128> {
         self.claimed(*self.hosts.start()).find(|number| {
             self.holder_of(*number).is_some_and(Holder::is_of_tasks)
@@ -394,7 +392,7 @@ impl Held {
     }
 }
 
-/// The numbers of the addresses that a subnet gives out: those of its range, where it has one.
+/// Returns the allocation range as numbers: the configured IP range, or all host addresses.
 fn hosts(config: &IpamConfig) -> Option<RangeInclusive<u128>> {
     let all = config.subnet.parse::<Subnet>().ok()?.hosts()?;
     let Ok(range) = config.range.parse::<Subnet>() else {

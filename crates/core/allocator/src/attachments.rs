@@ -1,5 +1,4 @@
-//! What tasks and services have on the networks of the cluster: each task an address, each service
-//! that asks for one a virtual address.
+//! Allocates addresses to tasks, containers and nodes, and virtual IPs to services.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,7 +12,7 @@ use types::{Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, 
 use crate::addresses::{AddressError, Held, Holder};
 use crate::claims::Claims;
 
-/// The addresses of networks while one plan is made.
+/// The address pools of all networks during one plan.
 #[derive(Debug)]
 pub(crate) struct Addresses {
     claims: Arc<Claims>,
@@ -21,7 +20,7 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    /// Nothing is given out yet.
+    /// Starts a plan with the stored claims.
     pub(crate) fn new(claims: Arc<Claims>) -> Self {
         Self {
             claims,
@@ -36,7 +35,7 @@ impl Addresses {
         })
     }
 
-    /// An address for a task on each network that its spec names.
+    /// Allocates an address for a task on each of its networks, or on none.
     ///
     /// # Errors
     /// If one of them has no address left, or was removed.
@@ -58,7 +57,7 @@ impl Addresses {
             match address {
                 Ok(address) => given.push(address),
                 Err(error) => {
-                    // Others may have what this task can do nothing with.
+                    // Release the partial allocation, so that other tasks can use it.
                     for (network, address) in given {
                         self.held(view, network)?.take_back(task, &address);
                     }
@@ -72,10 +71,10 @@ impl Addresses {
             .collect())
     }
 
-    /// An address for a container that is no task.
+    /// Allocates the address of a standalone container.
     ///
     /// # Errors
-    /// If it can have none, or not the one that it asks for.
+    /// If the network is gone or exhausted, or the requested address is unavailable.
     pub(crate) fn attach_container(
         &mut self,
         view: &State,
@@ -93,7 +92,7 @@ impl Addresses {
         }
     }
 
-    /// The virtual addresses of a service, on the networks that its spec names.
+    /// Allocates a virtual IP for a service on each of its networks.
     ///
     /// # Errors
     /// If one of them has no address left.
@@ -113,7 +112,7 @@ impl Addresses {
         networks.map(choose).collect()
     }
 
-    /// The place of a node in the mesh.
+    /// Returns the node with an address on the ingress network.
     ///
     /// # Errors
     /// If there are more nodes than addresses.
@@ -137,7 +136,7 @@ impl Addresses {
     }
 }
 
-/// The networks on which a service is to have a virtual address.
+/// Returns the networks on which a service needs a virtual IP.
 fn virtual_networks<'a>(
     view: &'a State,
     spec: &'a ServiceSpec,
@@ -147,7 +146,7 @@ fn virtual_networks<'a>(
     wanted.filter_map(|wanted| view.attached_network(&wanted.target))
 }
 
-/// Whether a service has the virtual addresses that it is to have, and no others.
+/// Whether a service has exactly the virtual IPs that it needs.
 pub(crate) fn has_virtual_ips(view: &State, service: &Service) -> bool {
     let has = service.endpoint.iter().flat_map(|e| &e.virtual_ips);
     let has = has.map(|ip| ip.network_id);

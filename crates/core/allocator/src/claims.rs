@@ -1,7 +1,7 @@
-//! An index of the addresses that services, nodes and tasks name in their records.
+//! An index of the addresses that services, nodes and tasks list.
 //!
-//! A cache that follows the changes of the tables, so that giving out one address costs the same
-//! however many there are. What a claim is worth is decided in [`crate::addresses`].
+//! It is updated incrementally, so that an allocation needs no scan of the cluster state.
+//! [`crate::addresses`] interprets the claims.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,23 +16,23 @@ use types::{NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState
 
 use crate::addresses::Holder;
 
-/// Why a record names an address. Where several do, they are kept in this order.
+/// A reference to an address. Several claims to one address are sorted in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Claim {
-    /// It is the virtual address of a service.
+    /// The virtual IP of a service.
     Service(ServiceId),
-    /// It is that of a node, in the mesh.
+    /// The address of a node on the ingress network.
     Node(NodeId),
-    /// Tasks of a service are known by it, which the service may have given up.
+    /// A virtual IP that live tasks still list, even if their service has released it.
     KnownBy(ServiceId),
-    /// A task had it that has ended and is not on its way out.
+    /// The address of a task that has ended and is not marked for removal.
     Ended(TaskId, Holder),
-    /// A task has it that has not ended.
+    /// The address of a task that has not ended.
     Live(TaskId, Holder),
 }
 
 impl Claim {
-    /// For whom it is made.
+    /// Returns the owner of the claim.
     pub(crate) fn holder(self) -> Holder {
         match self {
             Self::Service(id) | Self::KnownBy(id) => Holder::Service(id),
@@ -42,10 +42,10 @@ impl Claim {
     }
 }
 
-/// What one record names: network, address as it is written, and why.
+/// The claims of one object, each with its network and unparsed address.
 type Named<'a> = Vec<(NetworkId, &'a str, Claim)>;
 
-/// All claims, each with the number of records that make it.
+/// All claims, with reference counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Claims {
     by_address: BTreeMap<(NetworkId, IpAddr), Vec<(Claim, usize)>>,
@@ -53,7 +53,7 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// Reads the tables.
+    /// Builds the index from the cluster state.
     pub(crate) fn of(view: &State) -> Self {
         let services = view.services().iter().flat_map(|s| of_service(s));
         let nodes = view.nodes().iter().flat_map(|n| of_node(n));
@@ -65,7 +65,7 @@ impl Claims {
         claims
     }
 
-    /// Follows a change. All must be shown, in order.
+    /// Applies a change. The caller must pass all changes, in order.
     pub(crate) fn observe(&mut self, change: &Change) {
         match change {
             Change::Service(diff) => self.follow(diff, of_service),
@@ -85,7 +85,7 @@ impl Claims {
         claims.flatten().map(|(claim, _)| *claim)
     }
 
-    /// Those of these addresses that are claimed, lowest first.
+    /// Returns the claimed addresses in a range, in ascending order.
     pub(crate) fn within(
         &self,
         network: NetworkId,
@@ -117,7 +117,7 @@ impl Claims {
     fn add(&mut self, (network, text, claim): (NetworkId, &str, Claim)) {
         let Some(address) = parse(text) else { return };
         let claims = self.by_address.entry((network, address));
-        // Nearly every address has one.
+        // Most addresses have exactly one claim.
         let claims = claims.or_insert_with(|| Vec::with_capacity(1));
         match claims.binary_search_by_key(&claim, |(claim, _)| *claim) {
             Ok(at) => claims[at].1 += 1,
@@ -149,7 +149,7 @@ impl Claims {
     }
 }
 
-/// An address that is written with or without its prefix.
+/// Parses an address, with or without a prefix length.
 pub(crate) fn parse(text: &str) -> Option<IpAddr> {
     text.split('/').next()?.parse().ok()
 }

@@ -1,10 +1,9 @@
-//! Gives services their published ports and virtual addresses, and tasks their addresses on
-//! networks, and lets tasks pass on to the scheduler: when their service has what it asks for, and
-//! the services it depends on have come up.
+//! Allocates published ports, virtual IPs, subnets and task addresses.
 //!
-//! What is in use is read from the objects that hold it: nothing is remembered that a new leader
-//! does not find in the tables. What cannot be allocated is said in the status of the tasks that
-//! wait for it. Nothing here knows of nodes: host-mode ports are the scheduler's business.
+//! [`Allocator`] moves a task from NEW to PENDING once its service is allocated and its
+//! dependencies are met. Until then, the task's status gives the reason. All allocations are
+//! derived from the cluster state, so a new leader needs no other record. Host-mode ports belong to
+//! the scheduler.
 
 mod addresses;
 mod attachments;

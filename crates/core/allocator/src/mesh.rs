@@ -1,5 +1,5 @@
-//! The network of the routing mesh, which is made when the first service asks for a port on every
-//! node, and the places of nodes in it.
+//! The ingress network of the routing mesh, which is created when a service first publishes an
+//! ingress port.
 
 use store::{Action, Object, State};
 use types::network::{INGRESS, IpamConfig, IpamOptions};
@@ -9,11 +9,11 @@ use types::{Annotations, Entropy, NetworkId, NetworkSpec, Node, Service};
 
 use crate::subnets::settle;
 
-/// Addresses of the tunnels between nodes, 16,382 of them. Nothing else has link-local addresses of
-/// this range (those of clouds' metadata services are above it), and no packet leaves with one.
+/// The subnet of the tunnels, with addresses for 16,382 nodes. This link-local range is otherwise
+/// unused (cloud metadata services are above it), and never appears outside the tunnels.
 const TUNNELS: &str = "169.254.64.0/18";
 
-/// Whether a service asks for a port on every node.
+/// Whether a service publishes a port in the routing mesh.
 pub(crate) fn publishes_everywhere(service: &Service) -> bool {
     let ports = service.spec.endpoint.iter().flat_map(|e| &e.ports);
     ports
@@ -21,7 +21,7 @@ pub(crate) fn publishes_everywhere(service: &Service) -> bool {
         .any(|p| p.publish_mode == PublishMode::Ingress)
 }
 
-/// Makes the network of the mesh, unless there is one.
+/// Creates the ingress network, unless it exists.
 pub(crate) fn found(view: &State, entropy: &mut dyn Entropy) -> Option<Action> {
     if view.networks().iter().any(|network| network.spec.ingress) {
         return None;
@@ -38,12 +38,12 @@ pub(crate) fn found(view: &State, entropy: &mut dyn Entropy) -> Option<Action> {
         }),
         ..NetworkSpec::default()
     };
-    // Nobody else is given these addresses: somebody would have to ask for them.
+    // This fails only if a user has explicitly requested an overlapping subnet.
     let network = settle(view, spec, entropy).ok()?;
     Some(Action::Create(Object::from(network)))
 }
 
-/// Whether a node can take part and has no place yet.
+/// Whether a node supports the routing mesh and has no address in it yet.
 pub(crate) fn lacks_place(node: &Node, mesh: NetworkId) -> bool {
     let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
     plugins.any(|plugin| *plugin == PluginDescription::of_networks())

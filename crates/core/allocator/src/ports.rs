@@ -1,4 +1,4 @@
-//! Published ports of the routing mesh: explicit ones are taken as asked, the others are chosen.
+//! Allocates the explicit and dynamic published ports of the routing mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -7,7 +7,7 @@ use store::State;
 use types::service::{Endpoint, EndpointSpec, PortConfig, Protocol, PublishMode};
 use types::{Service, ServiceId};
 
-/// Where ports are chosen from when a service names none (SwarmKit's range).
+/// The range of dynamically allocated ports, as in SwarmKit.
 pub const DYNAMIC_PORTS: RangeInclusive<u32> = 30_000..=32_767;
 
 /// Why a service cannot have the ports it asks for.
@@ -36,15 +36,15 @@ pub enum PortError {
     },
 }
 
-/// The ports of the routing mesh that are allocated, beside those that the tables have by index.
+/// Ports in use that the cluster state's index of services does not list.
 #[derive(Debug, Default)]
 pub(crate) struct PortsInUse {
     taken: BTreeMap<(Protocol, u32), ServiceId>,
 }
 
 impl PortsInUse {
-    /// Reads the tasks of services that are being updated: the old ones still answer at the ports
-    /// that those have given up.
+    /// Collects the ports of the tasks of updating services. Old tasks still serve the ports that
+    /// the new spec has dropped.
     pub(crate) fn of(view: &State, updating: &BTreeSet<ServiceId>) -> Self {
         let mut ports = Self::default();
         for service in updating {
@@ -64,7 +64,7 @@ impl PortsInUse {
         found.or_else(|| self.taken.get(&(protocol, port)).copied())
     }
 
-    /// The highest of the ports to choose from that is allocated.
+    /// Returns the highest allocated port in the dynamic range.
     fn highest(&self, view: &State, protocol: Protocol) -> Option<(Protocol, u32)> {
         let found = view.services_publishing(protocol, DYNAMIC_PORTS);
         let mut found = found.map(|(port, service)| ((protocol, port), service));
@@ -73,8 +73,8 @@ impl PortsInUse {
         found.map(|(key, _)| key).max(taken.map(|(key, _)| *key))
     }
 
-    /// Notes ports as allocated to a service. Those it had stay its own until the change that gives
-    /// them up is seen: its step may be dropped, and that of a service that was given them not.
+    /// Records ports as allocated to a service. Its previous ports stay reserved until the change
+    /// is observed, because its step may be dropped while another service's step is applied.
     pub(crate) fn hold(&mut self, service: ServiceId, ports: &[PortConfig]) {
         for port in ports.iter().filter(|p| is_ingress(p)) {
             let key = (port.protocol, port.published_port);
@@ -82,7 +82,7 @@ impl PortsInUse {
         }
     }
 
-    /// The endpoint of a service as its spec asks for it.
+    /// Allocates the ports in a service's spec.
     ///
     /// # Errors
     /// If an explicit port belongs to another service or no dynamic one is left.
@@ -134,8 +134,8 @@ impl PortsInUse {
         }
     }
 
-    /// The port that the service had for the same target, else the one after the highest in use,
-    /// so that a port that was given up is not reused soon; else the lowest free one.
+    /// Picks a dynamic port. Prefers the service's previous port for the same target, then the port
+    /// after the highest in use (which delays reuse), then the lowest free one.
     fn choose(
         &self,
         view: &State,
@@ -179,14 +179,14 @@ fn has(service: &Service, key: (Protocol, u32)) -> bool {
     service.endpoint.iter().any(|e| is_among(&e.ports, key))
 }
 
-/// The service that asks for a port of the mesh by number; the dynamic choice keeps clear of it.
+/// Returns a service whose spec names this port, which dynamic allocation must then avoid.
 fn asker(view: &State, key: (Protocol, u32)) -> Option<ServiceId> {
     let asks = |s: &Service| s.spec.endpoint.iter().any(|e| is_among(&e.ports, key));
     let mut found = view.services_publishing(key.0, key.1..=key.1);
     found.find(|(_, s)| asks(s)).map(|(_, s)| s.id)
 }
 
-/// Whether a service has what its spec asks for. One that asks for no ports needs nothing.
+/// Whether a service's allocated ports match its spec.
 pub(crate) fn has_ports(service: &Service) -> bool {
     let empty = EndpointSpec::default();
     let wanted = service.spec.endpoint.as_ref().unwrap_or(&empty);

@@ -18,18 +18,17 @@ use crate::mesh;
 use crate::ports::{PortError, PortsInUse, has_ports, is_updating};
 use crate::startup::{has_started_before, unmet};
 
-/// Most actions in one plan; the rest follows in the next, so that no log entry grows with the
-/// cluster.
+/// The number of steps at which a plan stops taking tasks, which bounds the size of a log entry.
 pub const ACTIONS_PER_PLAN_MAX: usize = 5_000;
 
-/// What a waiting task says is brought up to date this often, so that a service that comes up
-/// slowly is not written about all the time.
+/// The minimum time between updates of a waiting task's status. It limits the writes while a
+/// dependency starts slowly.
 const REFRESH: Duration = Duration::from_secs(5);
 
-/// With so many tasks that wait, twice as seldom, and so on.
+/// The interval grows by [`REFRESH`] for each multiple of this number of waiting tasks.
 const REFRESH_TASKS: u32 = 500;
 
-/// Why a service cannot have what it asks for.
+/// The reason why a service cannot be allocated.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error(transparent)]
@@ -41,21 +40,21 @@ enum Refusal {
 /// Allocates what services and tasks need besides a node.
 #[derive(Debug, Default)]
 pub struct Allocator {
-    /// Services to look at.
+    /// Services to reconcile.
     services: BTreeSet<ServiceId>,
-    /// Tasks to look at.
+    /// Tasks to reconcile.
     tasks: BTreeSet<TaskId>,
-    /// Nodes to look at.
+    /// Nodes to reconcile.
     nodes: BTreeSet<NodeId>,
     /// Tasks that wait for their service.
     pub(crate) waiting: BTreeMap<ServiceId, BTreeSet<TaskId>>,
-    /// Services that cannot have what they ask for, and why.
+    /// Services whose allocation failed.
     refused: BTreeMap<ServiceId, Refusal>,
     /// Services with tasks for which a network has no address left.
     without_address: BTreeSet<ServiceId>,
-    /// Names of services that others wait for, and who.
+    /// Waiting services, by the name of their dependency.
     awaited: BTreeMap<String, BTreeSet<ServiceId>>,
-    /// When to bring up to date what the waiting tasks of a service say.
+    /// When to update the status of each service's waiting tasks.
     refresh: BTreeMap<ServiceId, Timestamp>,
     /// Services whose update is not over.
     updating: BTreeSet<ServiceId>,
@@ -64,7 +63,7 @@ pub struct Allocator {
 }
 
 impl Allocator {
-    /// A stage that has everything to look at.
+    /// Creates the stage with all objects marked for reconciliation.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         let new = |t: &&Arc<Task>| t.status.state == TaskState::New;
         let updating = view.services().iter().filter(|s| is_updating(s));
@@ -78,7 +77,7 @@ impl Allocator {
         }
     }
 
-    /// Notes where to look again.
+    /// Marks the objects that a change affects.
     pub fn observe(&mut self, change: &Change) {
         Arc::make_mut(&mut self.claims).observe(change);
         match change {
@@ -97,8 +96,7 @@ impl Allocator {
                     Some((service.endpoint.clone(), asked, is_updating(service)))
                 };
                 if ports(&diff.old) != ports(&diff.new) {
-                    // Ports may have become free, or were planned for a service that wants them no
-                    // more.
+                    // The service may have released ports, or no longer need planned ones.
                     self.retry_refused();
                 }
             }
@@ -135,7 +133,7 @@ impl Allocator {
         }
     }
 
-    /// What to change now.
+    /// Plans the allocations for all marked objects.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
         let mut found = Found {
@@ -174,7 +172,7 @@ impl Allocator {
         }
     }
 
-    /// A service came further (or fell back): who waits for it looks again.
+    /// Queues the services that depend on `name`.
     fn came_further(&mut self, name: &str) {
         if self.awaited.is_empty() {
             return;
@@ -201,7 +199,7 @@ impl Allocator {
         }
     }
 
-    /// Something became free that a service or its tasks may wait for.
+    /// Retries the failed allocations, because an address or port may have been released.
     fn retry_refused(&mut self) {
         let refused = std::mem::take(&mut self.refused).into_keys();
         let without_address = std::mem::take(&mut self.without_address);
@@ -281,7 +279,7 @@ impl Allocator {
         }
     }
 
-    /// Lets a task pass, or says in its status what it waits for.
+    /// Allocates a task, or writes to its status why it waits.
     fn task_step(
         &mut self,
         view: &State,
@@ -302,7 +300,7 @@ impl Allocator {
         };
         let service = view.services().get(id)?;
         let guard = Guard::service(service);
-        // Until it has passed: a change of the service may drop the step, or let it pass.
+        // Track the task until it is PENDING: a service change may drop this step or unblock it.
         self.waiting.entry(id).or_default().insert(task.id);
         let why = if is_allocated(view, service) {
             match found.why(view, service) {
@@ -340,7 +338,7 @@ impl Allocator {
         }
     }
 
-    /// How often what the waiting tasks of a service say may change.
+    /// Returns the minimum time between status updates of a service's waiting tasks.
     fn pace(&self, id: ServiceId) -> Duration {
         let count = self.waiting.get(&id).map_or(0, BTreeSet::len);
         let count = u32::try_from(count).unwrap_or(u32::MAX);
@@ -348,7 +346,7 @@ impl Allocator {
     }
 }
 
-/// What is found out once per plan, however many tasks ask for it.
+/// Values that are computed once per plan.
 #[derive(Debug)]
 struct Found {
     /// What each service waits for.
@@ -363,7 +361,7 @@ impl Found {
     }
 }
 
-/// Whether a service has all that it asks for.
+/// Whether a service has all of its ports and virtual IPs.
 fn is_allocated(view: &State, service: &Service) -> bool {
     has_ports(service) && has_virtual_ips(view, service)
 }
@@ -380,7 +378,7 @@ fn endpoint(
     })
 }
 
-/// Lets a task pass, with its addresses where it is on networks.
+/// Returns the step that stores a task's addresses and moves it to PENDING.
 fn passing(guard: Guard, task: TaskId, addresses: Vec<(NetworkId, String)>) -> Step {
     let attach = (!addresses.is_empty()).then_some(Action::Attach { task, addresses });
     Step {
@@ -392,7 +390,7 @@ fn passing(guard: Guard, task: TaskId, addresses: Vec<(NetworkId, String)>) -> S
     }
 }
 
-/// Settles an attachment: its container is on its node already, and its start waits for the answer.
+/// Accepts or rejects an attachment. It skips the scheduler: its container already has a node.
 fn attaching(
     task: TaskId,
     network: NetworkId,
@@ -419,7 +417,7 @@ fn attaching(
     }
 }
 
-/// Whether a change of a task may leave an address or a port to others.
+/// Whether a task change may release an address or a port.
 fn gives_up(diff: &Diff<Task>) -> bool {
     let holds = |task: &Arc<Task>| {
         let ports = task
@@ -439,7 +437,7 @@ fn gives_up(diff: &Diff<Task>) -> bool {
     (had.0 && !has.0) || (had.1 && !has.1)
 }
 
-/// Whether a change of a task can tell that its service came further or fell back.
+/// Whether a task change can affect the services that depend on its service.
 fn tells_how_far(diff: &Diff<Task>) -> bool {
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
         return true;

@@ -1,7 +1,7 @@
-//! Start order: what a service still waits for before the first tasks of its slots may start.
+//! Start order (`depends_on`): holds back a service's tasks until its dependencies are met.
 //!
-//! Only the start is ordered. A slot of which a task was once let through is never held again,
-//! whatever becomes of the services it depends on; a job is held anew for each run.
+//! Only the first start of a slot is held back, regardless of what happens to the dependencies
+//! later. A job waits again in each run.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -14,12 +14,12 @@ use store::State;
 use types::options::{Dependency, DependencyCondition};
 use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};
 
-/// A service that has not come as far as another one waits for.
+/// A dependency that is not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unmet {
-    /// Its name.
+    /// The name of the service that is depended on.
     pub service: String,
-    /// How far it must come.
+    /// The required condition.
     pub condition: DependencyCondition,
     /// What is missing.
     pub missing: Missing,
@@ -27,27 +27,27 @@ pub struct Unmet {
     pub others: usize,
 }
 
-/// What is missing of a service that is waited for.
+/// The reason why a dependency is not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Missing {
-    /// The service itself.
+    /// The service does not exist.
     Service,
-    /// It can never get there: a job does not go on running, a service never completes.
+    /// The condition is impossible: a job is never healthy, and a service never completes.
     OtherMode,
-    /// The first run of its schedule.
+    /// The scheduled job has not run yet.
     FirstRun,
-    /// Some of its tasks.
+    /// Too few tasks meet the condition.
     Tasks {
-        /// How many are there.
+        /// The number of tasks that meet it.
         have: u64,
-        /// How many there must be; `None` where the nodes decide and have no task yet.
+        /// The required number, or `None` for a global service without tasks.
         wanted: Option<u64>,
-        /// The first one missing, with its state and what is wrong with it.
+        /// The name, state and error of the first task that does not meet it.
         first: Option<String>,
     },
 }
 
-/// What a service of this spec waits for; `None` if its tasks may start.
+/// Returns the first unmet dependency of a spec, or `None` if its tasks may start.
 pub fn unmet(view: &State, spec: &ServiceSpec) -> Option<Unmet> {
     let found = spec.options.depends_on.iter();
     let mut unmet = found.filter_map(|dependency| Some((dependency, missing(view, dependency)?)));
@@ -87,8 +87,8 @@ fn missing(view: &State, dependency: &Dependency) -> Option<Missing> {
     }
 }
 
-/// Whether the constraints of a global service leave it no node: it wants no task, like one without
-/// replicas.
+/// Whether no node satisfies the constraints of a global service. It then counts as a service with
+/// zero replicas.
 fn is_for_no_node(view: &State, spec: &ServiceSpec) -> bool {
     let placement = spec
         .task
@@ -99,7 +99,7 @@ fn is_for_no_node(view: &State, spec: &ServiceSpec) -> bool {
     placement.is_some_and(|p| !nodes.any(|node| constraint::check_all(&p.constraints, node)))
 }
 
-/// What is missing until every slot of a service has a task in one of these states.
+/// Checks that every slot of a service has a task in one of the `goal` states.
 fn short_of(view: &State, service: &Service, goal: RangeInclusive<TaskState>) -> Option<Missing> {
     let mut reached = BTreeSet::new();
     let mut live = Vec::new();
@@ -136,8 +136,8 @@ fn short_of(view: &State, service: &Service, goal: RangeInclusive<TaskState>) ->
     })
 }
 
-/// Whether a task says something about how far its service has come: it is meant to stay, and of
-/// a job it belongs to the present run.
+/// Whether a task counts toward its service's condition: it is not stopping or, for a job, belongs
+/// to the current run.
 fn counts(service: &Service, task: &Task) -> bool {
     if service.spec.mode.is_job() {
         task.job_iteration == Some(service.job_status.unwrap_or_default().iteration)
@@ -158,7 +158,7 @@ fn describe(task: &Task) -> String {
     }
 }
 
-/// Whether an earlier task of the slot (of a job: in the same run) was let through.
+/// Whether an earlier task of the slot was allocated. For a job, only the same run counts.
 pub(crate) fn has_started_before(view: &State, task: &Task) -> bool {
     let Some(service) = task.service_id else {
         return true;
@@ -167,14 +167,14 @@ pub(crate) fn has_started_before(view: &State, task: &Task) -> bool {
         t.id != task.id
             && SlotKey::of(t) == SlotKey::of(task)
             && t.job_iteration == task.job_iteration
-            // Kept for people from before the service was scaled to 0.
+            // Skip failed tasks that remain as history after a scale to 0.
             && !(t.desired_state == TaskState::Remove && t.status.has_failed())
     });
     earlier.any(was_let_through)
 }
 
-/// Whether the record shows that the task came past the allocator. One that was stopped before an
-/// agent said anything of it may not have.
+/// Whether a task is known to have been allocated. One that was shut down before any agent reported
+/// on it may not have been.
 fn was_let_through(task: &Arc<Task>) -> bool {
     match task.status.state {
         TaskState::New => false,

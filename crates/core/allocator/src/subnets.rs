@@ -1,4 +1,4 @@
-//! What a new network gets: a subnet that no other has, and a number of its own on the wire.
+//! Allocates the subnets and the VXLAN network identifier (VNI) of a new network.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -11,35 +11,34 @@ use types::network::{
 use types::subnet::number;
 use types::{Driver, Entropy, Meta, Network, NetworkId, NetworkSpec, Subnet, network_status};
 
-/// Where subnets are cut from, and how long their prefix is, where the cluster says nothing
-/// (SwarmKit's).
+/// The default address pool, as in SwarmKit.
 pub const POOL_DEFAULT: &str = "10.0.0.0/8";
-/// Prefix length of those subnets.
+/// The default prefix length of subnets from the pool.
 pub const SUBNET_SIZE_DEFAULT: u8 = 24;
 
-/// The first number that a network may have on the wire; Docker's own networks begin there too.
+/// The lowest VNI, as in Docker.
 const VNI_MIN: u32 = 4_096;
 
-/// Numbers have 24 bits (RFC 7348).
+/// A VNI has 24 bits (RFC 7348).
 const VNI_COUNT: u32 = (1 << 24) - VNI_MIN;
 
-/// Why a network cannot be made.
+/// The reason why a subnet cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubnetError {
-    /// Another network has addresses of the subnet that was asked for.
+    /// The requested subnet overlaps with another network.
     #[error("subnet {subnet} overlaps with {other} of network {network}, choose another")]
     Taken {
-        /// As asked for.
+        /// The requested subnet.
         subnet: Subnet,
         /// What it overlaps with.
         other: Subnet,
-        /// Who has that.
+        /// The name of the other network.
         network: String,
     },
-    /// The IPv6 subnet does not go with the IPv4 one.
+    /// The IPv6 subnet is reserved, or incompatible with the IPv4 subnet.
     #[error("cannot use subnet {subnet}: {why}")]
     Unfit {
-        /// As asked for.
+        /// The requested subnet.
         subnet: Subnet,
         /// What is wrong, and what to do.
         why: String,
@@ -52,9 +51,9 @@ pub enum SubnetError {
     },
 }
 
-/// A new network, with what its driver needs and its addresses. What is asked for is taken as it
-/// is; a subnet that is chosen holds no node and, while there is such a one, nothing that a node
-/// has a route to.
+/// Creates a network object with its subnets and driver options. A requested subnet is used as
+/// given. An automatic one contains no node address and, if possible, overlaps with no node's
+/// routes.
 ///
 /// # Errors
 /// If the subnet is taken, or none is left.
@@ -117,7 +116,7 @@ pub fn settle(
 fn reduced_mtu(view: &State, spec: &NetworkSpec) -> Option<u16> {
     let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
     let mut hosts = view.nodes().iter().filter_map(|node| node.data_path_ip());
-    // The mesh outlasts all of that, and fits its MTU to the tunnel by itself.
+    // The ingress network outlives these settings, so nodes adjust its MTU at run time.
     if spec.is_encrypted() || (mode == Some(TrafficEncryption::On) && !spec.ingress) {
         return Some(ENCRYPTED_MTU);
     }
@@ -207,7 +206,7 @@ fn choose(view: &State) -> Result<Subnet, SubnetError> {
         .collect();
     routes.sort_by_key(|route| (route.base(), route.prefix_len()));
     let parsed = || pools.iter().filter_map(|pool| pool.parse::<Subnet>().ok());
-    // A route to a whole pool speaks against none of its parts more than against another.
+    // A route that covers a whole pool does not help to choose among its subnets.
     routes.retain(|route| !parsed().any(|pool| route.includes(pool)));
     routes.dedup_by(|inner, outer| outer.includes(*inner));
     let is_routed = |part: &Subnet| {
@@ -228,8 +227,8 @@ fn choose(view: &State) -> Result<Subnet, SubnetError> {
         })
 }
 
-/// Drawn at random, so that a node that did not hear of a network's end does not take the next one
-/// for it.
+/// Picks a random VNI, so that a node that missed a network's removal does not confuse it with the
+/// next network.
 fn choose_vni(view: &State, entropy: &mut dyn Entropy) -> u32 {
     let is_taken = |vni: u32| view.networks().iter().any(|n| n.vni() == Some(vni));
     loop {

@@ -32,7 +32,7 @@ impl Bench {
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
-        // A draft fits what the stage plans to the feature level.
+        // A draft adapts the planned actions to the feature level.
         let mut draft = Draft::new(&self.state, Timestamp::from_secs(1));
         draft.add(Step::together(actions)).unwrap();
         let (tx, ..) = draft.finish();
@@ -221,7 +221,7 @@ fn a_port_that_is_given_up_goes_to_another_service_only_when_that_is_seen() {
     bench.change_ports(first, Vec::new());
     bench.change_ports(second, vec![port(80, 8080)]);
     let plan = bench.plan();
-    // The operator is faster: the step that takes the port away no longer fits.
+    // A concurrent update invalidates the step that releases the port.
     bench.change_ports(first, vec![port(80, 8080)]);
     for step in plan.steps {
         let of_first =

@@ -1,4 +1,4 @@
-//! Joins the reports of nodes with the cluster state, and says what to change.
+//! Combines traffic reports with the cluster state into scaling and rollback decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub const PERIOD: Duration = Duration::from_secs(1);
 /// Programs use much CPU while they start, which more replicas would not relieve.
 const WARM_UP: Duration = Duration::from_secs(30);
 
-/// What one leadership knows about load.
+/// The autoscaler. Its state lasts for one leadership.
 #[derive(Debug, Default)]
 pub struct Controller {
     traffic: Traffic,
@@ -31,7 +31,7 @@ pub struct Controller {
 /// A change of a service.
 #[derive(Debug, Clone)]
 pub struct Order {
-    /// The service as it was judged.
+    /// The version of the service that the decision is based on.
     pub service: Arc<Service>,
     /// What to do.
     pub change: Change,
@@ -46,7 +46,7 @@ pub enum Change {
     RollBack(String),
 }
 
-/// Whether a service gives the controller any work.
+/// Whether a service uses autoscaling or automatic rollback on errors.
 pub fn is_watched(service: &Service) -> bool {
     service.spec.options.autoscale.is_some() || service.spec.options.error_margin > 0
 }
@@ -65,14 +65,14 @@ impl Order {
     }
 }
 
-/// When the update began that is under way.
+/// Returns the start time of the update in progress.
 fn update_of(service: &Service) -> Option<Timestamp> {
     let status = service.update_status.as_ref()?;
     (status.state == UpdateState::Updating).then_some(status.started_at)
 }
 
 impl Controller {
-    /// Takes the report of a node. Returns whether a service waits to be woken.
+    /// Records a node's report. Returns whether a service must scale up from zero.
     pub fn record(&mut self, state: &State, node: NodeId, now: Timestamp, report: &Report) -> bool {
         if !is_entry(state, node) {
             return false;
@@ -116,7 +116,8 @@ impl Controller {
         known.or_insert_with(|| Scaler::new(now))
     }
 
-    /// What to change now. `cpu` gives the use of a task in billionths of a core, if it is known.
+    /// Returns the changes to make now. `cpu` gives a task's usage in billionths of a core, if
+    /// known.
     pub fn plan(
         &mut self,
         state: &State,
@@ -156,7 +157,7 @@ impl Controller {
         orders
     }
 
-    /// Notes that an order was carried out.
+    /// Records that a change was committed.
     pub fn confirm(&mut self, order: Order) {
         if let Change::Scale(decision) = order.change {
             self.scaler(order.service.id, decision.at)
@@ -176,7 +177,7 @@ impl Controller {
     }
 }
 
-/// What the tasks of a service say about it.
+/// Samples the replica count and the CPU usage of a service.
 fn sample(
     state: &State,
     (service, policy): (&Service, &Autoscale),

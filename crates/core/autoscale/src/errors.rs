@@ -1,4 +1,4 @@
-//! Whether the new tasks of an update fail clearly more requests than the old ones.
+//! Detects whether the new tasks of an update have a significantly higher error rate than the old.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,11 +11,11 @@ const WINDOW: Duration = Duration::from_secs(5 * 60);
 /// Fewer errors than this never roll an update back.
 const ERRORS_MIN: u64 = 5;
 
-/// Old tasks with fewer responses are assumed to have answered the rest well.
+/// A smaller baseline is padded with successful responses up to this number.
 const BASELINE_MIN: u64 = 20;
 
-/// Standard errors between the two rates. The test is repeated each second, so the usual two would
-/// soon be reached by chance.
+/// The required z-score. The test runs every second, so the usual 2 would soon be reached by
+/// chance.
 const SCORE_MIN: f64 = 4.5;
 
 /// Responses, and the errors among them.
@@ -42,12 +42,12 @@ impl Outcomes {
     }
 }
 
-/// Outcomes by the second in which they were reported.
+/// Response counts by the second in which they were reported.
 #[derive(Debug, Default)]
 pub(crate) struct Series(VecDeque<(u64, Outcomes)>);
 
 impl Series {
-    /// Only new outcomes displace old ones, so the rate of tasks that are gone stays known.
+    /// Adds counts. Only new responses expire old ones, so the rate of removed tasks stays known.
     pub(crate) fn add(&mut self, now: Timestamp, outcomes: Outcomes, window: Duration) {
         if outcomes.responses == 0 {
             return;

@@ -1,7 +1,7 @@
 //! Decides from measured load how many replicas run, and when an update is rolled back.
 //!
-//! The figures live in the leader's memory, so this is not a stage of the pipeline. A new leader
-//! starts with a new [`Controller`], and what that does not know never removes a replica. See
+//! The measurements live in the leader's memory, so this is not a pipeline stage. A new leader
+//! starts with an empty [`Controller`], and missing data never causes a scale-down. See
 //! `design/autoscaling.md`.
 
 mod controller;

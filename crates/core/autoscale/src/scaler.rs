@@ -29,7 +29,7 @@ pub struct Decision {
     pub from: u64,
     /// The number after.
     pub to: u64,
-    /// Why.
+    /// The reason, for display.
     pub reason: String,
 }
 
@@ -40,11 +40,11 @@ pub(crate) struct Load {
     pub(crate) cpu: u64,
 }
 
-/// What is known of a service at one moment.
+/// One measurement of a service.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sample {
     pub(crate) replicas: u64,
-    /// At least this much.
+    /// A lower bound of the load.
     pub(crate) load: Load,
     /// Why no replica may be removed now, whatever the load.
     pub(crate) hold: Option<&'static str>,
@@ -56,9 +56,9 @@ pub(crate) struct Scaler {
     /// The replicas that were needed within the cooldown. Each is more than all later ones.
     needs: VecDeque<(Timestamp, u64)>,
     replicas: Option<u64>,
-    /// The last moment at which there was a request, or may have been one.
+    /// The last time at which there was a request, or may have been one.
     busy_at: Timestamp,
-    /// Whether a request has come that no task has been there for.
+    /// Whether a request is waiting for the first replica.
     is_called: bool,
     pub(crate) status: String,
     pub(crate) decisions: VecDeque<Decision>,
@@ -117,7 +117,7 @@ impl Scaler {
     }
 
     fn mean(&mut self, now: Timestamp, load: Load) -> Load {
-        // Looks that are out of turn, for a service that is woken, must not shorten the mean.
+        // Extra runs for a scale-up from zero must not shorten the averaging window.
         if self
             .loads
             .back()
@@ -136,7 +136,7 @@ impl Scaler {
         }
     }
 
-    /// Notes a need, and returns the highest one within the cooldown.
+    /// Records the needed replica count, and returns the highest one within the cooldown.
     fn peak(&mut self, now: Timestamp, need: u64, cooldown: Duration) -> u64 {
         self.needs
             .retain(|(at, more)| *more > need && now.since(*at) < cooldown);

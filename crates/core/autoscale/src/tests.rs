@@ -83,7 +83,7 @@ impl World {
         self.state.services().get(WEB).unwrap()
     }
 
-    /// Runs for some seconds with so many open requests; `None` is a node that does not report.
+    /// Runs for `seconds` with `open` concurrent requests. With `None`, the node does not report.
     fn run(&mut self, seconds: u64, open: Option<u64>) -> u64 {
         for _ in 0..seconds {
             self.now = self.now.plus(PERIOD);

@@ -1,4 +1,4 @@
-//! What the entry nodes have reported about requests.
+//! Aggregates the traffic reports of entry nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::errors::{Outcomes, Series};
 /// Nodes report every two seconds. An older report says nothing about the present.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The time over which the responses of a route are summed up for people.
+/// The window of the response counts that are displayed for a route.
 const ROUTE_WINDOW: Duration = Duration::from_secs(60);
 
 /// What an entry node has seen since its last report.

@@ -32,7 +32,7 @@ const RESTORE_RECORD_LIFE: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// Maximum number of steps in one plan.
 const STEPS_MAX: usize = 1_000;
 
-/// Starts scheduled backups and advances operations. It remembers only whether to look again.
+/// Starts scheduled backups and advances operations. It keeps no state except when to run next.
 #[derive(Debug)]
 pub struct BackupController {
     is_stale: bool,
@@ -44,7 +44,7 @@ pub struct BackupController {
 }
 
 impl BackupController {
-    /// A stage that has everything to look at.
+    /// Creates the stage, which reconciles everything in its first plan.
     pub fn new(_view: &State, _now: Timestamp) -> Self {
         Self {
             is_stale: true,
@@ -54,7 +54,7 @@ impl BackupController {
         }
     }
 
-    /// Notes whether to look again.
+    /// Marks the stage as stale if a change affects it.
     pub fn observe(&mut self, change: &Change) {
         self.is_stale |= match change {
             Change::Target(_) | Change::Operation(_) | Change::Claim(_) => true,
@@ -67,7 +67,7 @@ impl BackupController {
         };
     }
 
-    /// What to change now.
+    /// Advances active operations, deletes expired ones, and starts the backups that are due.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
         let is_due = self.wake_at.is_some_and(|at| at <= now);
@@ -91,14 +91,14 @@ impl BackupController {
         let operations = || view.operations().iter();
         self.is_busy = operations().any(|operation| operation.is_active());
         self.awaits_tasks = operations().any(|operation| operation.phase == Phase::Stopping);
-        // A step may be dropped, so the stage looks again until nothing is left to do.
+        // A step may be dropped, so reconcile again until the plan is empty.
         self.is_stale = !plan.steps.is_empty();
         self.wake_at = plan.wake_at;
         plan
     }
 }
 
-/// Whether a moment has come. If not, the plan asks to be woken then.
+/// Whether `at` has passed. If not, schedules a wake-up for it.
 fn has_come(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
     if at > now {
         plan.wake(at);
@@ -200,7 +200,7 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
         return plan.push(Step::unguarded(fail(operation, why)));
     }
     let running: Vec<_> = users.iter().filter(|task| task.is_runnable()).collect();
-    // With an update of the operation, so that no task is stopped for one that has just failed.
+    // Updating the operation guards the step, so no task stops for an operation that just failed.
     let mut step = Step::unguarded(Action::Update(operation.clone().into()));
     for task in &running {
         // An eviction does not count against the restart policy.

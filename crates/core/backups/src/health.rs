@@ -32,13 +32,13 @@ pub struct Health {
 /// What is wrong with backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// For programs: `invalid`, `failed`, `overdue` or `retention`.
+    /// The machine-readable kind: `invalid`, `failed`, `overdue` or `retention`.
     pub kind: &'static str,
-    /// For people. It may end with a `hint:` line.
+    /// The message for users, which may end with a `hint:` line.
     pub message: String,
 }
 
-/// Everything that has a schedule or was backed up.
+/// Returns the health of everything that has a backup schedule or was backed up.
 pub fn health(view: &State, now: Timestamp) -> Vec<Health> {
     let mut history = History::of(view);
     let mut all = Vec::new();

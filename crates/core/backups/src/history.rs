@@ -1,4 +1,4 @@
-//! What the records of operations say about earlier backups.
+//! An index of active operations and of the latest backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What is to be backed up on a schedule.
+//! Derives the scheduled backups, with their schedule and retention, from mounts and targets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(crate) struct Scheduled<'a> {
     pub(crate) since: Timestamp,
 }
 
-/// Reads a schedule.
+/// Parses a cron schedule.
 ///
 /// # Errors
 /// If it is invalid, or never due.

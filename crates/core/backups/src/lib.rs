@@ -1,12 +1,11 @@
-//! Decides when volumes are backed up, and the phases of backups and restores.
+//! Schedules backups, and drives volume backups, restores and moves through their phases.
 //!
 //! An [`Operation`](types::Operation) is work that one node does with restic, or two with rsync.
-//! This crate holds the
-//! rules about operations, as pure functions of the cluster state:
+//! This crate holds the rules about operations, as pure functions of the cluster state:
 //!
-//! - [`Settings`]: what the labels of a mount ask for.
-//! - [`start`], [`start_move`] and [`cancel`]: what an operator may ask for.
-//! - [`report`]: what follows from a node's report, including the commit of a restore.
+//! - [`BackupSettings`]: the backup labels of a mount.
+//! - [`start`], [`start_move`] and [`cancel`]: requests from operators.
+//! - [`report`]: progress reports from nodes, including the commit of a restore.
 //! - [`BackupController`]: the pipeline stage that starts scheduled backups, stops the tasks of a
 //!   volume that is restored, fails what cannot finish, and deletes old records.
 //! - [`health`]: which backups have failed or are overdue.

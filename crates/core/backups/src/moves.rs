@@ -145,7 +145,7 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     Ok(())
 }
 
-/// What must hold of the destination until the commit.
+/// Checks the conditions that the destination must meet until the commit.
 fn check_lasting(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     let (name, other) = (view.node_name(to), "select another node");
     let availability = view.nodes().get(to).map(|node| node.spec.availability);
@@ -209,7 +209,7 @@ fn choose(view: &State, moved: &Move, avoided: &BTreeSet<NodeId>) -> Result<Node
     ))
 }
 
-/// What has changed since the start of a move, so that it must not be committed.
+/// Describes any change since the start of a move that forbids its commit.
 pub(crate) fn obstacle(view: &State, operation: &Operation, moved: &Move) -> Option<String> {
     if !view.nodes().contains(moved.from) {
         return Some(format!("node {} was removed", view.node_name(moved.from)));
@@ -222,8 +222,8 @@ pub(crate) fn obstacle(view: &State, operation: &Operation, moved: &Move) -> Opt
     refusal.map(|refusal| refusal.cause)
 }
 
-/// What follows from the report of one of the two nodes. Only the source knows when the tasks may
-/// stop, and only the destination that the data is durable.
+/// Handles a report from either node. Only the source knows when the tasks may stop, and only the
+/// destination knows when the data is durable.
 pub(crate) fn report(
     view: &State,
     (operation, moved): (&Operation, &Move),

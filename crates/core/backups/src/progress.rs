@@ -1,4 +1,4 @@
-//! How an operation advances on the word of its node, or ends on that of an operator.
+//! Handles progress reports from nodes and cancellations from operators.
 
 use store::{Action, State};
 use types::operation::{Outcome, Phase};

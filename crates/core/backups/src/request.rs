@@ -1,4 +1,4 @@
-//! What an operator may ask for, and which node does it.
+//! Validates requests for backups and restores, and picks the node that carries them out.
 
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ pub(crate) fn check_capacity(view: &State) -> Result<()> {
     Ok(())
 }
 
-/// Work on a lost node does not stand in the way of recovery.
+/// Fails a conflicting operation on a lost node, so that it does not block recovery.
 fn supersede(view: &State, other: &Operation) -> Result<Action> {
     let mut nodes = other
         .as_move()
@@ -212,7 +212,7 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
     capable(view, claim.node, "bring the node back")
 }
 
-/// A node that is up, and whose agent can work on volumes.
+/// Checks that a node is up, and that its agent supports volume operations.
 pub(crate) fn capable(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
     let name = view.node_name(node);
     if view.is_node_lost(node) {

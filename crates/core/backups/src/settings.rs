@@ -8,14 +8,14 @@ use types::container::Mount;
 
 use crate::jobs::calendar;
 
-/// How a mount wants its volume to be backed up.
+/// The backup settings of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// Name of the target.
     pub target: String,
     /// The schedule; `None` for that of the target.
     pub cron: Option<String>,
-    /// What is kept; `None` for what the target keeps.
+    /// The retention policy; `None` for that of the target.
     pub retention: Option<Retention>,
     /// How the data is read.
     pub method: Method,

@@ -1,4 +1,4 @@
-//! The controller over real tables, with nodes that the tests play.
+//! Tests of the controller against a real cluster state and simulated nodes.
 
 use std::time::Duration;
 

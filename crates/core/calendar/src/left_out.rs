@@ -1,4 +1,4 @@
-//! Due times that passed while a run went on, and began no other.
+//! Counts the scheduled runs of a job that were skipped.
 
 use std::fmt;
 
@@ -10,24 +10,24 @@ use crate::Calendar;
 /// More due times than this are not counted.
 const COUNT_MAX: u32 = 100;
 
-/// Due times that began no run.
+/// Due times at which no run started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftOut {
     /// How many, up to 100.
     pub count: u32,
     /// The newest of them.
     pub newest: Timestamp,
-    /// Why.
+    /// The reason, for display.
     pub reason: &'static str,
 }
 
 impl LeftOut {
-    /// What was left out since the present run began, as a job's record says: `dealt_with` is the
-    /// newest due time that was decided on (its last execution), `begun` when the oldest task of
-    /// the run was made, or the service, before its first run.
+    /// Returns the runs that were skipped since the current run began. `last_execution` is the
+    /// latest due time that was handled. `begun` is the creation time of the run's oldest task, or
+    /// of the service before its first run.
     pub fn of(schedule: &Schedule, begun: Timestamp, dealt_with: Timestamp) -> Option<Self> {
         let calendar = Calendar::of(schedule).ok()?;
-        // A run by hand and a change of the schedule count from their own moment.
+        // A manual run or a schedule change records a time that is not a due time.
         let newest = calendar
             .last_until(dealt_with)
             .filter(|t| *t == dealt_with)?;

@@ -1,13 +1,12 @@
-//! When a schedule is due: cron expressions read in a time zone, as pure functions of a moment.
+//! Evaluates cron expressions in a time zone.
 //!
 //! Fields are minute, hour, day of month, month and day of week; six fields begin with seconds,
 //! seven end with a year. Where neither day begins with `*`, either is enough (Vixie cron's rule).
 //! The nicknames `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` are known.
 //!
-//! When clocks change: an expression whose second, minute and hour are plain numbers is due once
-//! on that day, at the first moment after a gap, or in the first of two equal hours. Any other one
-//! follows the wall clock: what falls into a gap does not happen, what falls into an hour that is
-//! there twice happens twice.
+//! Daylight saving time: an expression with a fixed second, minute and hour is due once that day,
+//! right after a skipped hour or in the first of two repeated hours. Any other expression follows
+//! the wall clock, so it is not due in a skipped hour, and is due twice in a repeated one.
 //!
 //! The rules of all zones are compiled in. Nothing here reads a clock or the machine's zone.
 
@@ -22,10 +21,10 @@ pub use left_out::LeftOut;
 
 mod left_out;
 
-/// Longest cron expression: longer than any that a person writes.
+/// The maximum length of a cron expression.
 pub const CRON_LEN_MAX: usize = 256;
 
-/// A schedule that can be asked when it is due.
+/// A parsed schedule.
 #[derive(Debug, Clone)]
 pub struct Calendar {
     cron: Cron,
@@ -35,18 +34,18 @@ pub struct Calendar {
 /// Why a schedule cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CalendarError {
-    /// The expression is not one.
+    /// The cron expression is invalid.
     #[error(
         "{cron:?} is not a cron expression ({why}), write MINUTE HOUR DAY MONTH WEEKDAY such as \
          \"*/5 * * * *\""
     )]
     Cron {
-        /// The expression, cut where it is too long.
+        /// The expression, truncated to the maximum length.
         cron: String,
         /// What is wrong with it.
         why: String,
     },
-    /// The time zone is not one.
+    /// The time zone is unknown.
     #[error(
         "{0:?} is not a time zone, use an IANA name such as Europe/Berlin, or leave it out for UTC"
     )]
@@ -54,10 +53,10 @@ pub enum CalendarError {
 }
 
 impl Calendar {
-    /// Reads a schedule.
+    /// Parses a schedule.
     ///
     /// # Errors
-    /// If the expression or the time zone is not one.
+    /// If the expression or the time zone is invalid.
     pub fn of(schedule: &Schedule) -> Result<Self, CalendarError> {
         Ok(Self {
             cron: parse_cron(&schedule.cron)?,
@@ -65,13 +64,13 @@ impl Calendar {
         })
     }
 
-    /// The first due time after a moment; `None` if there is none any more.
+    /// Returns the first due time after `time`, if any.
     pub fn next_after(&self, moment: Timestamp) -> Option<Timestamp> {
         let found = self.cron.find_next_occurrence(&self.local(moment)?, false);
         self.moment(&found.ok()?)
     }
 
-    /// The last due time at or before a moment; `None` if there was none.
+    /// Returns the last due time at or before `time`, if any.
     pub fn last_until(&self, moment: Timestamp) -> Option<Timestamp> {
         let found = self
             .cron
@@ -79,7 +78,7 @@ impl Calendar {
         self.moment(&found.ok()?)
     }
 
-    /// A moment as the zone's clocks show it, to the second: no schedule is finer.
+    /// Converts to local time, truncated to seconds.
     fn local(&self, moment: Timestamp) -> Option<DateTime<Tz>> {
         let secs = i64::try_from(moment.secs()).ok()?;
         Some(DateTime::<Utc>::from_timestamp(secs, 0)?.with_timezone(&self.zone))
@@ -109,8 +108,8 @@ fn parse_cron(text: &str) -> Result<Cron, CalendarError> {
     parsed.map_err(|e| refused(e.to_string().trim_end_matches('.').to_lowercase()))
 }
 
-/// Cron takes a day field that begins with `*` for unrestricted, `*/2` too, and then wants both
-/// fields to match. The library does so for a bare `*` only.
+/// Cron treats any day field that starts with `*` as unrestricted, even `*/2`, and then requires
+/// both day fields to match. The library does so only for a bare `*`.
 fn needs_both_days(text: &str) -> bool {
     let fields: Vec<_> = text.split_whitespace().collect();
     match fields[..] {

@@ -1,4 +1,4 @@
-//! Expressions, zones, and the two nights a year when clocks change.
+//! Tests of cron expressions, time zones and daylight saving time.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn calendar(cron: &str, zone: &str) -> Calendar {
     Calendar::of(&schedule).unwrap()
 }
 
-/// A moment given as seconds since the epoch in UTC.
+/// Builds a timestamp from a date and time in UTC.
 fn at(year: i32, month: u32, day: u32, hour: u32, minute: u32) -> Timestamp {
     let date = chrono::NaiveDate::from_ymd_opt(year, month, day).unwrap();
     let secs = date
@@ -27,7 +27,7 @@ fn at(year: i32, month: u32, day: u32, hour: u32, minute: u32) -> Timestamp {
     Timestamp::from_secs(u64::try_from(secs).unwrap())
 }
 
-/// The due times in a span of hours, in UTC, hour and minute of the first day counted on.
+/// Returns the due times within `hours` of `from`, as `HH:MM` in UTC.
 fn due(calendar: &Calendar, from: Timestamp, hours: u64) -> Vec<String> {
     let end = from.plus(Duration::from_secs(hours * 3600));
     let mut found = Vec::new();

@@ -1,7 +1,7 @@
-//! What one node was told to run and what it must still be told.
+//! Tracks which assignments a node has received, and builds its next message.
 //!
-//! Only ids are kept: a message is made from the newest committed state when it is sent, so a slow
-//! node costs a set of ids and never a queue of messages.
+//! Only IDs are kept. Each message is built from the latest committed state, so a slow node costs a
+//! set of IDs rather than a queue of messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use types::{NodeId, TaskId, TaskState, Timestamp};
 use crate::input::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId, StreamId};
 use crate::limits::ASSIGNMENTS_TASKS_MAX;
 
-/// Why a task has to be looked at.
+/// The part of a task's assignment that is out of date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Dirty {
-    /// Only what it holds may have changed: it ended, and the node knows.
+    /// The node has reported the task's end, so only its secrets and configs are released.
     Dependencies,
-    /// The node must be told the task.
+    /// The task itself must be sent.
     Task,
 }
 
@@ -31,12 +31,12 @@ pub(crate) struct AssignmentSet {
     pub(crate) busy: bool,
     pub(crate) last_sent_at: Timestamp,
     sequence: u64,
-    /// Tasks the node was told.
+    /// The tasks that were sent to the node.
     told: BTreeSet<TaskId>,
     dirty: BTreeMap<TaskId, Dirty>,
-    /// Live tasks by what they use.
+    /// The live tasks that use each secret or config.
     users: BTreeMap<ItemId, BTreeSet<TaskId>>,
-    /// The same the other way round; tasks without dependencies have no entry.
+    /// The inverse of `users`. Tasks without dependencies have no entry.
     uses: BTreeMap<TaskId, Vec<ItemId>>,
 }
 
@@ -63,7 +63,7 @@ impl AssignmentSet {
         }
     }
 
-    /// Notes a changed task; true if a message is due for it.
+    /// Marks a changed task, and returns whether it needs a message.
     pub(crate) fn note(&mut self, old: Option<&Task>, new: Option<&Task>) -> bool {
         let Some(id) = new.or(old).map(|t| t.id) else {
             return false;
@@ -82,7 +82,7 @@ impl AssignmentSet {
         true
     }
 
-    /// Notes that every task of the node has to be looked at.
+    /// Marks every task of the node.
     pub(crate) fn note_all(&mut self, view: &State, node: NodeId) {
         let present = view.tasks().on_node(node).map(|t| t.id);
         let all: Vec<_> = present.chain(self.told.iter().copied()).collect();
@@ -95,7 +95,7 @@ impl AssignmentSet {
         self.sequence == 0 || !self.dirty.is_empty()
     }
 
-    /// The next message; `None` if the node knows everything.
+    /// Builds the next message, or returns `None` if the node is up to date.
     pub(crate) fn next(&mut self, view: &State, node: NodeId) -> Option<Assignments> {
         let mut message = Message::default();
         let kind = if self.sequence == 0 {
@@ -165,7 +165,7 @@ impl AssignmentSet {
         message.tasks.push(update);
     }
 
-    /// Makes the task hold its dependencies while it may run, and nothing after that.
+    /// Acquires the dependencies of an active task, or releases those of a finished one.
     fn hold(&mut self, view: &State, task: &Task, message: &mut Message) {
         if !task.is_active() {
             self.release(task.id, message);
@@ -176,7 +176,7 @@ impl AssignmentSet {
         }
         let mut held = Vec::new();
         for dependency in dependencies(task) {
-            // What the store does not have cannot be sent; the node says what it misses.
+            // Skip a missing secret or config. The node reports the error.
             let Some(item) = lookup(view, dependency) else {
                 continue;
             };
@@ -225,7 +225,7 @@ fn mark_required_volumes(view: &State, task: &Task, told: &mut Arc<Task>) {
     }
 }
 
-/// A task as its node is told it: one that is to stop has the grace period that holds by now.
+/// Prepares a task for sending. A stopping task gets the grace period that applies now.
 fn as_told(view: &State, task: &Arc<Task>) -> Arc<Task> {
     let stops = task.desired_state >= TaskState::Shutdown && task.is_active();
     let service = task.service_id.filter(|_| stops);
@@ -249,7 +249,7 @@ impl Message {
             && self.released.iter().all(|d| users.contains_key(d))
     }
 
-    /// What a task needs comes before it; what nothing needs any more goes last.
+    /// Orders the changes: new dependencies, then tasks, then the removal of unused dependencies.
     fn finish(self, users: &BTreeMap<ItemId, BTreeSet<TaskId>>) -> Vec<AssignmentChange> {
         let unused = self.released.into_iter().filter(|d| !users.contains_key(d));
         let mut changes = self.gained;
@@ -264,7 +264,7 @@ fn is_for_node(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.is_attachment()
 }
 
-/// Whether a node must hear of a change of one of its tasks.
+/// Returns the part of the assignment that a task change invalidates, if any.
 fn relevance(old: Option<&Task>, new: Option<&Task>) -> Option<Dirty> {
     let Some(new) = new else {
         return Some(Dirty::Task);
@@ -276,7 +276,7 @@ fn relevance(old: Option<&Task>, new: Option<&Task>) -> Option<Dirty> {
         return Some(Dirty::Task);
     };
     let ended = !old.status.state.is_terminal() && new.status.state.is_terminal();
-    // Managers give a task up in this state; the node must stop it if it runs.
+    // Managers set this state, so the node must learn of it and stop the task.
     let given_up = new.status.state == TaskState::Orphaned;
     if new.status.state == TaskState::Assigned || (ended && given_up) || !same_order(old, new) {
         Some(Dirty::Task)
@@ -285,7 +285,7 @@ fn relevance(old: Option<&Task>, new: Option<&Task>) -> Option<Dirty> {
     }
 }
 
-/// Whether two versions of a task ask the same of its node.
+/// Whether two versions of a task are identical from the agent's point of view.
 fn same_order(old: &Task, new: &Task) -> bool {
     let same_spec = std::sync::Arc::ptr_eq(&old.service_spec, &new.service_spec)
         || old.service_spec == new.service_spec;

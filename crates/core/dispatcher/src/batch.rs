@@ -1,7 +1,7 @@
-//! Gathers status reports and node updates, so that many of them share one log entry.
+//! Batches status reports and node updates into few log entries.
 //!
-//! The first change after a pause is proposed at once. While batches are under way further changes
-//! gather, merged per task, so the busier the cluster the larger the batches.
+//! The first change after an idle period is proposed immediately. Later ones accumulate, merged per
+//! task, so batches grow with the load.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,28 +10,28 @@ use types::{NodeId, TaskId, TaskStatus, Timestamp};
 use crate::input::{BatchId, CallId};
 use crate::limits::{BATCH_PACE, BATCH_REPORTS_MAX, BATCHES_IN_FLIGHT_MAX, REFUSED_PAUSE};
 
-/// Changes waiting and under way.
+/// The pending changes and the batches in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Batcher {
     pub(crate) reports: BTreeMap<TaskId, TaskStatus>,
     calls: Vec<CallId>,
     /// Nodes whose record may have to change.
     nodes: BTreeSet<NodeId>,
-    /// Lost nodes whose tasks are given up.
+    /// Lost nodes whose tasks must be orphaned.
     orphaned: BTreeSet<NodeId>,
     in_flight: BTreeMap<BatchId, InFlight>,
     serial: u64,
     not_before: Timestamp,
 }
 
-/// A batch under way.
+/// A batch in flight.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     pub(crate) calls: Vec<CallId>,
     pub(crate) nodes: Vec<NodeId>,
 }
 
-/// Everything one batch is made from.
+/// The contents of one batch.
 #[derive(Debug)]
 pub(crate) struct Contents {
     pub(crate) reports: BTreeMap<TaskId, TaskStatus>,
@@ -41,7 +41,7 @@ pub(crate) struct Contents {
 }
 
 impl Batcher {
-    /// Adds what a call reports; a report that falls behind one already waiting is dropped.
+    /// Adds the reports of a call. A report with an earlier state than the pending one is dropped.
     pub(crate) fn report(&mut self, call: CallId, updates: Vec<(TaskId, TaskStatus)>) {
         self.calls.push(call);
         for (task, status) in updates {
@@ -70,7 +70,7 @@ impl Batcher {
         self.calls.is_empty() && self.nodes.is_empty() && self.orphaned.is_empty()
     }
 
-    /// When the next batch may leave; `None` while there is none or too many are under way.
+    /// Returns when the next batch is due, or `None` if it is empty or too many are in flight.
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
         if self.is_empty() || self.in_flight.len() >= BATCHES_IN_FLIGHT_MAX {
             return None;
@@ -78,7 +78,7 @@ impl Batcher {
         Some(self.not_before)
     }
 
-    /// Takes what the next batch is made from, if one may leave.
+    /// Takes the contents of the next batch, if it is due.
     pub(crate) fn take(&mut self, now: Timestamp) -> Option<Contents> {
         let is_full = self.reports.len() >= BATCH_REPORTS_MAX;
         let due = self.wake_at()?;
@@ -94,7 +94,7 @@ impl Batcher {
         })
     }
 
-    /// Numbers a batch that leaves.
+    /// Registers a proposed batch and returns its ID.
     pub(crate) fn launch(&mut self, batch: InFlight) -> BatchId {
         debug_assert!(
             self.in_flight.len() < BATCHES_IN_FLIGHT_MAX,
@@ -106,12 +106,12 @@ impl Batcher {
         id
     }
 
-    /// The number of the batch that leaves next.
+    /// Returns the ID of the next batch.
     pub(crate) fn next_id(&self) -> BatchId {
         BatchId(self.serial + 1)
     }
 
-    /// Takes a settled batch.
+    /// Removes a batch that was committed or refused.
     pub(crate) fn settle(&mut self, id: BatchId) -> Option<InFlight> {
         self.in_flight.remove(&id)
     }

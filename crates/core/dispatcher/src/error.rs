@@ -2,7 +2,7 @@
 
 use types::{NodeId, TaskId};
 
-/// The gRPC status an error travels as; agents act on it.
+/// The gRPC status code of an error. Agents act on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Code {
     /// The node has to register (again).
@@ -11,9 +11,9 @@ pub enum Code {
     InvalidArgument,
     /// The stream ends; the agent opens a new session.
     Aborted,
-    /// The caller asks for what is not its own.
+    /// The caller refers to another node's task.
     PermissionDenied,
-    /// Another machine is this node.
+    /// Another machine uses this node's identity.
     AlreadyExists,
     /// Try again later or elsewhere.
     Unavailable,
@@ -40,7 +40,7 @@ pub enum CallError {
     /// The node did not send heartbeats.
     #[error("heartbeats were missed, open a new session")]
     HeartbeatsMissed,
-    /// The agent would sleep for longer than it is awaited now.
+    /// The agent's next heartbeat would miss the new deadline.
     #[error("the heartbeat period was shortened, open a new session")]
     PeriodShortened,
     /// Another machine has the node's session, and may have died.
@@ -56,7 +56,7 @@ pub enum CallError {
         /// Address of the caller.
         copy: String,
     },
-    /// The node said that it cannot run tasks.
+    /// The node reported that it cannot run tasks.
     #[error("noted: the node is listed as down until it opens a session")]
     CannotRun,
     /// The node would run the commands of deployers as host processes.
@@ -77,7 +77,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// The gRPC status it travels as.
+    /// Returns the gRPC status code.
     pub fn code(&self) -> Code {
         match self {
             Self::NoSuchNode(_) | Self::NotRegistered => Code::NotFound,

@@ -1,4 +1,4 @@
-//! What the dispatcher is told and what it wants done.
+//! The inputs and effects of the dispatcher.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ pub struct CallId(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub u64);
 
-/// A batch of changes proposed and not settled.
+/// Identifies a proposed batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId(pub u64);
 
-/// What happened.
+/// An event for the dispatcher.
 ///
 /// `node` always is the caller's identity from its certificate, never from a message.
 #[derive(Debug, Clone)]
@@ -40,12 +40,12 @@ pub enum Input {
         /// Session it names.
         session: String,
     },
-    /// A stream ended at the node's side. Says nothing about the node: only heartbeats do.
+    /// The node closed a stream. Only heartbeats determine whether the node is alive.
     StreamClosed {
         /// Stream.
         stream: StreamId,
     },
-    /// The last message was taken from a stream's queue: there is room for the next one.
+    /// A stream's queue is empty, so the next message may be sent.
     StreamReady {
         /// Stream.
         stream: StreamId,
@@ -59,13 +59,13 @@ pub enum Input {
         /// Session it names.
         session: String,
     },
-    /// The stand-in of a daemon that was stopped in order says how its tasks are.
+    /// A keep-alive process reports on the tasks of a stopped daemon.
     Absent {
         /// Call.
         call: CallId,
         /// Caller.
         node: NodeId,
-        /// What it says.
+        /// The report.
         absence: Absence,
     },
     /// A node reports what it observes of its tasks.
@@ -79,32 +79,32 @@ pub enum Input {
         /// Tasks with their statuses.
         updates: Vec<(TaskId, TaskStatus)>,
     },
-    /// A transaction was committed; the state given along holds it.
+    /// A transaction was committed. The accompanying state includes it.
     Committed(Arc<Commit>),
-    /// Commits were missed: everything has to be looked at afresh.
+    /// Commits were missed, so everything must be reconciled.
     Resync,
-    /// A proposed batch is settled.
+    /// A proposed batch was committed or refused.
     Settled {
         /// Batch.
         batch: BatchId,
-        /// How.
+        /// The result.
         outcome: BatchOutcome,
     },
     /// The managers of the cluster changed.
     Managers(Arc<[Manager]>),
-    /// The nodes whose managers do not answer the leader, all of them. The agent of such a node
-    /// shares its machine: after a change of leaders it is not awaited beyond one grace period.
+    /// The full set of nodes whose managers do not respond to the leader. Their agents run on the
+    /// same machines, so after a leader change they get only one grace period.
     Silent(BTreeSet<NodeId>),
-    /// The moment of [`crate::Dispatcher::wake_at`] has come.
+    /// The time from [`crate::Dispatcher::wake_at`] has come.
     Tick,
 }
 
-/// How the tasks of a stopped daemon are.
+/// A report about a stopped daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
-    /// They run on: the node is awaited for another grace period.
+    /// Its tasks are still running, so the node gets another grace period.
     TasksRun,
-    /// Some have ended, or the daemon has been away for too long: the node is not awaited.
+    /// A task has ended, or the daemon has been stopped for too long.
     Over,
     /// The node has left its cluster: it is down, if this machine had its session.
     Left {
@@ -120,33 +120,33 @@ pub struct OpenSession {
     pub stream: StreamId,
     /// Caller.
     pub node: NodeId,
-    /// What it says of itself.
+    /// The node's description.
     pub description: Option<Arc<NodeDescription>>,
-    /// Session it wants to go on with; empty for a new one.
+    /// The session to resume, or empty for a new one.
     pub session: String,
     /// Address it calls from.
     pub addr: String,
-    /// What tells its machine from one with a copy of its certificate; stock engines do not say.
+    /// Distinguishes the machine from clones with the same certificate. Stock engines send none.
     pub machine: Option<u64>,
 }
 
 /// How a batch ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchOutcome {
-    /// Those of its steps that still fitted are committed, and the commit was fed before this.
+    /// Its valid steps were committed, and [`Input::Committed`] was already delivered.
     Committed,
     /// The log refused it.
     Refused,
 }
 
-/// What is to be done.
+/// An action for the shell to perform.
 #[derive(Debug, Clone)]
 pub enum Effect {
     /// Answer a call.
     Answer {
         /// Call.
         call: CallId,
-        /// With what.
+        /// The response.
         result: Result<Answer, CallError>,
     },
     /// Send a session message. No other message follows on this stream before
@@ -165,11 +165,11 @@ pub enum Effect {
         /// Message.
         message: Assignments,
     },
-    /// End a stream with an error. It is not mentioned again.
+    /// Close a stream with an error. No later effect refers to it.
     Close {
         /// Stream.
         stream: StreamId,
-        /// Why.
+        /// The error.
         error: CallError,
     },
     /// Propose changes; the shell answers with [`Input::Settled`].
@@ -184,7 +184,7 @@ pub enum Effect {
 /// Answer to a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The heartbeat counts; the next one is due after this long.
+    /// The heartbeat was accepted.
     Heartbeat {
         /// Time until the next one.
         period: Duration,
@@ -193,7 +193,7 @@ pub enum Answer {
     Recorded,
 }
 
-/// A manager as agents are told of it.
+/// A manager that agents can connect to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manager {
     /// Node.
@@ -204,7 +204,7 @@ pub struct Manager {
     pub weight: i64,
 }
 
-/// What a node is told about itself and the cluster. Always full.
+/// The full session state of a node. It is never incremental.
 #[derive(Debug, Clone)]
 pub struct SessionMessage {
     /// Session.
@@ -219,10 +219,10 @@ pub struct SessionMessage {
     pub root_ca: Vec<u8>,
 }
 
-/// What a node has to run.
+/// A message on the assignments stream.
 #[derive(Debug, Clone)]
 pub struct Assignments {
-    /// Everything, or changes.
+    /// Whether the message is complete or incremental.
     pub kind: AssignmentKind,
     /// Number of the message it builds on; 0 (on the wire: empty) for a complete set.
     pub applies_to: u64,
@@ -235,22 +235,22 @@ pub struct Assignments {
 /// Whether an assignments message holds everything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AssignmentKind {
-    /// Everything; what is not in it must go.
+    /// The full set. The node removes everything else.
     Complete,
     /// Changes on top of the message before.
     Incremental,
 }
 
-/// One change of what a node has to run.
+/// One change of a node's assignments.
 #[derive(Debug, Clone)]
 pub enum AssignmentChange {
     /// New or changed.
     Update(Item),
-    /// No longer.
+    /// Removed.
     Remove(ItemId),
 }
 
-/// Something a node is given.
+/// An object that is assigned to a node.
 #[derive(Debug, Clone)]
 pub enum Item {
     /// A task.
@@ -261,7 +261,7 @@ pub enum Item {
     Config(Arc<Config>),
 }
 
-/// Names something a node was given.
+/// The ID of an [`Item`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ItemId {
     /// A task.

@@ -1,12 +1,12 @@
-//! A new node gets the labels that wait for its host name in the write that makes it ready, so no
-//! task is placed on it without them.
+//! Applies pending labels to a new node by host name. They are written together with its READY
+//! state, so no task is scheduled on the node without them.
 
 use store::{Action, Object, State, Step};
 use types::{Cluster, Node, waiting_labels};
 
-/// The step that makes the record `old` into `new`. The labels leave the cluster in the same step:
-/// a host name is the node's own word, and a second node that claims it must get nothing. Of two
-/// such steps in one batch the second is dropped, and planned again.
+/// Returns the step that updates a node from `old` to `new`. It also removes the labels from the
+/// cluster object: host names are self-reported, so a second node with the same name must get
+/// nothing. If a batch has two such steps, the second is dropped and planned again.
 pub(crate) fn record(view: &State, old: &Node, mut new: Node) -> Step {
     let is_first_word = old.description.is_none() && new.description.is_some();
     let rest = view
@@ -17,7 +17,7 @@ pub(crate) fn record(view: &State, old: &Node, mut new: Node) -> Step {
     Step::together(objects.into_iter().flatten().map(Action::Update))
 }
 
-/// The cluster without the labels that the node got, if it got any.
+/// Moves pending labels to the node, and returns the cluster without them if there were any.
 fn hand_over(cluster: &Cluster, node: &mut Node) -> Option<Cluster> {
     let waiting = waiting_labels::of(&cluster.spec.annotations.labels, node.hostname());
     if waiting.is_empty() {

@@ -1,8 +1,8 @@
 //! The leader's side of every agent: sessions, heartbeats, assignments and status reports.
 //!
-//! [`Dispatcher`] is one value per leadership term. The shell feeds it [`Input`]s together with the
-//! newest *committed* state, and carries out the [`Effect`]s it answers with. What agents are told
-//! is therefore durable, and losing leadership is dropping the value.
+//! There is one [`Dispatcher`] per leadership. The shell passes it [`Input`]s with the latest
+//! *committed* state, and performs the returned [`Effect`]s. Everything that agents receive is
+//! therefore durable. A leader that steps down drops the value.
 //!
 //! Nothing here reads a clock, draws random numbers, does I/O or knows the wire format. Nothing is
 //! written unless something changed: an idle cluster leaves the log alone.

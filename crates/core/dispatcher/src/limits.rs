@@ -1,47 +1,46 @@
-//! The numbers of the dispatcher. SwarmKit's unless the line says why not.
+//! The dispatcher's limits and timeouts. They match SwarmKit unless noted.
 
 use std::time::Duration;
 
-/// Part of the heartbeat period that is random in either direction: a tenth. Keeps the heartbeats
-/// of nodes that registered together apart.
+/// The heartbeat jitter is ±10%, which spreads out nodes that registered together.
 pub const HEARTBEAT_JITTER_DIVISOR: u64 = 10;
 
-/// Registrations of one node within [`REGISTRATION_WINDOW`]; further ones are put off. SwarmKit has
-/// 3; but a leader that is demoted registers four times within a second (leadership moves, its
-/// manager ends, it has a new certificate, perhaps it was asked for one before), and a healthy node
-/// that is put off for longer than its heartbeats are awaited loses its tasks.
+/// The maximum number of registrations per node within [`REGISTRATION_WINDOW`].
+///
+/// SwarmKit allows 3, but a demoted leader can register four times in a second: when leadership
+/// moves, when its manager stops, and for up to two certificates. A healthy node that is
+/// rate-limited past its heartbeat deadline loses its tasks.
 pub const REGISTRATIONS_MAX: u32 = 8;
 
-/// Span in which registrations of a node are counted.
+/// The window of the registration rate limit.
 pub const REGISTRATION_WINDOW: Duration = Duration::from_secs(8);
 
-/// Least time between two batches of reports and node updates. SwarmKit has 100 ms; a batch here
-/// is a few small deltas, and the first one after a pause does not wait at all.
+/// The minimum time between batches. SwarmKit uses 100 ms, but batches here are small deltas.
 pub const BATCH_PACE: Duration = Duration::from_millis(10);
 
-/// Reports after which a batch does not wait: about half a mebibyte of log.
+/// The number of reports at which a batch is proposed immediately: about 0.5 MiB of log.
 pub const BATCH_REPORTS_MAX: usize = 2_000;
 
-/// Batches proposed and not settled. More would only lengthen the queue behind a slow disk; what
-/// arrives meanwhile is merged per task.
+/// The maximum number of batches in flight. More would only queue behind a slow disk, while waiting
+/// reports can be merged.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
-/// Pause after the log refused a batch (no room on disk, leadership ending).
+/// The delay after the log refused a batch, because the disk is full or the leadership is ending.
 pub const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Least time between two assignment messages to one node. SwarmKit waits for 100 ms of quiet;
-/// here the first message after a pause leaves at once and the next ones gather for this long.
+/// The minimum time between assignment messages to one node. SwarmKit waits for 100 ms of quiet;
+/// here the first message after an idle period is sent immediately.
 pub const ASSIGNMENTS_PACE: Duration = Duration::from_millis(20);
 
 /// Tasks changed by one incremental message. SwarmKit sends at 100; agents take any number, and
 /// 1,000 tasks are about a mebibyte.
 pub const ASSIGNMENTS_TASKS_MAX: usize = 1_000;
 
-/// How late a heartbeat deadline may be noticed before the dispatcher blames itself: then the
-/// leader was stalled (paused machine, starved thread) and the nodes get another period.
+/// A deadline that is noticed later than this means that the leader was stalled (paused machine,
+/// starved thread). Overdue nodes then get another period.
 pub const STALL_MAX: Duration = Duration::from_secs(1);
 
-/// Pause before tasks of a lost node are looked at again after they were given up.
+/// The delay before a lost node is checked again for tasks to orphan.
 pub const ORPHAN_RECHECK: Duration = Duration::from_secs(60);
 
 /// Weight of every manager in the list sent to agents.
@@ -50,22 +49,20 @@ pub const MANAGER_WEIGHT: i64 = 10;
 /// Bytes kept of a node's reason for not running tasks: one sentence.
 pub const TROUBLE_BYTES_MAX: usize = 512;
 
-/// How long a stock agent takes to have another session when the manager that it speaks through
-/// falls silent: it gives a heartbeat 5 s (`dispatcherRPCTimeout`) and then dials. Our agents
-/// notice sooner.
+/// The time that a stock agent needs to reconnect when its manager stops responding. Its heartbeat
+/// times out after 5 s (`dispatcherRPCTimeout`). swarmd agents notice sooner.
 pub const STOCK_AGENT_NOTICES: Duration = Duration::from_secs(6);
 
-/// How long a new leader awaits nodes at least. An agent whose leader lost power finds out when its
-/// next heartbeat (2 s) is not answered (5 s), and may then dial a manager that is gone as well
-/// (5 s): nodes that are well must not be called down for that. SwarmKit's number as well. A node
-/// whose manager is silent too is not awaited for so long ([`crate::Input::Silent`]).
+/// The minimum time that a new leader waits for nodes, as in SwarmKit. After a power cut of the
+/// leader, an agent needs its next heartbeat (2 s), the timeout (5 s), and perhaps a dial to
+/// another dead manager (5 s). [`crate::Input::Silent`] shortens the wait.
 pub const AWAITED_MIN: Duration = Duration::from_secs(15);
 
-/// Heartbeats that prove a machine alive after another one claimed its node. One may have been on
-/// its way when the machine died.
+/// The number of heartbeats that prove a machine alive after another one claimed its node. One may
+/// have been in transit when the machine died.
 pub const HEARTBEATS_AS_PROOF: u64 = 2;
 
-/// Machines that are remembered to claim one node: all that were made from one image.
+/// The maximum number of tracked machines that claim one node, such as clones of one image.
 pub const CLAIMS_MAX: usize = 256;
 
 /// How long workers are awaited after a restore or a forced new cluster. Most managers that they

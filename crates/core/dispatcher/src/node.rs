@@ -1,4 +1,4 @@
-//! What the leader knows of one node beyond the store: its session, and what its record should say.
+//! The leader's in-memory state of one node: its session and its desired status.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -28,13 +28,13 @@ pub(crate) enum Presence {
     /// Nothing is known, and nothing is to be written.
     #[default]
     Absent,
-    /// Was not down when this leader took over and has not been heard of since.
+    /// The node was not down when this leader took over, and has not registered yet.
     Awaited,
     /// Has a session.
     Present(Box<Session>),
-    /// Its daemon was stopped in order, and a stand-in says that its tasks run on.
+    /// Its daemon stopped gracefully, and the keep-alive process reports that its tasks still run.
     Away {
-        /// When this leader first heard so.
+        /// The time of the first such report to this leader.
         since: Timestamp,
         /// The machine of its last session, if this leader saw that.
         machine: Option<u64>,
@@ -52,7 +52,7 @@ pub(crate) struct Session {
     pub(crate) id: SessionId,
     pub(crate) addr: String,
     pub(crate) description: Option<Arc<NodeDescription>>,
-    /// The node's record says that it is ready, and the node may be told so.
+    /// Whether READY is committed, so that session messages may be sent.
     pub(crate) announced: bool,
     pub(crate) outlet: Option<Outlet>,
     pub(crate) assignments: Option<AssignmentSet>,
@@ -60,7 +60,7 @@ pub(crate) struct Session {
     pub(crate) heartbeats: u64,
     /// Other machines that claim the node, with the count of heartbeats when each first did.
     pub(crate) claims: BTreeMap<u64, u64>,
-    /// What users see beside the node's state.
+    /// The status message of the node.
     pub(crate) message: String,
 }
 
@@ -79,7 +79,7 @@ struct Registrations {
     count: u32,
 }
 
-/// What a node's record should say.
+/// The status and description that a node's record should have.
 #[derive(Debug)]
 pub(crate) struct Wanted<'a> {
     status: NodeStatus,
@@ -96,7 +96,7 @@ impl Entry {
         }
     }
 
-    /// The machine that speaks for the node, where that is known.
+    /// Returns the ID of the node's machine, if known.
     pub(crate) fn machine(&self) -> Option<u64> {
         match &self.presence {
             Presence::Present(session) => session.machine,
@@ -116,7 +116,7 @@ impl Entry {
         r.count <= REGISTRATIONS_MAX
     }
 
-    /// What the node's record should say, if anything.
+    /// Returns the desired record, or `None` to leave it unchanged.
     pub(crate) fn wanted<'a>(&'a self, node: &'a Node) -> Option<Wanted<'a>> {
         let addr = node.status.addr.clone();
         let (state, message, addr, description) = match &self.presence {
@@ -146,27 +146,27 @@ impl Entry {
     }
 }
 
-/// What users see of a node between two leaders. SwarmKit's words.
+/// The status message after a leader change, as in SwarmKit.
 const LEADER_CHANGED: &str = "Node moved to \"unknown\" state due to leader change in cluster";
 
-/// What users see of a node whose daemon is expected back.
+/// The status message while a stopped daemon is expected back.
 const AWAY: &str = "swarmd is stopped and expected back; its tasks run on";
 
-/// The same once it is not awaited any more.
+/// The status message once a stopped daemon has timed out.
 pub(crate) const STAYED_AWAY: &str = "swarmd is stopped";
 
-/// What users see of a node that stopped answering. SwarmKit's words.
+/// The status message after missed heartbeats, as in SwarmKit.
 pub(crate) const HEARTBEAT_FAILURE: &str = "heartbeat failure";
 
-/// The same for a node that this leader never heard of.
+/// The status message of a node that never registered with this leader.
 pub(crate) const HEARTBEAT_FAILURE_UNKNOWN: &str =
     "heartbeat failure for node in \"unknown\" state";
 
 // === impl Session ===
 
 impl Session {
-    /// Why a caller must not take this session's place: it is another machine, and this one is
-    /// still connected. A copy of the node would report all of its tasks as gone.
+    /// Rejects a registration from another machine while this session is connected. A clone would
+    /// report all of the node's tasks as gone.
     pub(crate) fn defend(&mut self, open: &OpenSession) -> Option<CallError> {
         let other = open.machine?;
         if self.machine? == other || self.streams().next().is_none() {
@@ -180,7 +180,7 @@ impl Session {
         if self.heartbeats - first < HEARTBEATS_AS_PROOF {
             return Some(CallError::Contested(self.addr.clone()));
         }
-        // Should it come again, the proof is needed again.
+        // A later attempt needs new proof.
         self.claims.remove(&other);
         self.message = format!("a copy of this node at {} was refused", open.addr);
         Some(CallError::Duplicate {
@@ -199,10 +199,10 @@ impl Session {
     }
 }
 
-// === impl Wanted ===
+// === impl DesiredRecord ===
 
 impl Wanted<'_> {
-    /// Whether the record says it already.
+    /// Whether the stored record already matches.
     pub(crate) fn is_met(&self, node: &Node) -> bool {
         let described = match &self.description {
             None => true,
@@ -211,7 +211,7 @@ impl Wanted<'_> {
                 .as_ref()
                 .is_some_and(|d| d == wanted.as_ref()),
         };
-        // While a node is unknown its message is whatever the first leader that lost it wrote.
+        // An unknown node keeps the message from the first leader change.
         let same_status = if self.status.state == NodeState::Unknown {
             node.status.state == NodeState::Unknown
         } else {
@@ -220,7 +220,7 @@ impl Wanted<'_> {
         described && same_status
     }
 
-    /// The record as it should be.
+    /// Returns the updated node.
     pub(crate) fn applied_to(self, node: &Node) -> Node {
         let mut node = node.clone();
         node.status = self.status;
@@ -231,8 +231,8 @@ impl Wanted<'_> {
     }
 }
 
-/// Whether a node must be told of a change of its record. Its status and description are its own
-/// news, and record facts mean nothing to it.
+/// Whether a node change must be sent to its agent. The agent is the source of the status and the
+/// description, and does not use the metadata.
 pub(crate) fn concerns_agent(old: &Node, new: &Node) -> bool {
     old.spec != new.spec
         || old.role != new.role

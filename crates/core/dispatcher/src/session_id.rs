@@ -1,17 +1,17 @@
-//! Names of sessions, never used twice.
+//! Unique session IDs.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Names one registration of one node with one leader.
+/// Identifies one registration of a node with a leader.
 ///
-/// The term and a counter make it unique within a cluster; the random part keeps it unique when
-/// a cluster is started anew from old state and terms repeat.
+/// The term and a counter make it unique within a cluster. The nonce keeps it unique when terms
+/// repeat after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId {
     /// Term of the leader.
     pub term: u64,
-    /// Registrations with that leader before this one.
+    /// The number of this registration with that leader.
     pub serial: u64,
     /// Random.
     pub nonce: u64,
@@ -23,7 +23,7 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// The text is not a session id that this program hands out.
+/// A malformed session ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not a session id of this cluster")]
 pub struct ParseSessionIdError;

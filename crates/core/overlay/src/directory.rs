@@ -1,4 +1,4 @@
-//! What a node knows of the networks that its tasks are on.
+//! The endpoints and DNS names of one network, as a node knows them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,26 +13,26 @@ use crate::names::Meaning;
 use crate::news::News;
 use crate::reserved::OnNetwork;
 
-/// A task on a network, as nodes are told of it.
+/// A task or standalone container on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The node that runs it.
     pub node: NodeId,
-    /// Where packets to it are sent; `None` while nobody knows.
+    /// The data path address of its node, if known.
     pub host: Option<IpAddr>,
     /// Task.
     pub task: TaskId,
-    /// Its name, such as `web.1.9glogtc6m7sbjzd`; without the id it is that of its slot.
+    /// Its name, such as `web.1.9glogtc6m7sbjzd`. Without the ID, this names its slot.
     pub name: String,
     /// Name of its service.
     pub service: String,
     /// Other names of the service on this network.
     pub aliases: Vec<String>,
-    /// The address that stands for the service on this network, if it has one.
+    /// The virtual IP of its service on this network, if any.
     pub virtual_ip: Option<Ipv4Addr>,
-    /// Whether its service sends it work.
+    /// Whether load balancing sends it new connections.
     pub serves: bool,
-    /// Whether its spec names servers that it asks about all other names.
+    /// Whether its spec sets upstream DNS servers.
     pub has_nameservers: bool,
     /// The host name that its spec gives it; empty if there is none.
     pub hostname: String,
@@ -42,7 +42,7 @@ pub struct Entry {
     pub stack: String,
     /// Whether its node is up and answers probes of the UDP port.
     pub answers_probes: bool,
-    /// The engine's id of the endpoint of a container that is no task; empty for tasks.
+    /// The engine's endpoint ID for a standalone container; empty for tasks.
     pub endpoint: String,
 }
 
@@ -54,7 +54,7 @@ pub struct Directory {
     /// UDP port of the traffic between nodes.
     pub vxlan_port: u16,
     pub(crate) entries: OrdMap<Ipv4Addr, Entry>,
-    /// Addresses that go by a name, in lower case.
+    /// The addresses of each lowercase DNS name.
     pub(crate) names: OrdMap<String, OrdMap<Ipv4Addr, Meaning>>,
     pub(crate) reserved: OnNetwork,
 }
@@ -64,15 +64,15 @@ pub struct Directory {
 pub struct Attached {
     /// The node.
     pub node: NodeId,
-    /// The [version](crate::Registry::version) that this was told from; 0 if that is unknown.
+    /// The [registry version](crate::Registry::version) of the last update, or 0 if unknown.
     pub version: u64,
-    /// By id.
+    /// The networks, by ID.
     pub networks: BTreeMap<NetworkId, Arc<Directory>>,
-    /// The ports that every node opens, if this one takes part.
+    /// The routing mesh, if this node is part of it.
     pub mesh: Option<Arc<Mesh>>,
     /// Present while the cluster uses WireGuard.
     pub encryption: Option<Encryption>,
-    /// Where others send packets to this node, as far as it has heard.
+    /// The data path address of this node, once an update has included it.
     pub(crate) host: Option<IpAddr>,
 }
 
@@ -89,7 +89,7 @@ impl Attached {
         }
     }
 
-    /// The address that news give for this node, if they do.
+    /// Extracts this node's data path address from an update.
     fn own_host(&self, news: &News) -> Option<IpAddr> {
         match news {
             News::Changed { entries, .. } => {
@@ -104,7 +104,7 @@ impl Attached {
         }
     }
 
-    /// Learns what managers tell.
+    /// Applies an update from the leader.
     pub fn learn(&mut self, news: News) {
         self.host = self.own_host(&news).or(self.host);
         match news {
@@ -165,7 +165,7 @@ impl Attached {
 }
 
 impl Directory {
-    /// A network on which nobody is.
+    /// Creates an empty directory.
     pub fn new(network: Arc<Network>, vxlan_port: u16) -> Self {
         Self {
             network,
@@ -176,12 +176,12 @@ impl Directory {
         }
     }
 
-    /// Who is on it, by address.
+    /// Returns the endpoints, by address.
     pub fn entries(&self) -> &OrdMap<Ipv4Addr, Entry> {
         &self.entries
     }
 
-    /// The addresses that stand for services, each with those of the tasks that serve.
+    /// Returns each virtual IP with the addresses of its serving tasks.
     pub fn virtual_ips(&self) -> BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> {
         let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (address, entry) in &self.entries {

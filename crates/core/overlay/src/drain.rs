@@ -1,7 +1,7 @@
-//! Decides when no node sends new connections to a task that is to stop.
+//! Connection draining: determines when no node sends new connections to a stopping task.
 //!
-//! Each [`Registry`] has a version. The leader notes which version it has told each node, and nodes
-//! confirm the version that their kernel holds. See decision 0188.
+//! The leader records which [`Registry`] version it has sent to each node, and nodes confirm the
+//! version that they have applied to their kernel. See decision 0188.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,23 +10,23 @@ use types::{NodeId, NodeState, Task};
 
 use crate::registry::{Registry, serves};
 
-/// How far one node has followed the registry.
+/// The progress of one node.
 #[derive(Debug, Clone, Copy, Default)]
 struct Receipt {
     /// The latest version that was compared with what the node knows.
     compared: u64,
-    /// The latest version that had news for the node.
+    /// The latest version that had updates for the node.
     sent: u64,
-    /// The latest version that the node's kernel holds.
+    /// The latest version that the node has confirmed.
     applied: u64,
 }
 
-/// How far each node has followed the registry of one manager.
+/// The registry versions that each node was sent and has applied.
 #[derive(Debug, Default)]
 pub struct Receipts(BTreeMap<NodeId, Receipt>);
 
 impl Receipts {
-    /// Notes that a node has been told all of a version, and whether that was anything.
+    /// Records that a node was sent all updates up to `version`, and whether there were any.
     pub fn told(&mut self, node: NodeId, version: u64, had_news: bool) {
         let receipt = self.0.entry(node).or_default();
         receipt.compared = receipt.compared.max(version);
@@ -35,7 +35,7 @@ impl Receipts {
         }
     }
 
-    /// Notes that a node's kernel holds a version. A version that was never sent is from another
+    /// Records that a node has applied a version. A version that was never sent belongs to another
     /// history, such as the one before a restore, and is ignored.
     pub fn confirm(&mut self, node: NodeId, version: u64) {
         if let Some(receipt) = self.0.get_mut(&node).filter(|r| version <= r.sent) {
@@ -43,7 +43,7 @@ impl Receipts {
         }
     }
 
-    /// Whether a node's kernel holds all that concerns it of a version.
+    /// Whether a node has applied all of its updates up to `version`.
     pub fn has_applied(&self, node: NodeId, version: u64) -> bool {
         let holds = |r: &Receipt| r.compared >= version && r.applied >= r.sent.min(version);
         self.0.get(&node).is_some_and(holds)
@@ -55,8 +55,8 @@ impl Receipts {
     }
 }
 
-/// Whether a task has been taken out of load balancing in favour of another one. If no other task
-/// takes its clients, waiting would only keep them from its successor.
+/// Whether a task has left load balancing while another task of its service serves. Without such a
+/// task, draining would only delay the successor.
 pub fn is_draining(view: &State, task: &Task) -> bool {
     let mut others = task
         .service_id
@@ -66,8 +66,8 @@ pub fn is_draining(view: &State, task: &Task) -> bool {
 }
 
 impl Registry {
-    /// The nodes that may have sent connections to a task and are not down. `None` while this
-    /// version still leads connections to the task.
+    /// Returns the live nodes that may have sent connections to a task, or `None` while this
+    /// version still routes connections to it.
     pub fn senders(&self, view: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
         let mut nodes = BTreeSet::new();
         let networks = task.networks.iter();

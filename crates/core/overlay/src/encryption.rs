@@ -15,7 +15,7 @@ use crate::registry::data_path_port;
 /// How a cluster uses WireGuard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncryptionSettings {
-    /// Whether that is for all traffic.
+    /// Whether all traffic is encrypted.
     pub mode: TrafficEncryption,
     /// Its UDP port on every node.
     pub port: u16,
@@ -32,7 +32,7 @@ pub struct Peer {
     pub endpoint: Option<IpAddr>,
     /// Whether it is expected to answer.
     pub is_up: bool,
-    /// Whether it is to rotate its key.
+    /// Whether its key is due for rotation.
     pub is_key_due: bool,
 }
 
@@ -60,16 +60,16 @@ pub enum Underlay {
     /// The machine's own network, over IPv4.
     #[default]
     Plain,
-    /// The same over IPv6. A VXLAN device sends in one family.
+    /// The machine's own network, over IPv6. A VXLAN device uses only one family.
     PlainIpv6,
     /// WireGuard, in which nodes have these addresses.
     Encrypted(BTreeMap<NodeId, Ipv4Addr>),
 }
 
-/// What a node does about its key.
+/// A node's next step in key rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyStep {
-    /// Nothing.
+    /// Keep the current key.
     Keep,
     /// Generate the next key and report it.
     Propose,
@@ -134,7 +134,7 @@ impl Encryption {
             || known.is_some_and(|known| known.settings.mode == TrafficEncryption::On)
     }
 
-    /// What turns `told` into `known`, if they differ.
+    /// Returns the difference from `sent` to `known`, if any.
     pub(crate) fn news(told: Option<&Self>, known: Option<&Self>) -> Option<EncryptionNews> {
         let none = OrdMap::new();
         let before = told.map_or(&none, |told| &told.peers);
@@ -155,7 +155,7 @@ impl Encryption {
 }
 
 impl Attached {
-    /// What carries the traffic of a network, or of the routing mesh.
+    /// Returns the underlay of a network or of the routing mesh.
     pub fn underlay(&self, network: &Network) -> Underlay {
         if !Encryption::covers(self.encryption.as_ref(), network) {
             return match self.host {
@@ -174,7 +174,8 @@ impl Underlay {
         matches!(self, Self::Encrypted(_))
     }
 
-    /// Where packets for a node with the address `host` go. Encrypted ones never go to `host`.
+    /// Returns the VXLAN destination for a node with the address `host`. It is never `host` if the
+    /// underlay is encrypted.
     pub fn destination(&self, node: NodeId, host: Option<IpAddr>) -> Option<IpAddr> {
         match self {
             Self::Plain => host.filter(IpAddr::is_ipv4),

@@ -1,9 +1,10 @@
-//! Who is on which network of the cluster, where, and under which names.
+//! The control plane of overlay networks: endpoints, service discovery and the routing mesh.
 //!
-//! Managers read it from the tables ([`Registry`]) and tell each node of the networks that its
-//! tasks are on ([`Told`]); a node keeps what it was told ([`Attached`]) and answers from it what a
-//! name means. The ports that every node opens are known in the same way ([`Mesh`]). Nothing here
-//! chooses an address (the allocator does), sends a message or touches a kernel.
+//! Managers derive a [`Registry`] from the cluster state. A [`NodeSubscription`] turns it into the
+//! [`NetworkUpdate`]s for one node. The node applies them to its [`NodeNetworks`], which resolves
+//! DNS names and includes the routing [`Mesh`].
+//!
+//! This crate does no I/O. `allocator` assigns the addresses, and `dataplane` programs the kernel.
 
 mod directory;
 mod drain;

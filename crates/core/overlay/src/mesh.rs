@@ -1,4 +1,4 @@
-//! The routing mesh: ports that every node opens, and the tasks behind them.
+//! The nodes and backends of the routing mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,16 +15,16 @@ use types::{Network, NetworkId, Node, NodeId, NodeState, Task, TaskId};
 
 use crate::registry::{answers_probes, host_of, serves};
 
-/// All of the mesh, which every node that takes part knows.
+/// The state of the routing mesh. Every participating node has a full copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mesh {
-    /// The network that the tunnels between nodes are.
+    /// The ingress network.
     pub network: Arc<Network>,
     /// UDP port of the traffic between nodes.
     pub vxlan_port: u16,
     /// The nodes that take part.
     pub nodes: OrdMap<NodeId, Gate>,
-    /// Tasks with ports that every node opens.
+    /// The tasks that have ingress ports.
     pub backends: OrdMap<TaskId, Backend>,
 }
 
@@ -33,7 +33,7 @@ pub struct Mesh {
 pub struct Gate {
     /// Its address in the tunnels.
     pub address: Ipv4Addr,
-    /// Where packets to it are sent; `None` while nobody knows.
+    /// Its data path address, if known.
     pub host: Option<IpAddr>,
     /// The IPv6 addresses from which the machine may connect.
     pub ipv6_addresses: Vec<Ipv6Addr>,
@@ -41,14 +41,14 @@ pub struct Gate {
     pub answers_probes: bool,
 }
 
-/// A task behind ports that every node opens.
+/// A task that has ingress ports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backend {
     /// The node that runs it.
     pub node: NodeId,
-    /// The ports, those of the node alone among them.
+    /// All of its ports, including host-mode ones.
     pub endpoint: Arc<Endpoint>,
-    /// Whether its service sends it work.
+    /// Whether load balancing sends it new connections.
     pub serves: bool,
     /// Whether its ports are open to IPv6 clients.
     pub has_ipv6: bool,
@@ -56,7 +56,7 @@ pub struct Backend {
     pub matching: BTreeMap<String, BTreeSet<NodeId>>,
 }
 
-/// What is new of the mesh; `None` for what is gone.
+/// A change of the mesh. `None` marks a removal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MeshNews {
     /// Nodes.
@@ -66,7 +66,7 @@ pub struct MeshNews {
 }
 
 impl Mesh {
-    /// A mesh that nobody takes part in.
+    /// Creates an empty mesh.
     pub fn new(network: Arc<Network>, vxlan_port: u16) -> Self {
         Self {
             network,
@@ -76,7 +76,7 @@ impl Mesh {
         }
     }
 
-    /// Takes in what is new.
+    /// Applies an update.
     pub(crate) fn learn(&mut self, news: MeshNews) {
         for (node, gate) in news.nodes {
             put(&mut self.nodes, node, gate);
@@ -86,7 +86,7 @@ impl Mesh {
         }
     }
 
-    /// What whoever knows this has to be told to know `newer`.
+    /// Returns the difference from `self` to `newer`.
     pub(crate) fn news(&self, newer: &Self) -> MeshNews {
         MeshNews {
             nodes: differences(&self.nodes, &newer.nodes),
@@ -96,12 +96,12 @@ impl Mesh {
 }
 
 impl Backend {
-    /// The ports that every node opens.
+    /// Returns the ingress ports.
     pub fn ports(&self) -> impl Iterator<Item = &PortConfig> {
         published(&self.endpoint)
     }
 
-    /// Where a node opens one of its ports, if it does.
+    /// Returns the address or interface on which `node` publishes a port, if it does.
     pub fn bind(&self, port: &PortConfig, node: NodeId) -> Option<Bind> {
         let scope = port.scope()?;
         let matching = self.matching.get(&port.name);
@@ -109,7 +109,7 @@ impl Backend {
         is_here.then_some(scope.bind)
     }
 
-    /// The place of a task in the mesh, if it has one.
+    /// Describes a task, if it is active and has ingress ports.
     pub(crate) fn of(task: &Task, view: &State) -> Option<Self> {
         let endpoint = task.endpoint.as_ref().filter(|_| task.is_active())?;
         published(endpoint).next()?;
@@ -143,7 +143,7 @@ pub(crate) fn is_reachable(node: Option<&Arc<Node>>) -> bool {
 }
 
 impl Gate {
-    /// The place of a node in the mesh, if it has one.
+    /// Describes a node, if it has an address on the ingress network.
     pub(crate) fn of(node: &Node, mesh: NetworkId) -> Option<Self> {
         let attached = node.attachments.iter().find(|a| a.network.id == mesh)?;
         let own = node
@@ -169,7 +169,7 @@ fn published(endpoint: &Endpoint) -> impl Iterator<Item = &PortConfig> {
     ports.filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port != 0)
 }
 
-/// Makes a map hold this, or nothing; returns whether that is new.
+/// Inserts a value, or removes the key for `None`. Returns whether the map changed.
 pub(crate) fn put<K: Ord + Clone, V: Clone + PartialEq>(
     map: &mut OrdMap<K, V>,
     key: K,

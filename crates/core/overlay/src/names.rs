@@ -1,19 +1,18 @@
-//! What names mean on a network.
+//! Service discovery: resolves DNS names on overlay networks.
 //!
-//! | name | means |
+//! | Name | Resolves to |
 //! |---|---|
-//! | `web`, or an alias | the service: its virtual address, or all tasks that serve |
+//! | `web`, or an alias | the service's virtual IP, or all tasks that serve |
 //! | `tasks.web`, also with an alias | all tasks that serve |
 //! | `web.1` | the task in that slot, whether it serves or not |
 //! | `web.1.9glogtc6m7sb…` | that task |
 //! | a host name, a short container id | the tasks that have it and serve; if none does, all |
-//! | name or alias of a container that is no task | all such containers that have it |
+//! | the name or alias of a standalone container | all containers that have it |
 //!
-//! Each also with the name of the network behind it: `web.front`. Names are told apart regardless
-//! of case. Where a name means several things, the asker's own stack comes first, then any other
-//! name before a host name, then the asker's own kind (task or not), then the network on which it
-//! is asked. A name of a service of the asker's stack never means another stack's service, even
-//! while the own one has no task.
+//! Names are case-insensitive, and may be qualified with the network: `web.front`. An ambiguous
+//! name prefers the client's own stack, then anything other than a host name, then the client's own
+//! kind (task or container), then the network of the query. A service name in the client's stack
+//! never resolves to another stack, even while that service has no task.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -23,14 +22,14 @@ use types::{Network, NetworkId};
 
 use crate::directory::{Attached, Directory, Entry};
 
-/// Characters of an id that tell it from others, as engines print them.
+/// The length of a short ID, as Docker prints it.
 pub const SHORT_ID_LEN: usize = 12;
 
-/// What engines call a network of the cluster, for a task of `service`. The id is in it because an
-/// engine may have a network of that name itself.
+/// Returns the engine's name for an overlay network, for a task of `service`. It includes the ID,
+/// because the engine may have a local network of the same name.
 ///
-/// An engine answers for the host names of the containers on one of its networks before the cluster
-/// is asked. So a service that sets host names has a network of the engine to itself.
+/// The engine resolves the host names on its networks before it queries the cluster. A service that
+/// sets a host name therefore gets a separate engine network.
 pub fn engine_network_name(network: &Network, service: &str, has_hostname: bool) -> String {
     let (name, id) = (&network.spec.annotations.name, network.id.to_string());
     let shared = format!("{name}.{id:.SHORT_ID_LEN$}");
@@ -40,23 +39,23 @@ pub fn engine_network_name(network: &Network, service: &str, has_hostname: bool)
     }
 }
 
-/// Ends the names that [`attached_network_name`] makes.
+/// The suffix of the names from [`attached_network_name`].
 pub const ATTACHED_SUFFIX: &str = ".attached";
 
-/// What engines call a network of the cluster for containers that are no tasks. They have it to
-/// themselves, so that the engine does not answer tasks with their names.
+/// Returns the engine's name for an overlay network, for standalone containers. They get a separate
+/// engine network, so that the engine does not resolve their names for tasks.
 pub fn attached_network_name(network: &Network) -> String {
     let name = &network.spec.annotations.name;
     format!("{name}.{}{ATTACHED_SUFFIX}", network.id)
 }
 
-/// The cluster's name and id of a network, if [`attached_network_name`] made this name.
+/// Parses a name from [`attached_network_name`] into the network's name and ID.
 pub fn read_attached_network_name(of_engine: &str) -> Option<(&str, NetworkId)> {
     let (name, id) = of_engine.strip_suffix(ATTACHED_SUFFIX)?.rsplit_once('.')?;
     Some((name, id.parse().ok()?))
 }
 
-/// What a name means to a task that goes by it.
+/// The kind of a DNS name, which determines the address that an endpoint contributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Meaning {
     Task,
@@ -65,29 +64,29 @@ pub(crate) enum Meaning {
     Host,
 }
 
-/// A task that goes by a name.
+/// An endpoint that has the queried name.
 struct Match<'a> {
     address: Ipv4Addr,
     entry: &'a Entry,
     meaning: Meaning,
 }
 
-/// Whom a task asks about names that are not the cluster's.
+/// The DNS servers that resolve external names for a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     /// The name servers of its node.
     OfNode,
-    /// Those that its spec names.
+    /// The name servers in its spec.
     Own,
-    /// Nobody: it has no way out.
+    /// None, because the task has no external access.
     Nobody,
 }
 
 impl Attached {
-    /// The addresses that a name means to the task that has `asker` as its address on `network`:
-    /// none while a service has no task that serves, `None` if nothing in the cluster goes by it.
-    /// It is looked for on all networks of the task. To a task of such a service its name means
-    /// the task itself, whose health check could otherwise never pass.
+    /// Resolves a name on all networks of the task that has the address `client` on `network`.
+    ///
+    /// Returns `None` for an unknown name, and no addresses for a service without serving tasks. A
+    /// task of that service gets its own address instead, so that its health check can pass.
     pub fn resolve(
         &self,
         network: NetworkId,
@@ -130,8 +129,8 @@ impl Attached {
         })
     }
 
-    /// Whom the task at `asker` may ask about all else. Whoever is not known on an internal network
-    /// may ask nobody: a container can claim any address.
+    /// Returns the upstream servers of a client. An unknown address on an internal network gets
+    /// none, because a container can spoof its address.
     pub fn next(&self, network: NetworkId, asker: Ipv4Addr) -> Next {
         let Some(here) = self.networks.get(&network) else {
             return Next::Nobody;
@@ -146,8 +145,8 @@ impl Attached {
         }
     }
 
-    /// The name of whoever has an address, as the task at `asker` sees it. It is the one that the
-    /// engine gives on the task's own node, where the cluster is not asked.
+    /// Resolves an address to a name. The name matches the one that the engine returns for local
+    /// containers, for which it does not query the cluster.
     pub fn name_of(
         &self,
         network: NetworkId,
@@ -160,14 +159,14 @@ impl Attached {
         })
     }
 
-    /// The IPv6 addresses that go with those of these addresses that are on dual-stack networks.
+    /// Maps the addresses on dual-stack networks to IPv6, and drops the others.
     pub fn ipv6_of(&self, addresses: &[Ipv4Addr]) -> Vec<Ipv6Addr> {
         let networks: Vec<_> = self.dual_stacks().collect();
         let ipv6 = |address: &Ipv4Addr| networks.iter().find_map(|dual| dual.ipv6_of(*address));
         addresses.iter().filter_map(ipv6).collect()
     }
 
-    /// The IPv4 address that goes with an address on a dual-stack network.
+    /// Maps an address on a dual-stack network to IPv4.
     pub fn ipv4_of(&self, address: Ipv6Addr) -> Option<Ipv4Addr> {
         self.dual_stacks().find_map(|dual| dual.ipv4_of(address))
     }
@@ -178,7 +177,7 @@ impl Attached {
             .filter_map(|d| d.network.dual_stack())
     }
 
-    /// This network, then the others of the task that is at `asker` there.
+    /// Returns `network`, then the client's other networks.
     fn networks_of(&self, network: NetworkId, asker: Ipv4Addr) -> impl Iterator<Item = &Directory> {
         let here = self.networks.get(&network);
         let own = here.and_then(|here| here.entries.get(&asker));
@@ -190,7 +189,7 @@ impl Attached {
 }
 
 impl Directory {
-    /// Whether a service of a stack has a name, which is in lower case, on this network.
+    /// Whether a service of `stack` reserves a lowercase name on this network.
     fn reserves(&self, stack: &str, name: &str) -> bool {
         let name = name.strip_prefix("tasks.").unwrap_or(name);
         let mut own = self.reserved.values().filter(|names| names.stack == stack);
@@ -207,7 +206,7 @@ impl Directory {
         self.lookup(&name).any(|m| m.entry.task == entry.task)
     }
 
-    /// Who goes by a name, which is in lower case.
+    /// Returns the endpoints that have a lowercase name.
     fn lookup(&self, name: &str) -> impl Iterator<Item = Match<'_>> {
         let network = self.network.spec.annotations.name.to_lowercase();
         let bare = || name.strip_suffix(&network)?.strip_suffix('.');
@@ -226,7 +225,7 @@ impl Directory {
 }
 
 impl Match<'_> {
-    /// What it adds to the answer.
+    /// Returns the address that this endpoint adds to the answer.
     fn answer(&self) -> Option<Ipv4Addr> {
         let serving = Some(self.address).filter(|_| self.entry.serves);
         match self.meaning {
@@ -238,12 +237,12 @@ impl Match<'_> {
 }
 
 impl Entry {
-    /// Whether it is a container that is no task.
+    /// Whether this is a standalone container.
     pub fn is_attachment(&self) -> bool {
         !self.endpoint.is_empty()
     }
 
-    /// What the engine of its node calls the network.
+    /// Returns the name of the network in this endpoint's engine.
     pub fn engine_network_name(&self, network: &Network) -> String {
         if self.is_attachment() {
             return attached_network_name(network);
@@ -255,7 +254,7 @@ impl Entry {
         format!("{}.{}", self.name, self.engine_network_name(network))
     }
 
-    /// All that it goes by, in lower case. Of two equal names the later one counts.
+    /// Returns all DNS names of the endpoint, in lowercase. A later duplicate takes precedence.
     pub(crate) fn names(&self, network: &Network) -> Vec<(String, Meaning)> {
         let mut names = Vec::new();
         let mut add = |name: &str, meaning| {

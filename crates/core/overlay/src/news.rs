@@ -1,4 +1,4 @@
-//! What a node is told, and what it was told before.
+//! The network updates that the leader sends to nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,30 +13,30 @@ use crate::mesh::{Mesh, MeshNews};
 use crate::registry::{Place, Registry, Roster};
 use crate::reserved::{self, OnNetwork, Reservation};
 
-/// Most entries told at a time; one is a few hundred bytes.
+/// The maximum number of entries in one update. Each takes a few hundred bytes.
 pub const ENTRIES_PER_NEWS_MAX: usize = 1_000;
 
-/// Something new about the networks of a node.
+/// A change of a node's networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum News {
-    /// A task of the node is on this network, or the node takes part in the mesh, if it is that of
-    /// the mesh. Who else is there follows.
+    /// The node has joined a network, or the routing mesh if this is the ingress network. The
+    /// endpoints follow in later updates.
     Joined {
         /// The network.
         network: Arc<Network>,
         /// UDP port of the traffic between nodes.
         vxlan_port: u16,
     },
-    /// Others came to the network, went, or changed.
+    /// Endpoints were added, changed or removed.
     Changed {
         /// The network.
         network: NetworkId,
-        /// Who came or changed, by address.
+        /// The new and changed endpoints, by address.
         entries: Vec<(Ipv4Addr, Entry)>,
-        /// Addresses that nobody has any more.
+        /// The removed addresses.
         gone: Vec<Ipv4Addr>,
     },
-    /// Services of stacks reserved names on the network, or gave them up.
+    /// Services of stacks reserved or released DNS names.
     Reserved {
         /// The network.
         network: NetworkId,
@@ -52,7 +52,7 @@ pub enum News {
 }
 
 impl News {
-    /// What makes this network known to somebody who knows nothing of it.
+    /// Returns the updates that rebuild a directory from scratch.
     pub fn of(directory: &Directory) -> [Self; 3] {
         let entries = directory.entries().iter();
         [
@@ -73,7 +73,7 @@ impl News {
     }
 }
 
-/// What one node was told so far.
+/// The state that was last sent to one node.
 #[derive(Debug)]
 pub struct Told {
     node: NodeId,
@@ -85,7 +85,7 @@ pub struct Told {
 }
 
 impl Told {
-    /// Nothing yet.
+    /// Starts a subscription on which nothing was sent.
     pub fn new(node: NodeId) -> Self {
         Self {
             node,
@@ -97,8 +97,8 @@ impl Told {
         }
     }
 
-    /// For a node of a release without encryption. It hears of nothing that is encrypted, because
-    /// it would send that traffic in cleartext.
+    /// Starts a subscription for a release without encryption. It omits encrypted networks, because
+    /// the node would send their traffic in cleartext.
     pub fn of_older_node(node: NodeId) -> Self {
         Self {
             knows_encryption: false,
@@ -117,7 +117,7 @@ impl Told {
         Encryption::news(told.as_ref(), known).map(News::Encryption)
     }
 
-    /// What the node is to be told to know what `registry` knows of its networks.
+    /// Returns the updates that bring the node up to date, and records them as sent.
     pub fn news(&mut self, registry: &Registry) -> Vec<News> {
         let mut news = Vec::from_iter(self.encryption_news(registry));
         let own = registry.networks_of.get(&self.node).into_iter().flatten();
@@ -206,7 +206,7 @@ impl Told {
     }
 }
 
-/// Addresses and who is there now, if anybody is.
+/// Returns the changed addresses with their new endpoints. `None` marks a removal.
 fn changes(
     network: NetworkId,
     told: Option<&Roster>,

@@ -1,4 +1,4 @@
-//! What managers know of networks, kept up to date with the tables.
+//! The managers' index of all network endpoints, derived from the cluster state.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::mesh::{Backend, Gate, Mesh, MeshNews, is_reachable, put};
 use crate::names::SHORT_ID_LEN;
 use crate::reserved::Reservations;
 
-/// UDP port of the traffic between nodes where the cluster names none (IANA's for VXLAN).
+/// The default data path port, which is IANA's port for VXLAN.
 pub const VXLAN_PORT_DEFAULT: u16 = 4_789;
 
 /// The UDP port of the cluster's VXLAN traffic.
@@ -29,7 +29,7 @@ pub fn data_path_port(view: &State) -> u16 {
     port.filter(|port| *port != 0).unwrap_or(VXLAN_PORT_DEFAULT)
 }
 
-/// Who is on each network. Cloning costs nothing, and a clone never changes.
+/// The endpoints of all networks. A clone is a cheap snapshot.
 #[derive(Debug, Clone)]
 pub struct Registry {
     version: u64,
@@ -38,19 +38,19 @@ pub struct Registry {
     pub(crate) networks_of: OrdMap<NodeId, OrdSet<NetworkId>>,
     pub(crate) vxlan_port: u16,
     pub(crate) mesh: Option<Mesh>,
-    /// The backends with ports that only some nodes open, which a change of any node may concern.
+    /// The backends whose ports have node constraints. Any node change may affect them.
     constrained: OrdSet<TaskId>,
     pub(crate) reserved: Reservations,
     pub(crate) encryption: Option<Encryption>,
 }
 
-/// Who is on one network.
+/// The endpoints of one network.
 #[derive(Debug, Clone)]
 pub(crate) struct Roster {
     pub(crate) network: Arc<Network>,
-    /// Whom each address leads to.
+    /// The task that currently owns each address.
     pub(crate) places: OrdMap<Ipv4Addr, Place>,
-    /// Tasks that have one of those addresses too: they wait for it, or have passed it on.
+    /// Other tasks with the same address, which wait for it or have handed it over.
     standby: OrdMap<Ipv4Addr, Vec<Place>>,
     /// Nodes with tasks on it, and how many.
     pub(crate) nodes: OrdMap<NodeId, usize>,
@@ -75,7 +75,7 @@ struct Whereabouts {
 }
 
 impl Registry {
-    /// Reads the tables.
+    /// Builds the registry from the cluster state.
     pub fn new(view: &State) -> Self {
         let mut registry = Self {
             version: view.version(),
@@ -121,7 +121,7 @@ impl Registry {
         self.constrained = constrained.map(|(task, _)| *task).collect();
     }
 
-    /// Takes a change into account; `view` holds it already. Returns whether it mattered.
+    /// Applies a change that `view` already contains. Returns whether it affected the registry.
     pub fn observe(&mut self, change: &Change, view: &State) -> bool {
         let of_encryption = self.observe_encryption(change, view);
         let of_mesh = self.observe_mesh(change, view);
@@ -133,7 +133,7 @@ impl Registry {
         mattered
     }
 
-    /// The version of the cluster state at the last change that mattered.
+    /// Returns the version of the cluster state at the last relevant change.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -267,7 +267,7 @@ impl Registry {
         }
     }
 
-    /// A node has another address, or is up or down. Returns whether it has tasks on a network.
+    /// Updates the reachability of a node. Returns whether the node has tasks on any network.
     fn find(&mut self, node: NodeId, at: Whereabouts) -> bool {
         let networks = self.networks_of.get(&node).cloned().unwrap_or_default();
         for id in &networks {
@@ -305,7 +305,7 @@ impl Roster {
         }
     }
 
-    /// Changes the tasks that have an address, and has it lead to the one with the best claim.
+    /// Edits the tasks that list an address, and makes the one with the best claim its owner.
     fn change(&mut self, address: Ipv4Addr, change: impl FnOnce(&mut Vec<Place>)) {
         let mut places = self.standby.remove(&address).unwrap_or_default();
         places.extend(self.places.remove(&address));
@@ -338,7 +338,7 @@ impl Roster {
 }
 
 impl Place {
-    /// What nodes are told of it; nothing while nobody knows where it is.
+    /// Returns the task's directory entry, or `None` if it is not on this network.
     pub(crate) fn entry(&self, network: NetworkId) -> Option<Entry> {
         let (task, spec) = (&self.task, &self.task.service_spec);
         let attached = task.networks.iter().find(|a| a.network.id == network)?;
@@ -375,7 +375,7 @@ impl Place {
         })
     }
 
-    /// Its node says so, and must not claim other names that way.
+    /// Returns the short container ID. It must be hexadecimal, or a node could claim any DNS name.
     fn container(&self) -> &str {
         let container = self.task.status.container.as_ref();
         let id = container.and_then(|container| container.container_id.get(..SHORT_ID_LEN));
@@ -383,8 +383,8 @@ impl Place {
         id.unwrap_or_default()
     }
 
-    /// Orders the tasks of one address. One that stops keeps it for its last answers, until its
-    /// successor may start or its node is down.
+    /// Ranks the tasks that share an address. A stopping task keeps it to finish its requests,
+    /// until its successor may start or its node is down.
     fn claim(&self) -> (bool, bool, bool, Timestamp, TaskId) {
         let task = &self.task;
         let is_to_run = (TaskState::Running..=TaskState::Complete).contains(&task.desired_state);
@@ -403,8 +403,7 @@ impl Place {
     }
 }
 
-/// Equal where nodes would be told the same: what else an entry says of a task is settled when that
-/// gets its addresses.
+/// Compares only the parts of an entry that can change after a task's addresses are allocated.
 impl PartialEq for Place {
     fn eq(&self, other: &Self) -> bool {
         self.task.id == other.task.id
@@ -416,7 +415,7 @@ impl PartialEq for Place {
     }
 }
 
-/// Whether a service sends work to this task, if its node answers: it runs and is meant to go on.
+/// Whether a task should get new connections: it is running and not asked to stop.
 pub(crate) fn serves(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
 }
@@ -435,10 +434,10 @@ fn hostname(task: &Task, node: Option<&Node>) -> Option<String> {
     let node = node?.description.clone().unwrap_or_default();
     let facts = TemplateContext::of(task, task.node_id, &node.hostname, &node.platform);
     let name = expand_text(template, &facts).ok()?;
-    // A node chooses its own name, and must not take over one of the world outside with it.
+    // A node chooses its own host name, and must not use it to hijack an external domain.
     let is_claimed =
         name != *template && node.hostname.contains('.') && name.contains(&node.hostname);
-    // Nobody can ask for a longer name, and a template can make a far longer one for each task.
+    // DNS names are limited to 253 bytes, and a template can expand to far more.
     (!is_claimed && name.len() <= 253).then_some(name)
 }
 
@@ -454,7 +453,7 @@ pub(crate) fn answers_probes(node: &Node) -> bool {
     node.status.state != NodeState::Down && network_status::answers_probes(node)
 }
 
-/// Where others send packets for the tasks of a node.
+/// Returns a node's data path address, if other nodes can reach it.
 pub(crate) fn host_of(node: &Node) -> Option<IpAddr> {
     let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
     let host = node.data_path_ip();

@@ -80,7 +80,7 @@ fn names_of(service: &Service, view: &State) -> Vec<(NetworkId, Arc<ReservedName
     on_network.collect()
 }
 
-/// What turns one set of reserved names into another.
+/// Returns the difference between two sets of reserved names.
 pub(crate) fn changes(old: &OnNetwork, new: &OnNetwork) -> Vec<Reservation> {
     let change = |difference: DiffItem<'_, '_, ServiceId, Arc<ReservedNames>>| match difference {
         DiffItem::Add(id, names)

@@ -1,4 +1,4 @@
-//! What nodes are told follows the tables, and names mean what users expect.
+//! Tests of network updates and DNS resolution.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl Bench {
         }
     }
 
-    /// A task of `service` that runs on a node, on networks by their places in the list.
+    /// Runs a task of `service` on a node. `networks` are indexes into `self.networks`.
     fn run(&mut self, n: u128, service: &str, on: u128, networks: &[usize], vip: Option<&str>) {
         let task = self.task(n, service, on, networks, vip);
         self.apply(Action::Create(Object::from(task)));
@@ -147,7 +147,7 @@ impl Bench {
         self.apply(Action::Update(Object::from(there)));
     }
 
-    /// What a node knows that was told everything at once.
+    /// Returns a node's state after a full synchronization.
     fn known(&self, n: u128) -> Attached {
         let mut attached = Attached::new(node(n));
         tell(&mut Told::new(node(n)), &self.registry, &mut attached);
@@ -281,7 +281,7 @@ fn the_own_stack_comes_first_and_services_before_host_names() {
 }
 
 impl Bench {
-    /// A container that is no task, on a network by its place in the list.
+    /// Attaches a standalone container to the network with index `at`.
     fn attach(&mut self, n: u128, name: &str, at: usize, aliases: &[&str]) -> types::Attachment {
         let mut task = self.task(n, "", HERE, &[at], None);
         let container = name.repeat(64);

@@ -1,4 +1,4 @@
-//! Which names get which certificates, and what a PEM text holds.
+//! Classifies host names by CA, and validates PEM certificates.
 
 use std::net::IpAddr;
 
@@ -28,10 +28,10 @@ pub struct Validity {
     pub not_after: u64,
 }
 
-/// Reads a PEM text that is to serve a host.
+/// Validates a PEM certificate and key for a host.
 ///
 /// # Errors
-/// What it lacks, as the rest of a sentence about it.
+/// A sentence fragment that describes the defect.
 pub fn inspect(pem: &[u8], host: &str) -> Result<Validity, String> {
     let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
     let leaf = CertificateDer::from_pem_slice(pem).map_err(|_| "holds no PEM certificate")?;
@@ -39,7 +39,7 @@ pub fn inspect(pem: &[u8], host: &str) -> Result<Validity, String> {
     let invalid = "holds an invalid certificate";
     let (_, parsed) = X509Certificate::from_der(&leaf).map_err(|_| invalid)?;
     let end_entity = webpki::EndEntityCert::try_from(&leaf).map_err(|_| invalid)?;
-    // Only a wildcard is valid for a label that nobody would list.
+    // Substitute an arbitrary label, which only a wildcard certificate covers.
     let name = ServerName::try_from(host.replace('*', "any-label-0"));
     if !name.is_ok_and(|name| end_entity.verify_is_valid_for_subject_name(&name).is_ok()) {
         return Err(format!("does not begin with a certificate for {host}"));

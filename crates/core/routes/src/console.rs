@@ -1,6 +1,6 @@
-//! The web console of a manager, which a table lists as a task of its node.
+//! Represents a manager's web console as a pseudo-task in the routing table.
 
-/// No ID of a task has a hyphen.
+/// Real task IDs contain no hyphen, so this cannot collide.
 const TASK_PREFIX: &str = "console-";
 
 /// The port of its route. Nothing can listen there, so a proxy that does not know the console

@@ -1,4 +1,4 @@
-//! What an ingress proxy is told, and the rules that it follows. See `design/ingress.md`.
+//! The routing table of the ingress proxy, and its routing rules. See `design/ingress.md`.
 //!
 //! The leader computes a [`Table`] for each node, and the node's daemon forwards it to its proxy.
 //! Nothing here does I/O.

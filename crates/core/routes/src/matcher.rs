@@ -39,7 +39,7 @@ impl<T> Matcher<T> {
         self.find_all(host, path).first()
     }
 
-    /// The same with all routes that share its host and path.
+    /// Like [`Self::find`], but returns all routes with that host and path.
     pub fn find_all(&self, host: &str, path: &str) -> &[(Route, T)] {
         let under = |host: &str| {
             let mut groups = self.0.get(host)?.chunk_by(|a, b| a.0.path == b.0.path);

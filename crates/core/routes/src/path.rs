@@ -3,7 +3,7 @@
 /// Where an ACME CA fetches the answer to a challenge.
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
-/// What follows a prefix of whole segments, if the path begins with it.
+/// Strips a prefix of whole segments from a path.
 pub fn below<'a>(prefix: &str, path: &'a str) -> Option<&'a str> {
     let rest = path.strip_prefix(prefix)?;
     (rest.is_empty() || rest.starts_with('/')).then_some(rest)

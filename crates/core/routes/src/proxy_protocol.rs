@@ -9,15 +9,15 @@ const TEXT_BYTES_MAX: usize = 107;
 const BINARY_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const BINARY_HEAD_BYTES: usize = 16;
 
-/// Room for the addresses and the extensions of common load balancers.
+/// Enough for the addresses and the extensions of common load balancers.
 const BINARY_BYTES_MAX: usize = 4_096;
 
-/// What the first bytes of a connection say.
+/// The result of parsing the first bytes of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Header {
     /// At least this many more bytes belong to the header.
     Needs(usize),
-    /// The address of the client; `None` if the load balancer speaks for itself.
+    /// The client's address, or `None` for the load balancer's own connection.
     Client(Option<IpAddr>),
     /// It is not a header.
     Invalid,

@@ -50,7 +50,7 @@ pub struct Entry {
     pub http_port: u16,
     /// The port for HTTPS.
     pub https_port: u16,
-    /// Networks whose `X-Forwarded-*` headers are believed, each with its prefix length.
+    /// Networks whose `X-Forwarded-*` headers are trusted, each with its prefix length.
     pub trusted_proxies: Vec<(IpAddr, u8)>,
     /// The thumbprint of the ACME account; empty if there is none.
     pub thumbprint: String,
@@ -99,14 +99,14 @@ pub struct Route {
     pub path: String,
     /// Whether the prefix is removed from the path.
     pub strip: bool,
-    /// What answers.
+    /// The destination of its requests.
     pub target: Target,
-    /// Whose route it is.
+    /// The service that declares the route.
     #[serde(default)]
     pub owner: Owner,
 }
 
-/// The service of a route, and how it wants its requests.
+/// The service of a route, and its load balancing settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Owner {
@@ -136,7 +136,7 @@ impl Route {
     }
 }
 
-/// What answers the requests of a route.
+/// The destination of a route's requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     /// A permanent redirect to this host.
@@ -147,7 +147,7 @@ pub enum Target {
         port: u16,
         /// Whether they speak HTTP/2 instead of HTTP/1.1.
         h2c: bool,
-        /// Those that are ready.
+        /// The tasks that are ready.
         backends: Vec<Backend>,
     },
 }

@@ -1,4 +1,4 @@
-//! How claims change when a task gets a node.
+//! Creates and updates claims when a task is assigned to a node.
 
 use store::{Action, Guard, State, Step};
 use types::{Claim, ClaimId, Entropy, NodeId, Task};
@@ -43,7 +43,7 @@ pub fn claim_step(
     step
 }
 
-/// A claim after a task that uses it was assigned to a node.
+/// Returns a claim as updated by the assignment of a task that uses it.
 fn followed(view: &State, task: &Task, one: &Use<'_>, claim: &Claim, node: NodeId) -> Claim {
     let mut next = claim.clone();
     if claim.node == node {

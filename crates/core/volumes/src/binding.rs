@@ -1,4 +1,4 @@
-//! The nodes on which a task finds its data.
+//! Determines the nodes to which a task's volumes bind it.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use types::{NodeId, Task};
 
 use crate::mounts::{Use, uses};
 
-/// What the volumes of a task ask of its node.
+/// The nodes that a task's volumes require or prefer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Binding {
     /// The only nodes that may run it; `None` if any node may.
@@ -85,8 +85,8 @@ pub fn holders(view: &State, volume: &str) -> BTreeSet<NodeId> {
     reported.map(|i| i.id).chain(claimed).collect()
 }
 
-/// What the volumes of a task ask of its node. `is_allowed` says whether the task's constraints
-/// hold on a node: among several copies, they tell which one the user means.
+/// Returns the nodes that a task's volumes require or prefer. `is_allowed` evaluates the task's
+/// constraints, which select among several existing copies.
 ///
 /// # Errors
 /// If no node can have all of its data.

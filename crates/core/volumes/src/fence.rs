@@ -1,4 +1,4 @@
-//! What protects the data of a task that has a node.
+//! Fencing: protects an assigned task's data against second writers and empty replacements.
 
 use store::State;
 use types::claim::EXTERNAL_LABEL;
@@ -13,7 +13,7 @@ fn is_pinned_here(view: &State, task: &Task, one: &Use<'_>) -> bool {
     view.pins_volumes() && one.waits && claimed.is_some() && claimed == task.node_id
 }
 
-/// A volume that keeps a task on the node that it has.
+/// Returns a volume that pins a task to its current node.
 pub fn pinned_volume(view: &State, task: &Task) -> Option<String> {
     let mut all = uses(view, task).into_iter();
     let pinned = all.find(|one| is_pinned_here(view, task, one));

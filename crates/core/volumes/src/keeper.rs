@@ -24,12 +24,12 @@ pub struct ClaimKeeper {
     services: BTreeSet<ServiceId>,
     /// Nodes whose inventory may have outlived them.
     nodes: BTreeSet<NodeId>,
-    /// Whether all services are to be looked at.
+    /// Whether all services need reconciliation.
     is_fresh: bool,
 }
 
 impl ClaimKeeper {
-    /// A stage that has everything to look at.
+    /// Creates the stage with all objects marked for reconciliation.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         Self {
             nodes: view.inventories().iter().map(|i| i.id).collect(),
@@ -38,7 +38,7 @@ impl ClaimKeeper {
         }
     }
 
-    /// Notes where to look again.
+    /// Marks the objects that a change affects.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Task(diff) => {
@@ -58,7 +58,7 @@ impl ClaimKeeper {
         }
     }
 
-    /// What to change now.
+    /// Plans the claim changes for the marked objects.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.expand(view);
         let mut plan = Plan::default();
@@ -68,7 +68,7 @@ impl ClaimKeeper {
             }
         }
         let mut changed = BTreeSet::new();
-        // A step may be dropped, so its task is looked at until nothing is left to do for it.
+        // A step may be dropped, so a task stays marked until it needs no step.
         let mut unsettled = Vec::new();
         let due = std::iter::from_fn(|| self.tasks.pop_first()).take(TASKS_PER_PLAN_MAX);
         for task in due.filter_map(|id| view.tasks().get(id)) {
@@ -89,7 +89,7 @@ impl ClaimKeeper {
         plan
     }
 
-    /// Turns the services that are to be looked at into their tasks.
+    /// Marks the tasks of the marked services.
     fn expand(&mut self, view: &State) {
         let services = std::mem::take(&mut self.services);
         let tasks: Box<dyn Iterator<Item = &Arc<Task>>> = match std::mem::take(&mut self.is_fresh) {
@@ -105,7 +105,7 @@ fn is_of_interest(task: &Task) -> bool {
     has_claims(&task.service_spec) && task.node_id.is_some()
 }
 
-/// What the record of a task means for one of its claims.
+/// Returns the step that reconciles a claim with a task's status, if one is needed.
 fn step_for(view: &State, task: &Task, one: &Use<'_>, entropy: &mut dyn Entropy) -> Option<Step> {
     let (slot, node) = (one.slot?, task.node_id?);
     let is_in_use = task.is_active() && task.is_runnable();

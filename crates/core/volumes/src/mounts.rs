@@ -40,7 +40,7 @@ pub fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
 }
 
-/// Whether the tasks of a spec may have claims. Such tasks are never moved for balance or room.
+/// Whether the tasks of a spec may have claims. Such tasks are never rebalanced or preempted.
 pub fn has_claims(spec: &ServiceSpec) -> bool {
     !spec.mode.is_global() && named_volumes(spec).any(is_claimable)
 }

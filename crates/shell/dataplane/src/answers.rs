@@ -1,9 +1,9 @@
-//! How the answers of a service's tasks get back to the rules that translated the question.
+//! The return path of connections to virtual IPs.
 //!
-//! A task sees who asks, so it answers straight to the client's port on the bridge, past the rules.
-//! The bridge of the client's node notes the pairs of addresses that it has routed between, and
-//! hands all that passes between them to its own address. Other packets are only bridged, and not
-//! tracked.
+//! A task sees the client's address, so its replies would be bridged directly to the client and
+//! bypass NAT. The client's bridge therefore records the address pairs that it has routed between,
+//! and redirects their packets to itself. Other packets are only bridged, without connection
+//! tracking.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -14,7 +14,7 @@ use types::Subnet;
 use crate::namespace::Tool;
 use crate::script::mac;
 
-/// Whether rules see all that passes the bridges of a namespace.
+/// The sysctl that passes bridged packets through netfilter.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
 /// The same for IPv6.
@@ -23,19 +23,19 @@ const BRIDGE_FILTER_IPV6: &str = "/proc/sys/net/bridge/bridge-nf-call-ip6tables"
 /// Whether connection tracking accepts packets outside the TCP window.
 const BE_LIBERAL: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal";
 
-/// A silent pair is kept longer than the kernel tracks a silent connection, which is five days.
+/// An idle pair must outlive an idle conntrack entry, which lasts five days.
 const PAIR_LIFE: &str = "6d";
 
 /// Each pair counts twice. Only those in use take memory.
 const PAIRS_MAX: u32 = 1 << 22;
 
-/// The setting of the thread's namespace.
+/// Reads [`BRIDGE_FILTER`] in the current namespace.
 pub(crate) fn bridge_filter() -> Option<String> {
     fs::read_to_string(BRIDGE_FILTER).ok()
 }
 
-/// Prepares the thread's namespace, which must be new: connections that are open would be lost.
-/// `of_machine` is what [`bridge_filter`] says outside of it.
+/// Sets up the return path in the current namespace. The namespace must be new, because open
+/// connections would break. `of_machine` is the host's [`bridge_filter`].
 pub(crate) fn lead_back(
     (gateway, prefix_len): (Ipv4Addr, u8),
     of_machine: Option<&str>,
@@ -51,14 +51,14 @@ pub(crate) fn lead_back(
     }
 }
 
-/// The same for the IPv6 half of a dual-stack network.
+/// Sets up the IPv6 return path of a dual-stack network.
 pub(crate) fn lead_back_ipv6(gateway: Ipv4Addr, subnet: Subnet) -> io::Result<()> {
-    // IPv6 has no setting against redirects, and a task must go on asking the service.
+    // IPv6 has no sysctl that disables redirects, and clients must keep using the virtual IP.
     let no_redirects = "table ip6 swarmd_redirects { chain sent { \
                         type filter hook output priority 0; icmpv6 type nd-redirect drop; }; }\n";
     Tool::Nft.script(no_redirects).map_err(io::Error::other)?;
     let setting = Path::new(BRIDGE_FILTER_IPV6);
-    // A router would not pass neighbor discovery on.
+    // Neighbor discovery must stay bridged, because a router would not forward it.
     let discovery = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept; ";
     let rules = pair_rules(
         ("swarmd6", "ip6", "ipv6"),
@@ -72,11 +72,11 @@ pub(crate) fn lead_back_ipv6(gateway: Ipv4Addr, subnet: Subnet) -> io::Result<()
     }
 }
 
-/// Has the thread's namespace translate packets outside the TCP window too. A client that gets one
-/// with the task's own address knows no such connection, and resets the task's end of it.
+/// Makes conntrack translate packets outside the TCP window too. A client that receives one
+/// untranslated does not recognize the connection, and resets it.
 pub(crate) fn translate_outside_window() -> io::Result<()> {
     match fs::write(BE_LIBERAL, "1") {
-        // The setting appears with the first rule that translates.
+        // The sysctl appears with the first NAT rule.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         written => written,
     }
@@ -87,8 +87,8 @@ fn rules(gateway: Ipv4Addr, prefix_len: u8) -> String {
     pair_rules(("swarmd", "ip", "ipv4"), (gateway, &subnet), "")
 }
 
-/// Both directions of a pair are routed. A connection straight to the task is then tracked too, and
-/// gets another port if one through the virtual address has its own.
+/// Routes both directions of a pair. Direct connections are then tracked too, so NAT resolves port
+/// clashes with connections through the virtual IP.
 fn pair_rules(
     (table, ip, kind): (&str, &str, &str),
     (gateway, subnet): (Ipv4Addr, &str),
@@ -109,8 +109,8 @@ fn pair_rules(
     )
 }
 
-/// Has rules see what passes bridges, given the setting's file in the namespace and the machine's
-/// own value. Kernels before 5.3 have only that, for all namespaces.
+/// Falls back to `br_netfilter`. Kernels before 5.3 have no per-namespace `file`, so the host's
+/// value applies.
 fn filter_bridges(file: &Path, of_machine: Option<&str>) -> io::Result<()> {
     if file.exists() {
         return fs::write(file, "1");

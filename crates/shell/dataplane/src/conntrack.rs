@@ -1,5 +1,5 @@
-//! Deletes entries of tasks that go from the kernel's connection tracking, over netlink. Numbers
-//! are those of `linux/netfilter/nfnetlink_conntrack.h`.
+//! Deletes stale connection tracking entries over netlink. The constants are from
+//! `linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -40,7 +40,7 @@ const CTA_PROTO_NUM: u16 = 1;
 const SOURCE: (u16, u16) = (1, 2);
 const DESTINATION: (u16, u16) = (2, 3);
 
-/// The attribute of an IPv6 address has the number of its IPv4 twin plus this.
+/// The offset from an IPv4 address attribute to its IPv6 counterpart.
 const IPV6_OFFSET: u16 = 2;
 
 const UDP: u8 = 17;
@@ -61,16 +61,15 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 /// A UDP flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Flow {
-    /// Where the client sends.
+    /// The original destination.
     pub(crate) asked: SocketAddr,
-    /// Where that is led; the same if no rule applied.
+    /// The destination after NAT.
     pub(crate) target: SocketAddr,
     pub(crate) mark: u32,
 }
 
-/// Deletes stale UDP flows of the thread's namespace. Rules choose a task for the first packet of a
-/// flow only, and the flow of a sender that is never silent never expires. Everything else works on
-/// a kernel that refuses.
+/// Deletes stale UDP flows in the current namespace. NAT picks a task only for the first packet,
+/// and the flow of a busy sender never expires. A failure is only logged, once.
 pub(crate) fn forget(family: Family, is_stale: impl Fn(&Flow) -> bool) {
     static TOLD: std::sync::Once = std::sync::Once::new();
     let is_stale = |entry: &[u8]| flow(entry).is_some_and(|flow| is_stale(&flow));
@@ -84,17 +83,17 @@ pub(crate) fn forget(family: Family, is_stale: impl Fn(&Flow) -> bool) {
     }
 }
 
-/// Deletes the TCP connections to a container that have ended. It must get no new ones.
+/// Deletes the closed TCP connections of a container that no longer gets new ones.
 ///
-/// The engine does so when the container stops: it lists them, and then deletes each by its
-/// client's address and port. A client that has used the port again meanwhile loses its connection
-/// to another task. Here they are named by the container's end, which no new one has.
+/// The engine does the same when the container stops, but deletes each entry by the client's
+/// address and port. That breaks the new connection of a client that has reused the port. This
+/// function deletes by the container's end instead.
 pub(crate) fn forget_closed(container: Ipv4Addr) -> io::Result<()> {
     let is_stale = |entry: &[u8]| is_closed_at(entry, container);
     delete(Family::V4, &only_from(container), is_stale, CTA_TUPLE_REPLY)
 }
 
-/// Deletes the stale ones of the entries that pass a filter, each by one of its two tuples.
+/// Deletes the stale entries that match `filter`, identifying each by the tuple `by`.
 fn delete(
     family: Family,
     filter: &[u8],
@@ -118,7 +117,7 @@ fn delete(
     Ok(())
 }
 
-/// Kernels before 5.8 know no filter and list everything.
+/// Builds a filter for UDP. Kernels before 5.8 ignore filters and list everything.
 fn only_udp() -> Vec<u8> {
     let protocol = nested(CTA_TUPLE_PROTO, &attribute(CTA_PROTO_NUM, &[UDP]));
     let flags = attribute(CTA_FILTER_ORIG_FLAGS, &CTA_FILTER_F_PROTO_NUM.to_ne_bytes());
@@ -129,14 +128,14 @@ fn only_udp() -> Vec<u8> {
     .concat()
 }
 
-/// The same for what an address answers.
+/// Builds a filter for the source address of replies.
 fn only_from(address: Ipv4Addr) -> Vec<u8> {
     let source = nested(CTA_TUPLE_IP, &attribute(SOURCE.0, &address.octets()));
     let flags = attribute(CTA_FILTER_REPLY_FLAGS, &CTA_FILTER_F_IP_SRC.to_ne_bytes());
     [nested(CTA_TUPLE_REPLY, &source), nested(CTA_FILTER, &flags)].concat()
 }
 
-/// Sends a request, and shows `each` the attributes of every entry of the answer.
+/// Sends a request, and calls `each` with the attributes of every entry in the response.
 fn call(
     mut socket: &Socket,
     (family, kind, flags): (Family, u16, u16),
@@ -206,7 +205,7 @@ fn is_closed_at(entry: &[u8], address: Ipv4Addr) -> bool {
         && at([CTA_TUPLE_REPLY, CTA_TUPLE_IP, SOURCE.0]) == Some(&address.octets())
 }
 
-/// `None` for what is not UDP.
+/// Parses an entry, or returns `None` if it is not UDP.
 fn flow(entry: &[u8]) -> Option<Flow> {
     let end = |tuple, (address, port): (u16, u16)| {
         let tuple = find(entry, tuple)?;

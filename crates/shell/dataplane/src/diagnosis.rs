@@ -39,7 +39,7 @@ pub struct PathProbe {
     pub is_tunneled: bool,
     /// Whether a small packet was answered.
     pub small_passes: bool,
-    /// Whether one of [`Self::large_bytes`] was.
+    /// Whether a packet of [`Self::large_bytes`] was answered.
     pub large_passes: bool,
     /// The largest packet that this node's link carries, at most 1,500 bytes.
     pub large_bytes: u16,
@@ -54,14 +54,14 @@ pub struct KernelSettings {
     pub mesh_rp_filter: u32,
     /// Tracked connections.
     pub conntrack_count: u64,
-    /// The most that there can be; 0 if unknown.
+    /// The size of the conntrack table, or 0 if unknown.
     pub conntrack_max: u64,
     /// Whether a socket is bound to the data path port.
     pub uses_port: bool,
 }
 
 impl KernelSettings {
-    /// Reads them, for a cluster with this data path port.
+    /// Reads the settings. `port` is the cluster's data path port.
     pub fn read(port: u16) -> Self {
         let rp_filter = |device| setting::<u32>(&format!("ipv4/conf/{device}/rp_filter"));
         let all = rp_filter("all").unwrap_or_default();
@@ -98,7 +98,7 @@ pub async fn probe_paths(peers: &[IpAddr], port: u16) -> Vec<PathProbe> {
     probed.into_iter().flatten().collect()
 }
 
-/// The nodes that the segment of probes leads to.
+/// Returns the peers of the probe segment.
 async fn tunnels() -> BTreeMap<Ipv4Addr, IpAddr> {
     let show = || Tool::Bridge.run(&["fdb", "show", "dev", &device_of(VNI)]);
     let shown = namespace_of(VNI).within(show).await.unwrap_or_default();
@@ -114,7 +114,7 @@ async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathPr
             (inner_address(peer), PORT).into(),
             HEADER_BYTES + vxlan_bytes,
         ),
-        // The header of IPv6 is longer by as much as it makes VXLAN's.
+        // Add the extra size of an IPv6 header, which equals the difference in VXLAN overhead.
         false => (
             (peer, port).into(),
             HEADER_BYTES + vxlan_bytes - Family::V4.vxlan_bytes(),

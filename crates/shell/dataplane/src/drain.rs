@@ -1,4 +1,4 @@
-//! Holds the stop of a task back until no node sends to it and its last requests are answered.
+//! Connection draining: delays a task's stop signal until its requests in flight have finished.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,22 +11,22 @@ use types::service::Protocol;
 
 use crate::mesh;
 
-/// How long the news that a task does not serve may come after the order to stop it.
+/// How long to wait for the update that removes a stopping task from load balancing.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Time for requests in flight. Nodes of earlier releases, which confirm nothing, use the first
 /// second to take the task out.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// How a task stands on one network, or in the mesh.
+/// The load balancing state of a task on one network, or in the mesh.
 struct Balancing {
     serves: bool,
     /// Whether another task takes its clients.
     is_covered: bool,
 }
 
-/// Waits until a task that is to stop, whose first process is `pid`, may get its signal. Where no
-/// other task takes its clients, waiting would only keep them from its successor.
+/// Waits until a stopping task with the main process `pid` may get its signal. The drain time is
+/// skipped if no other task can take its clients, since it would only delay the successor.
 pub(crate) async fn wait(mut told: watch::Receiver<Option<Attached>>, task: TaskId, pid: i32) {
     let is_out = |told: &Option<Attached>| standings(told, task).all(|s| !s.serves);
     drop(timeout(NEWS_TIME_MAX, told.wait_for(is_out)).await);

@@ -21,7 +21,7 @@ impl Family {
         }
     }
 
-    /// What `nft` calls its tables and headers.
+    /// Returns the nftables family name.
     pub(crate) fn nft(self) -> &'static str {
         match self {
             Self::V4 => "ip",
@@ -29,7 +29,7 @@ impl Family {
         }
     }
 
-    /// The address of the mesh in this family.
+    /// Maps an address of the mesh to this family.
     pub(crate) fn address(self, address: Ipv4Addr) -> IpAddr {
         match self {
             Self::V4 => address.into(),
@@ -37,7 +37,7 @@ impl Family {
         }
     }
 
-    /// The same for a subnet, in CIDR notation.
+    /// Maps a subnet of the mesh to this family, in CIDR notation.
     pub(crate) fn subnet(self, base: Ipv4Addr, prefix_len: u8) -> String {
         let prefix_len = prefix_len + if self == Self::V6 { 96 } else { 0 };
         format!("{}/{prefix_len}", self.address(base))
@@ -51,7 +51,7 @@ impl Family {
         }
     }
 
-    /// The arguments of `ip link add` that have a VXLAN device send in this family.
+    /// Returns the `ip link add` arguments that select this family for a VXLAN device.
     pub(crate) fn vxlan_options(self) -> String {
         match self {
             Self::V4 => String::new(),
@@ -72,7 +72,7 @@ impl Family {
 /// option. It also accepts packets without a checksum, as VXLAN over IPv4 does.
 const IPV6_MARKER: &str = "udp6zerocsumrx";
 
-/// The IPv6 address of the mesh that goes with an IPv4 address.
+/// Maps an IPv4 address into the IPv6 prefix of the mesh.
 pub(crate) fn mapped(address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits(MESH_PREFIX.to_bits() | u128::from(address.to_bits()))
 }

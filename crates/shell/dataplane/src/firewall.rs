@@ -1,5 +1,5 @@
-//! Notices when something removes the firewall rules of the Docker Engine, which does not restore
-//! them, and when those rules keep the routing mesh from tasks.
+//! Detects flushed Docker Engine firewall rules, which the engine does not restore, and rules that
+//! block the routing mesh.
 
 use crate::host::word_after;
 use crate::mesh::{MARK, connection_mark};
@@ -8,15 +8,15 @@ use crate::namespace::Tool;
 const FLUSHED: &str = "the firewall rules of the Docker Engine were flushed, so tasks have no \
                        outside access and published ports may not work; restart the engine";
 
-/// What was seen of the engine's rules.
+/// Monitors the engine's rules.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Firewall {
-    /// An engine may be configured to make no rules, so only those that vanish are missed.
+    /// An engine may be configured to create no rules, so only their disappearance is a problem.
     had_rules: bool,
 }
 
 impl Firewall {
-    /// What is wrong now. Runs `iptables`.
+    /// Runs `iptables`, and describes the problem if the rules were flushed.
     pub(crate) fn look(&mut self, has_mesh: bool) -> Option<String> {
         let forward = Tool::Iptables.run(&["-w", "-S", "FORWARD"]).ok()?;
         let nat = Tool::Iptables.run(&["-w", "-t", "nat", "-S"]).ok()?;
@@ -32,8 +32,8 @@ impl Firewall {
     }
 }
 
-/// What is wrong if the engine has its nftables backend and was not told to accept the mesh. Each
-/// table gets its say on a packet, so no rule of ours can override the engine's. Runs `nft`.
+/// Describes the problem if the engine's nftables backend drops mesh traffic. Any table can drop a
+/// packet, so the mesh's own rules cannot override it. Runs `nft`.
 pub(crate) fn blocked_mesh() -> Option<String> {
     let table = Tool::Nft.run(&["list", "table", "ip", "docker-bridges"]);
     drops_mesh(&table.ok()?).then(|| {

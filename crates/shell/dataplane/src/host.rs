@@ -1,4 +1,4 @@
-//! What the machine has of its own: addresses, routes, listening ports.
+//! Reads the host's addresses, routes and listening ports, and sets its sysctls.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +22,7 @@ pub(crate) fn word_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     words.nth(1)
 }
 
-/// Its addresses.
+/// Returns the host's addresses.
 pub(crate) fn addresses() -> Result<Vec<IpAddr>, CommandError> {
     let shown = Tool::Ip.run(&["-o", "addr", "show"])?;
     let address = |line: &str| {
@@ -36,7 +36,7 @@ pub(crate) fn addresses() -> Result<Vec<IpAddr>, CommandError> {
     Ok(shown.lines().filter_map(address).collect())
 }
 
-/// Whether an interface is the machine's own, and not one that was made for containers.
+/// Whether an interface belongs to the host rather than to container networking.
 pub fn is_own_interface(name: &str) -> bool {
     let others = [
         "docker",
@@ -100,7 +100,7 @@ pub(crate) fn listening(protocol: Protocol) -> BTreeSet<(Ipv4Addr, u32)> {
     let files = [name.to_owned(), format!("{name}6")].map(|name| format!("/proc/net/{name}"));
     let read = |file| {
         let lines = BufReader::new(file).lines().skip(1).map_while(Result::ok);
-        // Listeners of TCP come first; the connections behind them may be many.
+        // TCP listeners are listed first, so skip the many connections after them.
         let found = lines.map(|line| listener(&line, protocol));
         found.take_while(|one| one.is_some() || protocol != Protocol::Tcp)
     };

@@ -1,30 +1,29 @@
-//! Carries packets between tasks on the networks of the cluster, and tells them each other's names.
+//! The data plane of overlay networks: VXLAN, load balancing, the routing mesh, DNS and WireGuard.
 //!
-//! Each network has a network namespace on each node with tasks on it, with a bridge, a VXLAN
-//! device and one port for each task. Managers say who is where, so nothing is learnt from packets,
-//! nothing floods and nobody gossips. The node owns the plane ([`LazyPlane`]), and a runtime
-//! connects containers through [`Ports`]. [`DockerPlugin`] is the adapter that does so for Docker.
+//! On each node with tasks on it, a network is a network namespace with a bridge, a VXLAN device
+//! and one port per task. Managers distribute all endpoints, so there is no MAC learning, flooding
+//! or gossip. The node owns the plane ([`LazyPlane`]), and a runtime connects containers through
+//! [`Ports`]. [`DockerPlugin`] is the adapter for Docker.
 //!
-//! | file | |
+//! | Module | Purpose |
 //! |---|---|
-//! | `plane` | makes the kernel hold what managers say |
-//! | `ports`, `running` | what a runtime asks for and reports |
-//! | `segment` | one network in the kernel |
-//! | `mesh` | the ports that every node opens |
-//! | `uplink`, `family` | IPv6 between tasks and the world outside |
-//! | `wireguard` | the interface that carries encrypted networks, its peers and its keys |
-//! | `drain` | holds the stop of a task back until nothing is sent to it |
-//! | `conntrack` | deletes UDP flows that lead to tasks which have gone |
-//! | `probe`, `firewall`, `trouble` | whether packets pass between nodes, and what else is wrong |
+//! | `plane` | reconciles the kernel with the managers' state |
+//! | `ports`, `process` | the interface to container runtimes |
+//! | `plugin` | Docker's network driver protocol |
+//! | `segment`, `return_path` | one network in the kernel |
+//! | `mesh` | the routing mesh |
+//! | `dns` | the DNS server of each network |
+//! | `uplink`, `family` | external IPv6 connectivity |
+//! | `wireguard` | traffic encryption |
+//! | `drain`, `conntrack` | connection draining, and removal of stale flows |
+//! | `probe`, `firewall`, `problems` | detection of network problems |
 //! | `diagnosis` | measurements for `swarmctl doctor` |
-//! | `script` | what is told to `ip`, `bridge` and `nft`: texts, made by pure functions |
-//! | `plugin` | the protocol by which the engine asks for the ports of containers |
-//! | `resolver`, `message` | answers what names mean |
-//! | `host` | the machine's own addresses, routes and ports |
-//! | `namespace` | running commands, and work in other namespaces |
+//! | `script` | pure generators of `ip`, `bridge` and `nft` scripts |
+//! | `host`, `reserved` | the host's configuration, and the names and marks that swarmd uses there
+//! |
+//! | `namespace` | runs commands, optionally in another network namespace |
 //!
-//! Nothing here chooses addresses or knows what a task runs. What it made stays when the process
-//! ends: tasks go on talking to each other, and the next process takes it over.
+//! The kernel state outlives the process. Tasks keep communicating, and the next process adopts it.
 
 mod answers;
 mod conntrack;

@@ -1,4 +1,5 @@
-//! The routing mesh on this node: tunnels to the others, and rules that lead to tasks.
+//! Programs the routing mesh on this node: tunnels to other nodes, and NAT rules for published
+//! ports.
 
 mod ipv6;
 mod rules;
@@ -25,16 +26,16 @@ use crate::script::{Changes, Reach, mac};
 use crate::segment::{add_vxlan, family_of, set};
 use crate::{conntrack, host, uplink, wireguard};
 
-/// The engine's chain for rules of others; it drops what nothing lets through.
+/// Docker's chain for custom rules. Its other chains would drop mesh traffic.
 const USER_CHAIN: &str = "DOCKER-USER";
 
-/// Somewhere that nobody is (RFC 5737): the way there shows by which address a container is left.
+/// A documentation address (RFC 5737). The route to it reveals a container's outbound address.
 const SOMEWHERE_ELSE: &str = "192.0.2.1";
 
 /// The loose mode of reverse-path filtering.
 const LOOSE: &str = "2";
 
-/// What the kernel holds of the mesh.
+/// The mesh state that was applied to the kernel.
 #[derive(Debug, Default)]
 pub(crate) struct Gateway {
     /// Nothing is left of the mesh.
@@ -47,21 +48,21 @@ pub(crate) struct Gateway {
     tunnels: Tunnels,
     /// `None` while no port is open to IPv6 clients.
     ipv6: Option<ipv6::Tunnels>,
-    /// Why that could not be set up the last time.
+    /// The error of the last IPv6 setup.
     ipv6_error: Option<CommandError>,
     rules: String,
-    /// Where UDP flows may lead; `None` if they were not looked at yet.
+    /// The UDP targets as of the last conntrack cleanup, if there was one.
     udp: Option<Vec<Ways>>,
-    /// Tasks of this node that ports lead to, with the process that each was found by.
+    /// The process ID and address of each local backend.
     local: BTreeMap<TaskId, (i32, Ipv4Addr)>,
 }
 
-/// What managers say that a node's mesh is.
+/// The desired state of the mesh on one node.
 #[derive(Debug)]
 pub(crate) struct Told<'a> {
     pub(crate) node: NodeId,
     pub(crate) mesh: &'a Mesh,
-    /// Those of the networks that the node is on.
+    /// The subnets of the node's overlay networks.
     pub(crate) subnets: Vec<Subnet>,
     pub(crate) underlay: Underlay,
     /// The tasks of this node that IPv6 packets can be routed to.
@@ -83,7 +84,7 @@ impl<'a> Told<'a> {
         })
     }
 
-    /// Where each family's connections are led, given the mesh as [`Self::routed`] returns it.
+    /// Returns the forwarding table of each family. `mesh` is the result of [`Self::routed`].
     fn ways(&self, mesh: &Mesh, local: &Local) -> Vec<Ways> {
         let mut ways = vec![Ways::find(mesh, self.node, local, Family::V4)];
         if mesh.backends.values().any(|backend| backend.has_ipv6) && has_ipv6() {
@@ -94,7 +95,7 @@ impl<'a> Told<'a> {
         ways
     }
 
-    /// The mesh with the addresses that VXLAN packets are sent to as its hosts.
+    /// Returns the mesh with each node's host replaced by its underlay destination.
     fn routed(&self) -> Mesh {
         let route = |(node, gate): (&NodeId, &Gate)| {
             let host = self.underlay.destination(*node, gate.host);
@@ -114,7 +115,7 @@ impl<'a> Told<'a> {
 }
 
 impl Gateway {
-    /// Makes the kernel hold what managers say. After a failure everything is made anew.
+    /// Reconciles the kernel with the desired state. After a failure, the next call starts over.
     pub(crate) async fn follow(
         &mut self,
         told: Option<Told<'_>>,
@@ -186,11 +187,11 @@ impl Gateway {
         Ok(self)
     }
 
-    /// Gives the tunnels their IPv6 half, or takes it away with its rules.
+    /// Adds IPv6 to the tunnels, or removes it along with its rules.
     async fn follow_ipv6(&mut self, own: Ipv4Addr, is_wanted: bool) -> Result<(), CommandError> {
         let peers = self.tunnels.keys().copied().collect();
         let wanted = is_wanted.then_some(ipv6::Tunnels { own, peers });
-        // Without rules so far, those of an earlier process may be there.
+        // The first pass must clean up after an earlier process.
         if self.ipv6 == wanted && !self.rules.is_empty() {
             return Ok(());
         }
@@ -208,7 +209,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Finds out the addresses of the tasks here that ports lead to.
+    /// Looks up the addresses of the local backends.
     async fn find(&mut self, told: &Told<'_>, running: &Running) {
         let process = |task: &TaskId| {
             let backend = told.mesh.backends.get(task)?;
@@ -234,8 +235,8 @@ impl Gateway {
         std::mem::take(&mut self.was_opened)
     }
 
-    /// Corrects the settings of the device, and finds out whether others have removed what the
-    /// kernel was told; if so, the next [`follow`](Self::follow) tells it again.
+    /// Corrects the device's settings, and checks whether another program has removed any rules. If
+    /// so, the next [`Self::apply`] restores them.
     pub(crate) async fn look(&mut self) {
         let Some(own) = self.own else { return };
         let (tunnels, host, ipv6) = (self.tunnels.len(), self.host, self.ipv6.clone());
@@ -280,7 +281,7 @@ fn remove_ipv6() -> Result<(), CommandError> {
     }
 }
 
-/// Leaves nothing of a container's ended connections for its engine to clear away.
+/// Deletes a container's closed connections from conntrack before the engine does.
 pub(crate) async fn forget_connections(pid: i32) {
     if let Some(address) = address_of(pid).await
         && let Err(error) = on_own_thread(move || Ok(conntrack::forget_closed(address)?)).await
@@ -290,16 +291,16 @@ pub(crate) async fn forget_connections(pid: i32) {
     }
 }
 
-/// The address by which a container is reached from its node; `None` if it has ended or has no way
-/// out.
+/// Returns the address at which the host reaches a container, or `None` if the container has exited
+/// or has no default route.
 pub async fn address_of(pid: i32) -> Option<Ipv4Addr> {
     let ask = || Tool::Ip.run(&["-4", "route", "get", SOMEWHERE_ELSE]);
     let route = Namespace::of_process(pid).within(ask).await.ok()?;
     host::word_after(&route, "src")?.parse().ok()
 }
 
-/// Lets the bridge send a container's packets back to it. With `br_netfilter`, a connection that is
-/// led to the container that it came from is bridged instead of routed.
+/// Enables hairpin mode on a container's bridge port. With `br_netfilter`, a connection that NAT
+/// returns to its source container is bridged instead of routed.
 async fn allow_hairpin(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     let own_link = move || {
         let found = Tool::Ip.run(&["-o", "addr", "show", "to", &address.to_string()])?;
@@ -317,7 +318,7 @@ async fn allow_hairpin(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> 
     .await
 }
 
-/// The device of the tunnels, as one of this node's is.
+/// The configuration of the mesh's VXLAN device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Device {
     /// The node's address in the tunnels.
@@ -328,7 +329,7 @@ struct Device {
     port: u16,
     /// Whether its socket is in the namespace of WireGuard.
     is_encrypted: bool,
-    /// That of its VXLAN packets.
+    /// The address family of the underlay.
     family: Family,
 }
 
@@ -366,7 +367,7 @@ impl Device {
             })
     }
 
-    /// Corrects the settings that other programs of the machine change, or that follow its link.
+    /// Corrects the MTU, which depends on the link, and `rp_filter`, which other programs change.
     fn tune(&self, host: Option<IpAddr>) -> Result<(), CommandError> {
         // Not every link passes fragments.
         if let Some(link) = host.and_then(host::mtu_at) {
@@ -377,7 +378,7 @@ impl Device {
                 Tool::Ip.script(&format!("link set {TUNNEL} mtu {mtu}\n"))?;
             }
         }
-        // Clients are somewhere else than the way to them seems to say.
+        // Client addresses arrive through the tunnel, although the route to them points elsewhere.
         let setting = format!("ipv4/conf/{TUNNEL}/rp_filter");
         match std::fs::read_to_string(format!("/proc/sys/net/{setting}")) {
             Ok(value) if value.trim() == LOOSE => Ok(()),
@@ -411,8 +412,7 @@ impl Device {
     }
 }
 
-/// Makes the device of the tunnels, unless an earlier process did, and closes those that it has and
-/// should not have.
+/// Creates or adopts the VXLAN device, and removes its obsolete tunnels.
 async fn open(own: Device, host: Option<IpAddr>, wanted: Tunnels) -> Result<(), CommandError> {
     if !on_own_thread(move || Ok(own.is_there())).await? {
         own.make().await?;
@@ -440,8 +440,7 @@ fn close(own: Ipv4Addr, peers: impl Iterator<Item = Ipv4Addr>) {
     }
 }
 
-/// Whether the engine's rules let connections of the mesh through. An engine that has no such rules
-/// lets everything through.
+/// Whether the engine's iptables rules accept mesh traffic, or do not exist.
 fn is_let_through() -> Result<bool, CommandError> {
     let chains = match Tool::Iptables.run(&["-w", "-S"]) {
         Err(CommandError::NotRun { .. }) => return Ok(true),
@@ -464,7 +463,7 @@ fn let_through(verb: &str) -> Result<(), CommandError> {
     Tool::Iptables.run(&args).map(drop)
 }
 
-/// Makes the tunnels that are wanted and takes the others away.
+/// Applies the difference between two sets of tunnels.
 async fn dig(own: Ipv4Addr, had: &Tunnels, wanted: &Tunnels) -> Result<(), CommandError> {
     let gone = had.keys().filter(|peer| !wanted.contains_key(peer));
     let gone: Vec<_> = gone.copied().collect();
@@ -491,7 +490,7 @@ async fn dig(own: Ipv4Addr, had: &Tunnels, wanted: &Tunnels) -> Result<(), Comma
     .await
 }
 
-/// Lets this machine's own connections to `localhost` out to where tasks are, behind a guard.
+/// Lets the host's connections to `localhost` be routed to tasks, and installs the guard for that.
 fn let_out() -> Result<(), CommandError> {
     Tool::Nft.script(rules::localhost_guard())?;
     for device in BRIDGES.iter().chain([&TUNNEL]) {
@@ -500,8 +499,8 @@ fn let_out() -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Undoes [`let_out`]. An engine without its userland proxy wants the same of its bridges, and
-/// shows that by a rule.
+/// Reverts [`enable_localnet`]. A bridge keeps the setting if a NAT rule shows that the engine
+/// needs it, which is the case without the userland proxy.
 fn keep_in() -> Result<(), CommandError> {
     let guard = ["table", "ip", "swarmd_localhost"];
     if Tool::Nft.run(&[&["list"], &guard[..]].concat()).is_err() {
@@ -517,7 +516,7 @@ fn keep_in() -> Result<(), CommandError> {
     Tool::Nft.run(&[&["delete"], &guard[..]].concat()).map(drop)
 }
 
-/// The device need not be there.
+/// Sets `route_localnet` on a device, if it exists.
 fn route_localnet(device: &str, value: &str) -> Result<(), CommandError> {
     match Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
         true => set(&format!("ipv4/conf/{device}/route_localnet"), value),
@@ -525,7 +524,7 @@ fn route_localnet(device: &str, value: &str) -> Result<(), CommandError> {
     }
 }
 
-/// Removes all of the mesh, whoever made it and however far they got. The ports close first.
+/// Removes the whole mesh, even a partial one or one from another process. The ports close first.
 pub(crate) async fn remove() -> Result<(), CommandError> {
     on_own_thread(|| {
         Tool::Ip.try_script(&format!("link del {TUNNEL}\n"));

@@ -1,4 +1,4 @@
-//! From a question about a name to the answer, as bytes. Asks nobody and sends nothing.
+//! Parses DNS queries and builds the responses, without I/O.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -9,26 +9,26 @@ use types::NetworkId;
 
 use crate::search::Search;
 
-/// How long an answer may be remembered. Tasks come and go.
+/// The TTL of records. It is short, because tasks change often.
 const LIFE_SECS: u32 = 5;
 
-/// What a datagram holds where the question does not say more (RFC 1035).
+/// The maximum size of a UDP response without EDNS (RFC 1035).
 const DATAGRAM_BYTES: usize = 512;
 
-/// Largest question that askers are told to send; it fits the packets of all usual networks.
+/// The advertised EDNS payload size, which fits the MTU of all common networks.
 const EDNS_BYTES: u16 = 1_232;
 
-/// What is done with a question.
+/// The handling of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// This is the answer.
+    /// Send this response.
     Reply(Vec<u8>),
-    /// It is no matter of the cluster: others are asked.
+    /// Forward the query to the upstream servers.
     PassOn,
 }
 
-/// What a question from `asker` on a network gets. `is_datagram` bounds the answer. Whoever has no
-/// way out has none through questions either, whatever they are about.
+/// Decides how to handle a query. `is_datagram` limits the response size. Queries from clients
+/// without external access are never forwarded, because they could leak data.
 pub(crate) fn verdict(
     question: &[u8],
     attached: &Attached,
@@ -40,12 +40,12 @@ pub(crate) fn verdict(
     match (answered, attached.next(network, asker)) {
         (Some(reply), _) => Verdict::Reply(reply),
         (None, Next::OfNode) => Verdict::PassOn,
-        // The engine asks the next server when this one fails, if the task has one.
+        // On SERVFAIL, the engine tries the task's next server, if it has one.
         (None, Next::Own | Next::Nobody) => Verdict::Reply(unanswered(question)),
     }
 }
 
-/// `None` for what the cluster knows nothing of.
+/// Builds the response, or returns `None` for a name outside the cluster.
 fn answer(
     question: &[u8],
     attached: &Attached,
@@ -59,7 +59,7 @@ fn answer(
     let size = packet
         .opt()
         .map_or(DATAGRAM_BYTES, |opt| opt.udp_packet_size.into());
-    // Less than a plain datagram holds counts as that (RFC 6891, 6.2.3).
+    // Values below 512 count as 512 (RFC 6891, 6.2.3).
     let size_max = if is_datagram {
         size.max(DATAGRAM_BYTES)
     } else {
@@ -83,14 +83,14 @@ fn answer(
         _ => Vec::new(),
     };
     if !records.is_empty() {
-        // Most programs take the first.
+        // Rotate the records, because most programs use the first.
         let turn = usize::from(packet.id()) % records.len();
         records.rotate_left(turn);
     }
     reply(packet, &name, records, size_max)
 }
 
-/// Says that this server cannot tell; nothing to what is no question.
+/// Builds a SERVFAIL response, or returns no bytes for a malformed query.
 pub(crate) fn unanswered(question: &[u8]) -> Vec<u8> {
     let failure = |question: Packet<'_>| {
         let mut packet = empty_reply(question);
@@ -101,7 +101,7 @@ pub(crate) fn unanswered(question: &[u8]) -> Vec<u8> {
     question.and_then(failure).unwrap_or_default()
 }
 
-/// Whoever asks with EDNS is answered with it (RFC 6891, 6.1.1).
+/// Starts a response. It uses EDNS if the query does (RFC 6891, 6.1.1).
 fn empty_reply(question: Packet<'_>) -> Packet<'_> {
     let opt = question.opt().map(|_| OPT {
         opt_codes: Vec::new(),
@@ -132,7 +132,7 @@ fn reply(
     if whole.len() <= size_max {
         return Some(whole);
     }
-    // As many as fit: not every resolver asks again over a stream. All have the same size.
+    // Keep as many of the equally sized records as fit: not every resolver retries over TCP.
     let mut answers = std::mem::take(&mut packet.answers);
     let empty = packet.build_bytes_vec_compressed().ok()?.len();
     let each = (whole.len() - empty).checked_div(answers.len())?;
@@ -336,7 +336,7 @@ mod tests {
             b"secret".to_vec(),
         ];
         for question in questions {
-            // One of the tasks, and somebody who claims another address.
+            // Try a task's address and a spoofed one.
             for asker in [ip(2), ip(99)] {
                 let said = verdict(&question, &inside, (network(), asker), true);
                 assert_ne!(said, Verdict::PassOn);

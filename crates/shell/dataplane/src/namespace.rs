@@ -1,4 +1,4 @@
-//! Running commands, and doing work in a network namespace.
+//! Runs network tools, and enters network namespaces.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 /// Where `ip netns` keeps namespaces by name.
 const NAMESPACES_DIR: &str = "/run/netns";
 
-/// Why a command did not do what it was to do.
+/// The failure of a command.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// It cannot be started.
@@ -21,7 +21,7 @@ pub enum CommandError {
         program: &'static str,
         /// The package that usually has it.
         package: &'static str,
-        /// Why.
+        /// The error from starting it.
         source: io::Error,
     },
     /// It failed.
@@ -29,15 +29,15 @@ pub enum CommandError {
     Failed {
         /// The program.
         program: &'static str,
-        /// What it says.
+        /// Its error output.
         says: String,
     },
-    /// The system refused something else.
+    /// Another I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// A program that is told what to do.
+/// An external program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tool {
     /// Links, addresses and neighbours.
@@ -48,7 +48,7 @@ pub(crate) enum Tool {
     Bridge,
     /// Address translation.
     Nft,
-    /// The engine's own rules, which let nothing through that they do not know.
+    /// The engine's firewall rules.
     Iptables,
     /// The same for IPv6.
     Ip6tables,
@@ -82,7 +82,7 @@ impl Tool {
         self.feed(args, "")
     }
 
-    /// Carries out a script, line by line.
+    /// Runs a script.
     pub(crate) fn script(self, script: &str) -> Result<(), CommandError> {
         if script.is_empty() {
             return Ok(());
@@ -94,7 +94,7 @@ impl Tool {
         self.feed(args, script).map(drop)
     }
 
-    /// Carries out all lines of a script that can be, for what need not be there.
+    /// Runs a script and ignores failing lines, such as the removal of a missing object.
     pub(crate) fn try_script(self, script: &str) {
         if script.is_empty() {
             return;
@@ -115,7 +115,7 @@ impl Tool {
         };
         let mut child = command.spawn().map_err(not_run)?;
         if let Some(mut stdin) = child.stdin.take() {
-            // One that has ended says why by itself.
+            // If the program has exited, its error output gives the reason.
             let _unread = stdin.write_all(input.as_bytes());
         }
         let output = child.wait_with_output()?;
@@ -135,12 +135,12 @@ impl Tool {
 pub(crate) struct Namespace(PathBuf);
 
 impl Namespace {
-    /// The one with this name.
+    /// Returns the namespace with this name.
     pub(crate) fn named(name: &str) -> Self {
         Self(Path::new(NAMESPACES_DIR).join(name))
     }
 
-    /// The one that a process is in.
+    /// Returns the namespace of a process.
     pub(crate) fn of_process(pid: i32) -> Self {
         Self(format!("/proc/{pid}/ns/net").into())
     }
@@ -151,12 +151,12 @@ impl Namespace {
         name.unwrap_or_default()
     }
 
-    /// Whether it is there.
+    /// Whether the namespace exists.
     pub(crate) fn exists(&self) -> bool {
         self.0.exists()
     }
 
-    /// All that have a name.
+    /// Lists the named namespaces.
     pub(crate) fn all() -> Vec<Self> {
         let entries = std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten();
         entries
@@ -164,8 +164,8 @@ impl Namespace {
             .collect()
     }
 
-    /// Does work in the namespace: commands that it starts run there, and sockets that it opens
-    /// stay there. The thread is its own, since a thread cannot be trusted to find its way back.
+    /// Runs a closure in the namespace, where its commands and sockets then live. It gets a new
+    /// thread, because switching a thread back could fail.
     pub(crate) async fn within<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
@@ -180,7 +180,7 @@ impl Namespace {
     }
 }
 
-/// Does work that waits for other programs, away from the runtime's threads.
+/// Runs blocking work on a new thread, outside the async runtime.
 pub(crate) async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
 ) -> Result<T, CommandError> {

@@ -1,4 +1,4 @@
-//! Makes the kernel of this node hold what managers say of its networks.
+//! Reconciles this node's kernel with the network state from the managers.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -30,18 +30,17 @@ use crate::trouble::{self, Topic, Troubles};
 use crate::uplink::{self, Uplinks};
 use crate::{drain, family, host, resolver, wireguard};
 
-/// Pause before the kernel is told again what it refused.
+/// The delay before a failed change is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often it is looked whether others left the rules of the mesh as they were: firewalls and
-/// network managers remove what is not theirs.
+/// How often the mesh's rules are verified. Firewalls and network managers delete foreign rules.
 const LOOK_PERIOD: Duration = Duration::from_secs(30);
 
-/// The first look after the mesh's device was made: udev applies the machine's `sysctl.d` to each
-/// new device, a moment after it appears.
+/// The delay of the first check after the mesh's device is created. Shortly after a device appears,
+/// udev applies `sysctl.d` to it.
 const FIRST_LOOK_DELAY: Duration = Duration::from_secs(2);
 
-/// How long a task waits for this node's own kernel to follow its stage. With all other waits
+/// How long a task waits for the local rules to reflect its stage. Together with the other waits
 /// before the stop signal, it must be less than `STOP_SLACK`.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(4);
 
@@ -60,7 +59,7 @@ impl LazyPlane {
     /// ensures that no other daemon of this machine runs one.
     ///
     /// # Errors
-    /// What the machine lacks.
+    /// If the machine lacks a program or a kernel feature.
     pub async fn start(&self) -> Result<Arc<Plane>, CommandError> {
         let start = || async { Plane::start().await.map(Arc::new) };
         self.0.get_or_try_init(start).await.cloned()
@@ -71,7 +70,7 @@ impl LazyPlane {
         self.0.get().map(Arc::as_ref)
     }
 
-    /// What the managers last said about the networks of this node.
+    /// Returns the latest network state from the managers.
     pub fn attached(&self) -> Option<Attached> {
         self.get()?.told.borrow().clone()
     }
@@ -94,7 +93,7 @@ pub struct Plane {
     _tasks: [AbortOnDropHandle<()>; 3],
 }
 
-/// A network on this node, and who answers for names on it.
+/// A network on this node, and its DNS server.
 struct Open {
     segment: Segment,
     resolver: AbortOnDropHandle<()>,
@@ -145,7 +144,7 @@ impl Plane {
         })
     }
 
-    /// What is wrong with the networks of this node, with the way out.
+    /// Describes this node's network problems and their fixes.
     pub fn trouble(&self) -> Option<String> {
         self.troubles.text()
     }
@@ -171,7 +170,7 @@ impl Plane {
         engine.plugins.extend(listed);
     }
 
-    /// What the managers are to know of the WireGuard interface; `None` until that is found out.
+    /// Subscribes to reports about the WireGuard interface. Returns `None` before the first one.
     pub fn tunnel(&self) -> Option<watch::Receiver<Option<TunnelReport>>> {
         self.wireguard.report()
     }
@@ -179,24 +178,24 @@ impl Plane {
     /// Stops following the managers, and removes the networks from the kernel.
     ///
     /// # Errors
-    /// What is left.
+    /// If something could not be removed.
     pub async fn take_down(&self) -> Result<(), CommandError> {
         self.stop.cancel();
         self.changers.wait().await;
         remove_all().await
     }
 
-    /// Where to put what managers say.
+    /// Returns the channel that receives the network state from the managers.
     pub fn told(&self) -> &watch::Sender<Option<Attached>> {
         &self.told
     }
 
-    /// The latest [`Attached::version`] that was given to the kernel.
+    /// Subscribes to the latest [`NodeNetworks::version`] that was applied to the kernel.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.clone()
     }
 
-    /// Notes that a task runs as this process, or none.
+    /// Records the process of a task, or `None` once it has exited.
     pub fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
         self.running.send_if_modified(|running| {
             let had = running.remove(&task);
@@ -209,7 +208,7 @@ impl Plane {
         });
     }
 
-    /// Waits until a task that is to stop has no clients any more, for some seconds at most.
+    /// Drains the connections of a stopping task, which takes a few seconds at most.
     pub async fn drain(&self, task: TaskId) {
         let process = self.running.borrow().get(&task).copied();
         if let Some((pid, _)) = process {
@@ -221,9 +220,10 @@ impl Plane {
         }
     }
 
-    /// Waits until the routing mesh of this node has followed the stage of a task, for some seconds
-    /// at most. Other nodes send connections to this node, whose kernel chooses the task: it must
-    /// know a task before they hear that it serves, and avoid one before that gets its signal.
+    /// Waits up to a few seconds until the local mesh rules reflect a task's stage.
+    ///
+    /// Other nodes forward to this node, whose rules pick the task. The rules must include a task
+    /// before peers learn that it serves, and avoid it before it gets its stop signal.
     pub async fn settle(&self, task: TaskId) {
         if !drain::is_in_mesh(&self.told.borrow(), task) {
             return;
@@ -245,7 +245,7 @@ impl Plane {
     }
 }
 
-/// Removes the networks that any daemon created on this machine. May be repeated.
+/// Removes the networks that any daemon created on this machine. Idempotent.
 pub(crate) async fn remove_all() -> Result<(), CommandError> {
     let mesh = mesh::remove().await;
     let ports = segment::remove_stray_ports().await;
@@ -259,7 +259,7 @@ pub(crate) async fn remove_all() -> Result<(), CommandError> {
     }
 }
 
-/// Tries all that networks need of this machine.
+/// Checks that this machine supports networks, by creating a temporary one.
 async fn try_machine() -> Result<(), CommandError> {
     load_modules().await;
     segment::remove_stray_ports().await?;
@@ -270,7 +270,7 @@ async fn try_machine() -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Loads what the kernel may have as modules. One that has no modules has it built in, or has not.
+/// Loads kernel modules. Failures are ignored, because the features may be built in.
 async fn load_modules() {
     let load = || {
         let mut modprobe = std::process::Command::new("modprobe");
@@ -280,7 +280,7 @@ async fn load_modules() {
     let _what_is_missing_shows = on_own_thread(load).await;
 }
 
-/// A network that nobody is on, with a service: to try things on.
+/// Builds a dummy network with one service for [`check_machine`].
 fn example() -> Attached {
     let pid = std::process::id();
     let mut entropy = SeededEntropy::new(pid.into());
@@ -290,7 +290,7 @@ fn example() -> Attached {
         spec: NetworkSpec::default(),
         driver_state: Some(Driver {
             name: OVERLAY.to_owned(),
-            // Below those that managers give out.
+            // Use a VNI below the range that managers allocate.
             options: [(VNI_OPTION.to_owned(), (1 + pid % 4_095).to_string())].into(),
         }),
         ipam: Some(IpamOptions {
@@ -333,7 +333,7 @@ fn example() -> Attached {
     attached
 }
 
-/// Follows what managers say for as long as it is wanted.
+/// Runs the reconciliation loop until it is cancelled.
 async fn keep(
     mut told: watch::Receiver<Option<Attached>>,
     (mut runs, follows): (watch::Receiver<Running>, watch::Sender<Running>),
@@ -363,13 +363,13 @@ async fn keep(
             let mesh = Told::of(&attached, uplinks.tasks());
             let error = gateway.follow(mesh, &running).await.err();
             is_done &= error.is_none();
-            // A device that is set up again after a look must not cause a look every two seconds.
+            // A device that a check has repaired must not trigger a check every two seconds.
             if gateway.take_opened() && !has_looked {
                 looks.reset_after(FIRST_LOOK_DELAY);
             }
             let text = error.map(|error| format!("published ports are not up to date: {error}"));
             troubles.set(Topic::Mesh, text);
-            // Also after a refusal, which is reported: waiting for this node would not help.
+            // Confirm even after an error, which is reported: waiting for this node would not help.
             let version = attached.version;
             applies.send_if_modified(|last| std::mem::replace(last, version) != version);
             follows.send_replace(running);
@@ -394,7 +394,7 @@ async fn keep(
     }
 }
 
-/// Notes where the cluster and the machine are in each other's way.
+/// Checks for conflicts with the host's routes, ports and firewall.
 async fn look_at_machine(
     told: &watch::Receiver<Option<Attached>>,
     troubles: Troubles,
@@ -414,7 +414,7 @@ async fn look_at_machine(
     on_own_thread(look).await.unwrap_or(firewall)
 }
 
-/// Probes the other nodes until told to stop.
+/// Probes the other nodes until cancelled.
 async fn probe_peers(
     told: watch::Receiver<Option<Attached>>,
     troubles: Troubles,
@@ -435,7 +435,7 @@ async fn probe_peers(
     }
 }
 
-/// Makes the kernel hold what is new; returns whether it took all of it.
+/// Applies the changed networks, and returns whether no retry is needed.
 async fn follow(
     attached: &Attached,
     open: &mut BTreeMap<NetworkId, Open>,
@@ -451,7 +451,7 @@ async fn follow(
         .copied()
         .collect();
     for id in left {
-        // A container that ends takes its port along.
+        // Keep the segment until its last container has exited.
         let Some(Open { segment, resolver }) = open.remove(&id) else {
             continue;
         };

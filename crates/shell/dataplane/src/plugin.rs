@@ -1,11 +1,9 @@
 //! The adapter between the data plane and Docker.
 //!
-//! It serves the protocol by which a Docker Engine asks for the ports of containers: libnetwork's
-//! remote drivers, JSON over a unix socket.
+//! It implements libnetwork's remote driver protocol, which is JSON over a Unix socket.
 //!
-//! All that a call needs is in the call or follows from it, but for the moment between
-//! `CreateEndpoint` and `Join`: the engine makes them one after the other when a container starts,
-//! and begins again if that is cut off.
+//! The driver needs state only from `CreateEndpoint` to `Join`. The engine makes these calls in
+//! sequence when a container starts, and starts over if they are interrupted.
 
 use std::collections::HashMap;
 use std::io;
@@ -53,47 +51,47 @@ pub const IPV6_ADDRESS_OPTION: &str = "swarmd.ipv6-address";
 /// Endpoint option with the id of the task. Containers of older versions lack it.
 pub const TASK_OPTION: &str = "swarmd.task";
 
-/// Endpoint option of a container that is no task, with what [`Attaching`] needs to know of it.
+/// Endpoint option of a standalone container, which is passed to the [`AttachmentHandler`].
 pub const ATTACHMENT_OPTION: &str = "swarmd.attachment";
 
-/// Ends the refusal of a start that may succeed later. Engines keep it as the container's error.
+/// The suffix of a transient start error. Engines store it as the container's error.
 pub const TRY_AGAIN: &str = "start it again when the cluster answers";
 
 /// Why `--mac-address` is refused.
 pub const NO_OWN_MAC: &str = "on networks of the cluster hardware addresses cannot be chosen";
 
-/// How long such a container waits for news of its network. Engines give a call up after 30 s.
+/// How long a standalone container waits for its network. Engines time out after 30 s.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// A future that an object-safe trait can return.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// What managers gave a container that is no task.
+/// The addresses that the managers allocated to a standalone container.
 #[derive(Debug)]
 pub struct Granted {
     /// The network.
     pub network: NetworkId,
-    /// Its record.
+    /// The attachment task.
     pub task: TaskId,
     /// Its address in CIDR notation.
     pub address: String,
-    /// Likewise, on a dual-stack network.
+    /// Its IPv6 address, on a dual-stack network.
     pub ipv6_address: Option<String>,
 }
 
-/// Speaks to managers for containers that are no tasks, whoever starts and stops them.
+/// Registers standalone containers with the managers, regardless of who starts and stops them.
 pub trait Attaching: Send + Sync {
-    /// The engine makes an endpoint with this [`ATTACHMENT_OPTION`].
+    /// Called when the engine creates an endpoint with this [`ATTACHMENT_OPTION`].
     fn begin<'a>(
         &'a self,
         endpoint: &'a str,
         option: &'a str,
     ) -> Pending<'a, Result<Granted, String>>;
 
-    /// The engine deletes such an endpoint.
+    /// Called when the engine deletes such an endpoint.
     fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()>;
 
-    /// A start that [`Self::begin`] allowed is refused with [`TRY_AGAIN`] after all.
+    /// Called when a start fails with [`TRY_AGAIN`] after [`Self::begin`] succeeded.
     fn put_off(&self);
 
     /// The engine has connected an endpoint of this task or attachment, and has written its
@@ -102,32 +100,32 @@ pub trait Attaching: Send + Sync {
     fn joined<'a>(&'a self, endpoint: &'a str, task: TaskId, address: Ipv4Addr) -> Pending<'a, ()>;
 }
 
-/// Largest request; they have a few hundred bytes.
+/// The maximum request size. Real requests have a few hundred bytes.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// How long a driver of this process may take to end, and how often that is looked at.
+/// How long to wait for an earlier driver in this process to stop, and how often to poll.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
 const PREDECESSOR_LOOK_PERIOD: Duration = Duration::from_millis(20);
 
-/// How the answer of the placeholder begins, and how long it may take on a machine that boots.
+/// The start of the placeholder's response, and its timeout on a booting machine.
 const PLACEHOLDER_STATUS: &[u8; 12] = b"HTTP/1.1 503";
 const PLACEHOLDER_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// Why the engine cannot be offered the driver.
+/// A failure to bind the plugin socket.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Somebody else does.
+    /// Another daemon serves the socket.
     #[error("another swarmd of this machine serves {}", path.display())]
     Taken {
         /// The socket.
         path: PathBuf,
     },
-    /// The socket cannot be made.
+    /// The socket cannot be created.
     #[error("cannot make the socket {}: {source}", path.display())]
     Socket {
         /// The socket.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -135,10 +133,10 @@ pub enum BindError {
 /// Why tasks of this node cannot be on networks.
 #[derive(Debug, thiserror::Error)]
 pub enum PluginError {
-    /// The machine lacks something.
+    /// The machine lacks a program or a kernel feature.
     #[error(transparent)]
     Machine(#[from] CommandError),
-    /// The engine cannot be offered the ports.
+    /// The plugin socket cannot be bound.
     #[error(transparent)]
     Socket(#[from] BindError),
 }
@@ -158,7 +156,7 @@ impl DockerPlugin {
     /// Binds the socket in `dir`, starts the plane, and answers the engine.
     ///
     /// # Errors
-    /// What is missing.
+    /// If the socket cannot be bound, or the machine does not support networks.
     pub async fn start(
         plane: &LazyPlane,
         dir: &Path,
@@ -182,7 +180,7 @@ impl DockerPlugin {
     /// Takes the plane down, and removes the socket.
     ///
     /// # Errors
-    /// What is left.
+    /// If something could not be removed.
     pub async fn take_down(&self) -> Result<(), CommandError> {
         let removed = self.plane.take_down().await;
         unbind(&self.dir);
@@ -193,9 +191,9 @@ impl DockerPlugin {
     /// engine now. May be repeated.
     ///
     /// # Errors
-    /// What is left.
+    /// If something could not be removed.
     pub async fn remove_leftovers(dir: &Path) -> Result<(), CommandError> {
-        // Whoever cannot have the socket, or lacks a program, has made nothing.
+        // Without the socket or the programs, this daemon cannot have created anything.
         let Ok(_socket) = bind(dir).await else {
             return Ok(());
         };
@@ -217,14 +215,14 @@ fn unbind(dir: &Path) {
     let _not_there = std::fs::remove_file(socket(dir));
 }
 
-/// Whether somebody serves there and goes on. The driver of this process's last node ends a moment
-/// after that node, so that one is waited for.
+/// Whether another daemon serves the socket. The driver of this process's previous node stops
+/// shortly after that node, so this waits for it.
 async fn is_taken(path: &Path) -> bool {
     let deadline = Instant::now() + PREDECESSOR_WAIT_MAX;
     loop {
         let stream = match UnixStream::connect(path).await {
             Ok(stream) => stream,
-            // The queue of a server that stands still is full.
+            // A frozen server has a full backlog.
             Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
         };
         let server = stream.peer_cred().ok().and_then(|peer| peer.pid());
@@ -252,7 +250,7 @@ async fn is_placeholder(mut stream: UnixStream) -> bool {
     matches!(answered, Ok(Ok(_))) && status == *PLACEHOLDER_STATUS
 }
 
-/// Takes the socket at which the engine looks for the driver.
+/// Binds the plugin socket.
 ///
 /// # Errors
 /// If another process serves there, or the file system refuses.
@@ -274,7 +272,7 @@ async fn bind(dir: &Path) -> Result<UnixListener, BindError> {
     })
 }
 
-/// A container's place on a network that it has not joined yet.
+/// An endpoint that the engine has created.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     network: NetworkId,
@@ -283,22 +281,22 @@ struct Place {
     is_attachment: bool,
 }
 
-/// What the engine asks for.
+/// The request handler.
 struct Driver {
     ports: Ports,
     places: Mutex<HashMap<String, Place>>,
     attaching: Arc<dyn Attaching>,
 }
 
-/// Answers the engine for as long as it is wanted.
+/// Serves the engine until the task is aborted.
 async fn serve(listener: UnixListener, ports: Ports, attaching: Arc<dyn Attaching>) {
     let driver = Arc::new(Driver {
         ports,
         places: Mutex::default(),
         attaching,
     });
-    // They end with this task: the engine keeps connections open, and would ask a driver that knows
-    // nothing of the next cluster of this process.
+    // Connections must end with this task. The engine keeps them open, and would otherwise call a
+    // stale driver after the node joins another cluster.
     let mut conversations = tokio::task::JoinSet::new();
     loop {
         while conversations.try_join_next().is_some() {}
@@ -373,7 +371,7 @@ impl Driver {
                 self.delete(endpoint).await;
                 Ok(json!({}))
             }
-            // Networks are made when managers say so, and engines publish ports by themselves.
+            // The managers drive network creation, and engines publish host-mode ports themselves.
             _ => Ok(json!({})),
         }
     }

@@ -12,7 +12,7 @@ use types::{NetworkId, TaskId};
 
 use crate::segment;
 
-/// The networks that the kernel knows as they are.
+/// The networks as they were last applied to the kernel.
 pub(crate) type AppliedNetworks = BTreeMap<NetworkId, Arc<Directory>>;
 
 /// Adds and removes ports. It does not keep the plane running.
@@ -26,8 +26,8 @@ impl Ports {
         Self { known }
     }
 
-    /// Waits until `address` leads to a task and that can talk to others, but not longer than
-    /// `limit`; returns whether it can.
+    /// Waits up to `limit` until the applied network assigns `address` to `task`. Returns whether
+    /// it does.
     pub async fn ready(
         &self,
         task: TaskId,

@@ -1,8 +1,8 @@
-//! Finds out whether packets pass between this node and those that it shares networks with.
+//! Checks the connectivity to the nodes that share a network with this one.
 //!
-//! Probes take the way of all other traffic, in a VXLAN segment of their own: a namespace in which
-//! each node has its host's address and nothing listens. A connection that is refused went there
-//! and back. The kernel refuses, so a node answers while its daemon is stopped too.
+//! Probes use the data path, in a separate VXLAN segment where each node has its host's address and
+//! nothing listens. A refused connection proves a round trip. The kernel refuses it, so a node
+//! responds even while its daemon is stopped.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -19,7 +19,7 @@ use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::script::{Reach, list, mac};
 use crate::segment::{self, device_of, namespace_of};
 
-/// No network has this number.
+/// The VNI of the probe segment, which no network uses.
 pub(crate) const VNI: u32 = 0;
 
 /// Any port would do; this is that of the discard service.
@@ -28,21 +28,21 @@ pub(crate) const PORT: u16 = 9;
 /// Long enough for the kernel to try twice.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Probes in a row that a peer must miss. By then it has heard of this node, or is known as down.
+/// Consecutive misses before a peer is reported. By then it knows this node, or is marked down.
 const MISSES_MIN: u8 = 4;
 
-/// Peers whose turn it is in one round, beside as many that missed their last probe.
+/// The number of peers per round, plus as many that missed their last probe.
 const TURNS_MAX: usize = 16;
 
-/// Peers that a sentence names.
+/// The maximum number of peers that a message names.
 const NAMED_MAX: usize = 3;
 
-/// Who is probed, from where.
+/// The source and the targets of probes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Peers {
     own: IpAddr,
     vxlan_port: u16,
-    /// With whether each is expected to answer.
+    /// Each peer, and whether it is expected to respond.
     hosts: BTreeMap<IpAddr, bool>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn inner_address(host: IpAddr) -> Ipv4Addr {
 }
 
 impl Peers {
-    /// `None` where there is nobody.
+    /// Collects the peers on unencrypted networks, if there are any.
     pub(crate) fn of(attached: &Attached) -> Option<Self> {
         let is_plain = |network: &types::Network| !attached.underlay(network).is_encrypted();
         let plain = attached.networks.values().filter(|d| is_plain(&d.network));
@@ -90,7 +90,7 @@ impl Peers {
         })
     }
 
-    /// Those that a VXLAN device of this node can send to.
+    /// Returns the peers in this node's address family.
     fn reachable(&self) -> impl Iterator<Item = (IpAddr, bool)> {
         let hosts = self.hosts.iter().map(|(host, answers)| (*host, *answers));
         hosts.filter(|(host, _)| Family::of(*host) == Family::of(self.own))
@@ -104,7 +104,7 @@ impl Peers {
             .collect()
     }
 
-    /// What is wrong if a node that is up has an address of the other family.
+    /// Describes the problem if a live peer uses the other address family.
     fn mismatch(&self) -> Option<String> {
         let is_other = |host: &IpAddr| Family::of(*host) != Family::of(self.own);
         let (other, _) = self
@@ -132,14 +132,14 @@ impl Peers {
 /// Probes in rounds.
 #[derive(Debug, Default)]
 pub(crate) struct Prober {
-    /// What the kernel holds.
+    /// The peers that were applied to the kernel.
     made: Option<Peers>,
     misses: BTreeMap<Ipv4Addr, u8>,
     turn: usize,
 }
 
 impl Prober {
-    /// Probes some peers; returns what is wrong.
+    /// Probes some of the peers, and describes any problem.
     pub(crate) async fn round(&mut self, peers: Peers) -> Result<Option<String>, CommandError> {
         if self.made.as_ref() != Some(&peers) {
             prepare(self.made.take(), &peers).await?;
@@ -151,7 +151,7 @@ impl Prober {
         Ok(peers.mismatch().or_else(|| self.trouble(&peers)))
     }
 
-    /// Whose turn it is, given whether each host is expected to answer.
+    /// Selects the peers for this round from those that are expected to respond.
     pub(crate) fn due(&mut self, hosts: &BTreeMap<Ipv4Addr, bool>) -> Vec<Ipv4Addr> {
         let answers = |host: &Ipv4Addr| hosts.get(host) == Some(&true);
         self.misses.retain(|host, _| answers(host));
@@ -193,7 +193,7 @@ impl Prober {
     }
 }
 
-/// Makes the kernel know the way to the peers.
+/// Programs the probe segment with the peers.
 async fn prepare(made: Option<Peers>, peers: &Peers) -> Result<(), CommandError> {
     let (own, port) = (peers.own, peers.vxlan_port);
     let had = match made.filter(|made| (made.own, made.vxlan_port) == (own, port)) {
@@ -225,7 +225,7 @@ async fn make(host: IpAddr, port: u16) -> Result<(), CommandError> {
     namespace.within(move || Tool::Ip.script(&up)).await
 }
 
-/// Whether each of them answers.
+/// Probes hosts concurrently, and returns whether each responded.
 pub(crate) async fn probe(
     from: &Namespace,
     hosts: Vec<Ipv4Addr>,

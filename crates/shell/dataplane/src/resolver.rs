@@ -1,5 +1,4 @@
-//! Answers the tasks of a network what names mean. What the cluster does not know it asks the name
-//! servers of this node.
+//! The DNS server of a network. It forwards external names to the node's name servers.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -18,25 +17,25 @@ use crate::message::{Verdict, unanswered, verdict};
 use crate::search::{EmptyAnswers, Search};
 use crate::segment::{NameSockets, name_sockets};
 
-/// Where this node's own name servers are written.
+/// The host's resolver configuration.
 const SERVERS_FILE: &str = "/etc/resolv.conf";
 
 /// Largest message (RFC 1035).
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
-/// How long another server may take. Programs ask again after five seconds.
+/// The timeout for each upstream server. Clients retry after five seconds.
 const SERVER_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long a stream may say nothing.
+/// The idle timeout of TCP connections.
 const STREAM_IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// Pause after a stream could not be accepted.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Questions that others are asked at the same time; further ones are dropped, and asked again.
+/// The limit on forwarded queries and TCP connections. Further ones are dropped; clients retry.
 const PASSED_ON_MAX: usize = 1_024;
 
-/// What all questions on a network share.
+/// The state that all queries on a network share.
 struct Resolver {
     network: NetworkId,
     told: watch::Receiver<Option<Attached>>,
@@ -44,15 +43,14 @@ struct Resolver {
     empty: Mutex<EmptyAnswers>,
 }
 
-/// Answers for names on the networks that another process made, as they were at one moment, until
-/// it is dropped.
+/// Serves DNS from a fixed snapshot, on networks that another process created. Stops when dropped.
 #[derive(Debug)]
 pub struct Names {
     _resolvers: JoinSet<()>,
 }
 
 impl Names {
-    /// Begins to answer on each of these networks that is there.
+    /// Starts serving on each of the networks that exists in the kernel.
     pub async fn answer(attached: Attached) -> Self {
         let (_nothing_new, told) = watch::channel(Some(attached.clone()));
         let mut resolvers = JoinSet::new();
@@ -67,7 +65,7 @@ impl Names {
     }
 }
 
-/// Answers for as long as it is wanted.
+/// Serves DNS on one network until the task is aborted.
 pub(crate) async fn serve(
     sockets: NameSockets,
     network: NetworkId,
@@ -98,7 +96,7 @@ impl Resolver {
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         loop {
             let Ok((length, from)) = socket.recv_from(&mut buffer).await else {
-                // Somebody who asked has gone.
+                // An earlier client has gone away.
                 continue;
             };
             let question = buffer[..length].to_vec();
@@ -123,7 +121,7 @@ impl Resolver {
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // Whoever asked has gone, or no file can be opened for a moment.
+                    // The client has gone away, or file descriptors are temporarily exhausted.
                     tracing::debug!(%error, "cannot accept a DNS connection");
                     sleep(ACCEPT_RETRY_PAUSE).await;
                     continue;
@@ -134,7 +132,7 @@ impl Resolver {
                 let Ok(_place) = resolver.places.try_acquire() else {
                     return;
                 };
-                // Whoever asked has gone, or said nothing for too long.
+                // An error means that the client has disconnected or timed out.
                 let _ended = resolver.converse(stream, from).await;
             });
         }
@@ -176,7 +174,7 @@ async fn send(socket: &UdpSocket, reply: &[u8], to: SocketAddr) {
     }
 }
 
-/// Asks this node's name servers, one after the other. If none answers, that is the answer.
+/// Tries the node's name servers in order, and returns SERVFAIL if none responds.
 async fn ask_others<F: Future<Output = io::Result<Vec<u8>>>>(
     question: &[u8],
     ask: impl Fn(Vec<u8>, IpAddr) -> F,
@@ -211,7 +209,7 @@ async fn ask_by_datagram(question: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        // The first two bytes tell answers apart.
+        // The first two bytes are the query ID.
         if buffer[..length].get(..2) == question.get(..2) {
             buffer.truncate(length);
             return Ok(buffer);

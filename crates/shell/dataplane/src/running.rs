@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use types::TaskId;
 
-/// How far the process of a task is. It never goes back.
+/// The lifecycle stage of a task's process. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Its health check has yet to pass: it may not listen.
+    /// Its health check has not passed yet, so it might not be listening.
     Starting,
     /// It takes connections, whether or not the managers know.
     Listening,
-    /// It gets its stop signal.
+    /// It is about to get its stop signal.
     Stopping,
 }
 

@@ -1,4 +1,4 @@
-//! What is told to `ip`, `bridge` and `nft`, as texts. Asks nothing, runs nothing.
+//! Generates the `ip`, `bridge` and `nft` scripts for a network, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -13,24 +13,24 @@ use crate::family::Family;
 /// The bridge of a network, in the network's own namespace.
 pub(crate) const BRIDGE: &str = "br0";
 
-/// Begins the hardware addresses on networks.
+/// The prefix of MAC addresses on overlay networks.
 pub const MAC_PREFIX: &str = "02:0a:";
 
-/// What the kernel holds of a network beside its rules.
+/// The forwarding entries and virtual IPs of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Reach {
     /// Tasks on other nodes, and where packets to them are sent.
     pub(crate) peers: BTreeMap<Ipv4Addr, IpAddr>,
-    /// Addresses that stand for services. The bridge has them, so that it is asked for them.
+    /// The virtual IPs. They are assigned to the bridge, so that it answers ARP for them.
     pub(crate) virtual_ips: BTreeSet<Ipv4Addr>,
-    /// Gives each of those addresses an IPv6 twin.
+    /// The mapping to IPv6, on a dual-stack network.
     pub(crate) dual_stack: Option<DualStack>,
 }
 
-/// The virtual addresses of a network, each with the tasks that it leads to.
+/// The backends of each virtual IP.
 pub(crate) type Services = BTreeMap<IpAddr, Vec<IpAddr>>;
 
-/// What two programs are told.
+/// A pair of batch scripts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
     /// For `bridge`.
@@ -39,7 +39,7 @@ pub(crate) struct Changes {
     pub(crate) ip: String,
 }
 
-/// The hardware address of whoever has an address: it follows from that, so nobody has to ask.
+/// Derives the MAC address from an IP address, so that it needs no lookup.
 pub(crate) fn mac(address: Ipv4Addr) -> String {
     let [a, b, c, d] = address.octets();
     format!("{MAC_PREFIX}{a:02x}:{b:02x}:{c:02x}:{d:02x}")
@@ -53,7 +53,7 @@ fn address_of(mac: &str) -> Option<Ipv4Addr> {
 }
 
 impl Reach {
-    /// What the kernel of a node is to hold.
+    /// Returns the desired state for a node.
     pub(crate) fn wanted(directory: &Directory, node: NodeId, underlay: &Underlay) -> Self {
         let others = directory.entries().iter();
         let others = others.filter(|(_, entry)| entry.node != node);
@@ -96,7 +96,7 @@ impl Reach {
             .collect()
     }
 
-    /// What the kernel holds, as `bridge fdb show` and `ip -o addr show` print it.
+    /// Parses the output of `bridge fdb show` and `ip -o addr show`.
     pub(crate) fn read(forwarding: &str, addresses: &str) -> Self {
         let peer = |line: &str| {
             let words: Vec<_> = line.split_whitespace().collect();
@@ -111,8 +111,8 @@ impl Reach {
         }
     }
 
-    /// What takes the ports off the bridge whose addresses have passed to tasks on other nodes,
-    /// given what `bridge fdb show` prints.
+    /// Returns the script that detaches the local ports whose addresses have moved to other nodes.
+    /// `forwarding` is the output of `bridge fdb show`.
     pub(crate) fn fence(&self, forwarding: &str) -> String {
         let detach = |line: &str| {
             let words: Vec<_> = line.split_whitespace().collect();
@@ -125,7 +125,7 @@ impl Reach {
         forwarding.lines().filter_map(detach).collect()
     }
 
-    /// What takes away all that is not wanted. Not all of it need be there.
+    /// Returns the scripts that remove obsolete entries. Their lines may fail.
     pub(crate) fn without(&self, wanted: &Self, device: &str) -> Changes {
         let mut changes = Changes::default();
         let (bridge, ip) = (&mut changes.bridge, &mut changes.ip);
@@ -146,7 +146,7 @@ impl Reach {
         changes
     }
 
-    /// What adds all that is wanted and not there. `device` is the one of VXLAN.
+    /// Returns the scripts that add missing entries. `device` is the VXLAN device.
     pub(crate) fn with(&self, wanted: &Self, device: &str) -> Changes {
         let mut changes = Changes::default();
         let (bridge, ip) = (&mut changes.bridge, &mut changes.ip);
@@ -180,15 +180,13 @@ impl Reach {
 
 /// Adds a line.
 pub(crate) fn line(script: &mut String, text: std::fmt::Arguments<'_>) {
-    // Writing to a text cannot fail.
+    // Writing to a `String` cannot fail.
     let _written = writeln!(script, "{text}");
 }
 
-/// The rules that send what is for a service to one of its tasks. They replace all earlier ones in
-/// one step.
+/// Returns the script that atomically replaces the load balancing rules of virtual IPs.
 ///
-/// A task that reaches itself that way would answer itself directly, and not know the answer: it is
-/// made to think that the bridge asks.
+/// A connection from a task to itself is masqueraded, because its replies would bypass NAT.
 pub(crate) fn rules(services: &Services, family: Family) -> String {
     let ip = family.nft();
     let serving: Vec<_> = services
@@ -236,7 +234,7 @@ pub(crate) fn rules(services: &Services, family: Family) -> String {
              {ip} saddr . {ip} daddr {{ {selves} }} masquerade; }}"
         ),
     );
-    // A packet that passes while the rules are replaced may miss both. Dropped, it is sent again.
+    // A packet may miss both versions during a replacement. Drop it, so that it is retransmitted.
     let ips = list(serving.iter().map(|(ip, _)| ip.to_string()));
     line(
         &mut text,
@@ -249,7 +247,7 @@ pub(crate) fn rules(services: &Services, family: Family) -> String {
     text
 }
 
-/// The items with commas between them.
+/// Joins items with commas.
 pub(crate) fn list(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
 }

@@ -1,7 +1,7 @@
 //! Keeps the name of a service without tasks from resolving through a search domain.
 //!
-//! A resolver that gets no address for `db` goes on to ask for `db.example.com`. If that domain has
-//! a wildcard record, the client would connect to a machine outside the cluster.
+//! A resolver that gets no address for `db` tries `db.example.com` next. If that domain has a
+//! wildcard record, the client would connect to a machine outside the cluster.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -59,8 +59,8 @@ impl Search<'_> {
         self.empty.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes what the cluster has `found` for a name. A name that it does not know has no address
-    /// if it only appends a search domain to one that had none.
+    /// Post-processes a lookup result. An unknown name gets an empty answer if it only appends a
+    /// search domain to a name that just got one.
     pub(crate) fn follow(
         &self,
         client: Ipv4Addr,

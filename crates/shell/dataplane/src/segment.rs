@@ -1,5 +1,5 @@
-//! One network in the kernel of this node: a namespace with a bridge, the device that reaches other
-//! nodes, and a port for each task.
+//! One network in this node's kernel: a namespace with a bridge, a VXLAN device, and a veth pair
+//! for each task.
 
 use std::fs;
 use std::io;
@@ -17,35 +17,35 @@ use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::script::{BRIDGE, Changes, Reach, Services, mac, rules};
 use crate::{answers, conntrack, wireguard};
 
-/// Begins the names of all namespaces of ours.
+/// The prefix of swarmd's namespaces.
 const PREFIX: &str = "swarmd-";
 
-/// Begins the names of ports on bridges.
+/// The prefix of the bridge's end of a veth pair.
 const OUTER: &str = "so";
 
-/// Begins the names of their other ends.
+/// The prefix of the container's end.
 const INNER: &str = "si";
 
 /// Characters of an endpoint's id in those names.
 const ENDPOINT_CHARS: usize = 12;
 
-/// Where names are asked for.
+/// The DNS port.
 const NAME_PORT: u16 = 53;
 
-/// Streams with questions that may wait to be accepted; the standard library's number.
+/// The TCP backlog of the DNS server, as in the standard library.
 const NAME_BACKLOG: i32 = 128;
 
-/// What a namespace is to do with packets.
+/// The sysctls of each namespace.
 const SETTINGS: [(&str, &str); 5] = [
     ("ipv4/ip_forward", "1"),
     ("ipv4/conf/all/rp_filter", "0"),
     ("ipv4/conf/default/rp_filter", "0"),
-    // A task that asks a service must go on asking the service.
+    // Redirects would make clients bypass the virtual IP.
     ("ipv4/conf/all/send_redirects", "0"),
     ("ipv4/conf/default/send_redirects", "0"),
 ];
 
-/// The port of a task, as the engine is told of it.
+/// The interface names of a task's veth pair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Port {
     /// Its end on the bridge.
@@ -60,15 +60,15 @@ pub(crate) struct Segment {
     namespace: Namespace,
     vni: u32,
     device: String,
-    /// What the device sends through; `None` if that is to be found out.
+    /// The applied underlay, or `None` if unknown.
     underlay: Option<Underlay>,
     gateway: Ipv4Addr,
-    /// What the kernel holds; `None` if that is to be found out.
+    /// The applied entries, or `None` if they must be read from the kernel.
     reach: Option<Reach>,
     rules: String,
 }
 
-/// The sockets at which names are asked for.
+/// The sockets of a network's DNS server.
 #[derive(Debug)]
 pub(crate) struct NameSockets {
     pub(crate) datagrams: UdpSocket,
@@ -90,7 +90,7 @@ fn encrypted_device_of(vni: u32) -> String {
     format!("wx{vni}")
 }
 
-/// Runs `ip` where the sockets of a new VXLAN device are to be.
+/// Creates a VXLAN device from the namespace in which its socket must live.
 pub(crate) async fn add_vxlan(script: String, is_encrypted: bool) -> Result<(), CommandError> {
     let add = move || Tool::Ip.script(&script);
     match is_encrypted {
@@ -104,7 +104,7 @@ pub(crate) fn namespace_of(vni: u32) -> Namespace {
 }
 
 impl Segment {
-    /// Takes over what an earlier process made of a network, or makes it.
+    /// Adopts the segment of an earlier process, or creates it.
     pub(crate) async fn open(directory: &Directory) -> Result<Self, CommandError> {
         let network = &directory.network;
         let name = &network.spec.annotations.name;
@@ -136,7 +136,7 @@ impl Segment {
         Ok(segment)
     }
 
-    /// Whether the last thing is there that is made of a network.
+    /// Whether the gateway address exists, which is the last step of creation.
     async fn is_complete(&self, own: String) -> Result<bool, CommandError> {
         let look = || Tool::Ip.run(&["-4", "-o", "addr", "show"]);
         match self.namespace.within(look).await {
@@ -208,12 +208,12 @@ impl Segment {
         self.namespace.within(connect).await
     }
 
-    /// Whether the kernel was last told this underlay.
+    /// Whether this underlay is the applied one.
     pub(crate) fn uses(&self, underlay: &Underlay) -> bool {
         self.underlay.as_ref() == Some(underlay)
     }
 
-    /// Makes the kernel hold what managers say. What failed is found out the next time.
+    /// Reconciles the segment with a directory. After a failure, the next call rereads the kernel.
     pub(crate) async fn follow(
         &mut self,
         directory: &Arc<Directory>,
@@ -232,7 +232,7 @@ impl Segment {
             ),
             None => {
                 let had = self.read().await?;
-                // A peer may be there by half.
+                // A peer may be only partly programmed, so add all of them again.
                 let known = Reach {
                     virtual_ips: had.virtual_ips.clone(),
                     ..Reach::default()
@@ -321,7 +321,7 @@ fn forget_flows(family: Family, services: &Services) {
     });
 }
 
-/// Opens the sockets at which the tasks of a network that was made here ask for names.
+/// Opens the DNS sockets in the namespace of an existing segment.
 pub(crate) async fn name_sockets(network: &Network) -> Result<NameSockets, CommandError> {
     let unusable = || CommandError::Io(io::Error::other("the network has no subnet"));
     let (gateway, _) = gateway(network.subnet()).ok_or_else(unusable)?;
@@ -338,7 +338,7 @@ pub(crate) async fn name_sockets(network: &Network) -> Result<NameSockets, Comma
     namespace.within(open).await
 }
 
-/// A socket that the daemon and its stand-in can both have, so that no question finds neither.
+/// Binds with `SO_REUSEPORT`, so that the daemon and the keep-alive process can overlap.
 fn shared(at: SocketAddrV4, kind: Type) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, kind, None)?;
     socket.set_reuse_address(kind == Type::STREAM)?;
@@ -348,7 +348,7 @@ fn shared(at: SocketAddrV4, kind: Type) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Takes peers and addresses away, then adds others, in the thread's namespace.
+/// Applies removals and then additions in the current namespace.
 pub(crate) fn change(gone: &Changes, new: &Changes) -> Result<(), CommandError> {
     Tool::Bridge.try_script(&gone.bridge);
     Tool::Ip.try_script(&gone.ip);
@@ -356,7 +356,7 @@ pub(crate) fn change(gone: &Changes, new: &Changes) -> Result<(), CommandError> 
     Tool::Bridge.script(&new.bridge)
 }
 
-/// Whether a file that should be a namespace is a plain one: whoever made it was cut off.
+/// Whether a namespace path is a regular file, which an interrupted creation leaves behind.
 fn is_no_namespace(error: &CommandError) -> bool {
     let code = match error {
         CommandError::Io(error) => error.raw_os_error(),
@@ -365,7 +365,7 @@ fn is_no_namespace(error: &CommandError) -> bool {
     code == Some(nix::libc::EINVAL)
 }
 
-/// Sets one of the settings of the namespace that the thread is in.
+/// Sets a sysctl below `net` in the current namespace.
 pub(crate) fn set(setting: &str, value: &str) -> Result<(), CommandError> {
     let written = fs::write(format!("/proc/sys/net/{setting}"), value);
     let refused = |error| io::Error::other(format!("cannot set net/{setting}: {error}"));
@@ -376,7 +376,7 @@ fn addresses() -> Result<String, CommandError> {
     Tool::Ip.run(&["-4", "-o", "addr", "show", "dev", BRIDGE])
 }
 
-/// Makes a port on a network.
+/// Creates a veth pair and connects it to a network's bridge.
 pub(crate) async fn add_port(
     directory: &Directory,
     endpoint: &str,
@@ -393,7 +393,8 @@ pub(crate) async fn add_port(
     on_own_thread(move || Tool::Ip.script(&script)).await?;
     let connect = move || {
         Tool::Ip.script(&format!("link set {outer} master {BRIDGE} up\n"))?;
-        // A task may reach itself as one of those behind its service. It gets no packets of others.
+        // Hairpin mode lets a task reach itself through its virtual IP. Flooding would leak
+        // packets.
         Tool::Bridge.script(&format!(
             "link set dev {outer} hairpin on flood off\n\
              fdb replace {mac} dev {outer} master static\n"
@@ -403,7 +404,7 @@ pub(crate) async fn add_port(
     Ok(made)
 }
 
-/// Removes a port, if it is still there: a container that ends takes its own along.
+/// Removes a port, unless it has already disappeared with its container.
 pub(crate) async fn remove_port(endpoint: &str) {
     let Port { outer, inner } = Port::of(endpoint);
     let remove = move || Tool::Ip.run(&["link", "del", &inner]);
@@ -419,8 +420,8 @@ pub(crate) async fn remove_port(endpoint: &str) {
     }
 }
 
-/// Removes the ports of containers that ended while nobody answered the engine, which then hands
-/// their ends back to the machine. No container may be starting.
+/// Removes the ports that the engine moved back to the host while the driver was not running. No
+/// container may be starting during this call.
 pub(crate) async fn remove_stray_ports() -> Result<(), CommandError> {
     let removal = |line: &str| {
         let (name, _) = line.split_whitespace().nth(1)?.split_once('@')?;
@@ -437,7 +438,7 @@ pub(crate) async fn remove_stray_ports() -> Result<(), CommandError> {
 }
 
 impl Port {
-    /// The port of an engine's endpoint. Names of devices have 15 characters.
+    /// Derives the names from an endpoint ID. Interface names are limited to 15 characters.
     fn of(endpoint: &str) -> Self {
         let short: String = endpoint.chars().take(ENDPOINT_CHARS).collect();
         Self {
@@ -453,14 +454,14 @@ impl Namespace {
         let look = || Tool::Ip.run(&["-o", "link", "show", "master", BRIDGE]);
         match self.within(look).await {
             Ok(ports) => ports.contains(&format!(": {OUTER}")),
-            // Without a bridge, or without being one at all, it has no ports.
+            // A missing bridge or an invalid namespace has no ports.
             Err(CommandError::Failed { .. }) => false,
             Err(error) => !is_no_namespace(&error),
         }
     }
 
-    /// Removes it, with the device first: a socket or a process that is still there would keep
-    /// both, and the same network could not be made again.
+    /// Removes the namespace. The VXLAN device goes first: a lingering socket or process would keep
+    /// it alive, and prevent the network from being created again.
     pub(crate) async fn remove(&self, device: String) {
         let remove = move || {
             let encrypted = device.replacen("vx", "wx", 1);
@@ -479,8 +480,7 @@ fn ours() -> impl Iterator<Item = Namespace> {
     all.filter(|namespace| namespace.name().starts_with(PREFIX))
 }
 
-/// Removes what earlier processes left of networks that this node is not on; returns whether
-/// nothing is left. What a container still uses stays.
+/// Removes all unused segments other than `vnis`. Returns whether none of the others remain.
 pub(crate) async fn remove_others(vnis: &[u32]) -> bool {
     let mut is_clean = true;
     for namespace in ours() {
@@ -497,7 +497,7 @@ pub(crate) async fn remove_others(vnis: &[u32]) -> bool {
     is_clean
 }
 
-/// Tries all that a network needs of this machine, on one that nobody is on.
+/// Creates, programs and removes a segment, to check that the machine supports it.
 pub(crate) async fn probe(directory: &Arc<Directory>, node: NodeId) -> Result<(), CommandError> {
     let mut segment = Segment::open(directory).await?;
     let followed = segment.follow(directory, node, &Underlay::Plain).await;

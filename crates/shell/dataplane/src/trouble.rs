@@ -1,5 +1,5 @@
-//! What is wrong with the networks of this node: logged when it begins and ends, and kept for the
-//! node's description meanwhile.
+//! Tracks this node's network problems. Each is logged when it begins and ends, and is listed in
+//! the node's description in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +11,10 @@ use types::service::{PortConfig, Protocol};
 use crate::host;
 use crate::mesh::is_local_resolver;
 
-/// Most characters of one trouble: `nft` quotes whole scripts.
+/// The maximum length of a message. Errors from `nft` quote whole scripts.
 const TEXT_CHARS_MAX: usize = 400;
 
-/// What a trouble is about; there is one of each at most.
+/// The area of a problem. Each area has at most one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     WireGuard,
@@ -29,7 +29,7 @@ pub(crate) enum Topic {
     Ports,
 }
 
-/// The present troubles. Clones share them.
+/// The current problems. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Troubles(Arc<Mutex<BTreeMap<Topic, String>>>);
 
@@ -39,7 +39,7 @@ impl Troubles {
         all.contains_key(&topic)
     }
 
-    /// Notes what is wrong about a topic now, if anything.
+    /// Sets or clears the problem of a topic.
     pub(crate) fn set(&self, topic: Topic, text: Option<String>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let text = text.map(|text| format!("{text:.TEXT_CHARS_MAX$}"));
@@ -51,7 +51,7 @@ impl Troubles {
         all.extend(text.map(|text| (topic, text)));
     }
 
-    /// All of them in one line.
+    /// Joins all problems into one line.
     pub(crate) fn text(&self) -> Option<String> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let texts: Vec<_> = all.values().map(String::as_str).collect();
@@ -59,8 +59,8 @@ impl Troubles {
     }
 }
 
-/// A network of the cluster that has addresses which the machine has a route to. Routes to much
-/// more, such as a VPN's to 10.0.0.0/8, say too little about where hosts are.
+/// Describes an overlay network that overlaps with a host route. Very wide routes, such as a VPN's
+/// 10.0.0.0/8, are ignored, because they do not show where hosts are.
 pub(crate) fn hidden_route(attached: &Attached) -> Option<String> {
     let routes = host::routes();
     attached.networks.values().find_map(|directory| {
@@ -75,7 +75,7 @@ pub(crate) fn hidden_route(attached: &Attached) -> Option<String> {
     })
 }
 
-/// A published port that takes the clients of a program of the machine.
+/// Describes a published port that shadows a listener on the host.
 pub(crate) fn hidden_port(attached: &Attached) -> Option<String> {
     let backends = &attached.mesh.as_ref()?.backends;
     let hidden = |protocol: Protocol| {

@@ -1,8 +1,8 @@
-//! Connects the tasks of dual-stack networks to the world outside over IPv6.
+//! External IPv6 connectivity for tasks on dual-stack networks.
 //!
-//! The engine's bridges have IPv4 only, and cannot be changed while containers use them. So each
-//! such task gets a routed veth pair of its own, which ends with its container. Its address there
-//! is the mapped one of its IPv4 address on the engine's bridge, which is unique on the node.
+//! The engine's bridges have only IPv4, and cannot be changed while in use. Each task therefore
+//! gets a routed veth pair, which disappears with its container. Its IPv6 address is mapped from
+//! its IPv4 address on the engine's bridge, which is unique on the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,7 +18,7 @@ use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::running::Running;
 use crate::segment::set;
 
-/// Begins the names of the ends on the machine.
+/// The prefix of the host's end of an IPv6 uplink.
 pub(crate) const PREFIX: &str = "swarmd6";
 
 /// The end in the container.
@@ -32,18 +32,18 @@ const TABLE: &str = "swarmd_uplink";
 /// The uplinks of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Uplinks {
-    /// With the process that each was made for.
+    /// The tasks that have an uplink, with their process IDs.
     made: BTreeMap<TaskId, i32>,
     is_prepared: bool,
 }
 
 impl Uplinks {
-    /// The tasks that have one.
+    /// Returns the tasks that have an uplink.
     pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
         self.made.keys().copied().collect()
     }
 
-    /// Gives one to each running task that needs it. One that fails does not hold up the others.
+    /// Creates the missing uplinks. One failure does not block the others.
     pub(crate) async fn follow(
         &mut self,
         attached: &Attached,
@@ -60,7 +60,7 @@ impl Uplinks {
             if self.made.contains_key(&task) {
                 continue;
             }
-            // Without an address it has ended.
+            // A container without an address has exited.
             let Some(address) = address_of(pid).await else {
                 continue;
             };
@@ -73,7 +73,7 @@ impl Uplinks {
         result
     }
 
-    /// Has the next [`follow`](Self::follow) restore what a firewall may have removed.
+    /// Makes the next [`Self::apply`] restore the rules, which a firewall may have removed.
     pub(crate) fn look(&mut self) {
         self.is_prepared = false;
     }
@@ -87,7 +87,7 @@ fn wanted(attached: &Attached, running: &Running) -> BTreeMap<TaskId, i32> {
     entries.filter_map(|entry| process(entry.task)).collect()
 }
 
-/// Makes the pair of a container, unless an earlier process has finished it.
+/// Creates a container's veth pair, unless an earlier process completed it.
 async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     let (container, own) = (Namespace::of_process(pid), mapped(address));
     let routes = || Tool::Ip6.run(&["route", "show", "default"]);
@@ -96,7 +96,7 @@ async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     }
     let outer = format!("{PREFIX}{:08x}", address.to_bits());
     on_own_thread(move || {
-        // Left half made, or by a container whose namespace is still being removed.
+        // Remove an incomplete pair, or that of a container whose namespace is still being removed.
         Tool::Ip.try_script(&format!("link del {outer}\n"));
         let pair = format!("link add {outer} type veth peer name {INNER} netns {pid}\n");
         Tool::Ip.script(&pair)?;
@@ -120,7 +120,7 @@ async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     container.within(inside).await
 }
 
-/// Has the machine forward IPv6 for tasks and for the routing mesh. May be repeated.
+/// Enables IPv6 forwarding for tasks and the routing mesh. Idempotent.
 pub(crate) fn prepare_machine() -> Result<(), CommandError> {
     Tool::Nft.script(&rules())?;
     for rule in passes() {
@@ -155,7 +155,7 @@ fn rules() -> String {
     )
 }
 
-/// What must pass where the policy of the chain `FORWARD` is to drop.
+/// Returns the matches that must be accepted if the `FORWARD` policy is `DROP`.
 fn passes() -> [String; 3] {
     [
         format!("-i {PREFIX}+"),

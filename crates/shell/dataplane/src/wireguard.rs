@@ -28,7 +28,7 @@ use crate::namespace::{CommandError, on_own_thread};
 use crate::probe::{self, Prober};
 use crate::trouble::{Topic, Troubles};
 
-/// How often the interface is compared with what it should be.
+/// How often the interface is reconciled.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
 /// How long a node keeps its old key after the new one is published. Its handshakes then find the
@@ -40,11 +40,11 @@ const PROBE_PAUSE: Duration = Duration::from_secs(2);
 
 type Told = watch::Receiver<Option<Attached>>;
 
-/// What others may know of the interface.
+/// The status of the interface, shared with the plane.
 #[derive(Debug)]
 pub(crate) struct Status {
     report: watch::Sender<Option<TunnelReport>>,
-    /// Until then an interface of an earlier process may be in use, and no report must deny it.
+    /// Whether the first check has run. Before it, an earlier process's interface may be in use.
     is_known: AtomicBool,
     can_encrypt: AtomicBool,
 }
@@ -74,7 +74,7 @@ impl Status {
     }
 }
 
-/// Maintains the interface and probes its peers until told to stop.
+/// Maintains the interface and probes its peers until cancelled.
 pub(crate) async fn run(
     told: Told,
     status: Arc<Status>,
@@ -88,7 +88,7 @@ pub(crate) async fn run(
     );
 }
 
-/// `None` until the managers have said anything.
+/// Returns the desired state, or `None` before the first update from the managers.
 fn wanted(told: &mut Told) -> Option<(NodeId, Option<Encryption>)> {
     let attached = told.borrow_and_update();
     attached.as_ref().map(|a| (a.node, a.encryption.clone()))

@@ -1,4 +1,4 @@
-//! A slot keeps its address whatever becomes of its tasks.
+//! Tests that a slot keeps its address when its tasks are replaced.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl Held {
 
 struct Bench {
     state: State,
-    /// Follows the changes, and is compared with what the tables say after each.
+    /// Updated incrementally, and compared with a fresh index after each change.
     claims: Claims,
     entropy: SeededEntropy,
     network: Network,
@@ -108,7 +108,7 @@ impl Bench {
         assert_eq!(self.claims, Claims::of(&self.state));
     }
 
-    /// A task of a slot with the address that the rule gives it.
+    /// Creates a task in a slot, and allocates its address.
     fn start(&mut self, slot: u64) -> Result<(TaskId, String), AddressError> {
         self.create(slot, |_| {})
     }

@@ -1,4 +1,4 @@
-//! Services and tasks on networks of the cluster.
+//! Tests of subnets, virtual IPs and task addresses.
 
 use std::sync::Arc;
 
@@ -106,7 +106,7 @@ fn a_task_on_a_network_that_was_removed_waits_and_says_so() {
         &*task.status.err,
         "network lost was removed from the cluster"
     );
-    // What it cannot use is left to others.
+    // The partial allocation was released.
     let other = bench.declare(on("db", &["front"]));
     let two = bench.task(other);
     bench.settle();
@@ -136,7 +136,7 @@ fn virtual_addresses_follow_the_spec_and_stay_where_it_says_the_same() {
 #[test]
 fn a_task_without_an_address_says_so_and_passes_when_one_is_free() {
     let mut bench = Bench::new();
-    // Four addresses are left beside the gateway, one is the service's.
+    // The gateway and the virtual IP leave four addresses.
     bench.network("small", "192.0.2.0/29").unwrap();
     let service = bench.declare(on("web", &["small"]));
     let tasks: Vec<_> = (0..5).map(|_| bench.task(service)).collect();
@@ -251,7 +251,7 @@ fn a_subnet_is_not_chosen_where_a_node_has_a_route_while_another_is_left() {
 }
 
 impl Bench {
-    /// Makes the record of a container that is no task.
+    /// Creates the attachment task of a standalone container.
     fn attach(&mut self, network: &Network, address: &str) -> TaskId {
         let id = TaskId::random(&mut self.entropy);
         let mut task = types::Task::new(id, ServiceSpec::default());

@@ -1,5 +1,5 @@
-//! Nodes whose daemon was stopped in order. Nothing is taken on trust: such a node is awaited one
-//! grace period at a time, as any other, for as long as its stand-in calls.
+//! Handles nodes whose daemon stopped gracefully. Each call from the keep-alive process extends the
+//! node's deadline by one grace period, like a heartbeat.
 
 use std::sync::Arc;
 
@@ -31,12 +31,12 @@ impl Dispatcher {
             }
             Some(Presence::Present(_) | Presence::Awaited) => None,
             Some(Presence::Away { since, .. }) => Some(*since),
-            // Its tasks were given to others.
+            // Its tasks were already rescheduled.
             Some(Presence::Absent | Presence::Lost { .. }) | None => {
                 return Err(CallError::NotRegistered);
             }
         };
-        // A drain would wait for stops that nobody carries out, and a slot for a start.
+        // Without a daemon no task can stop or start, which would block a drain or a slot.
         let is_starting =
             |t: &Arc<Task>| t.is_runnable() && t.is_active() && t.status.state < TaskState::Running;
         let is_awaited = absence == Absence::TasksRun
@@ -50,7 +50,7 @@ impl Dispatcher {
             self.heartbeats.set(id, cx.now.plus(grace(period)));
             self.reconcile(id, cx);
         } else if let Some(since) = since {
-            // A quick restart has as much time as without a stand-in.
+            // A quick restart gets as much time as it would without a keep-alive process.
             self.heartbeats
                 .set(id, since.plus(grace(period)).max(cx.now));
         }

@@ -1,4 +1,4 @@
-//! What follows from a committed change and from the passing of time.
+//! Handles committed changes and expired timers.
 
 use std::sync::Arc;
 
@@ -69,8 +69,8 @@ impl Dispatcher {
         self.orphans.clear(node);
     }
 
-    /// The day that a lost node's tasks are kept counts from the write that made the node down.
-    /// That moment is in its record, so a change of leaders does not begin the day anew.
+    /// Sets the orphan timer of a node that is down. It counts from the node's stored update time,
+    /// so a leader change does not restart it.
     pub(super) fn watch_orphans(&mut self, node: &Node) {
         if node.status.state == NodeState::Down {
             let since = node.meta.updated_at;
@@ -104,7 +104,7 @@ impl Dispatcher {
         }
     }
 
-    /// Compares a node's record with what it should say.
+    /// Queues an update of a node's record if it is outdated, and otherwise announces its session.
     pub(super) fn reconcile(&mut self, id: NodeId, cx: Context<'_>) {
         let (Some(entry), Some(node)) = (self.nodes.get_mut(&id), cx.view.nodes().get(id)) else {
             return;
@@ -121,7 +121,7 @@ impl Dispatcher {
         }
     }
 
-    /// Everything that is due.
+    /// Handles all expired timers.
     pub(super) fn alarms(&mut self, cx: Context<'_>) {
         self.pardon_after_stall(cx);
         while let Some(node) = self.heartbeats.pop(cx.now) {
@@ -142,7 +142,7 @@ impl Dispatcher {
         );
     }
 
-    /// If this very process was stalled, heartbeats may wait in its own queues.
+    /// Extends the deadlines after a stall of this process, whose queues may still hold heartbeats.
     pub(super) fn pardon_after_stall(&mut self, cx: Context<'_>) {
         let first = self.heartbeats.next();
         if first.is_none_or(|at| cx.now.since(at) <= STALL_MAX) {
@@ -154,7 +154,7 @@ impl Dispatcher {
         }
     }
 
-    /// A node missed its heartbeats.
+    /// Marks a node as down after missed heartbeats.
     pub(super) fn lost(&mut self, node: NodeId, cx: Context<'_>) {
         let known = self.nodes.get(&node).map(|e| &e.presence);
         let message = match known {

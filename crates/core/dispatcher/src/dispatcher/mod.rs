@@ -35,25 +35,25 @@ pub struct Dispatcher {
     nodes: BTreeMap<NodeId, Entry>,
     streams: BTreeMap<StreamId, NodeId>,
     sessions: u64,
-    /// The heartbeat period that deadlines were set by.
+    /// The heartbeat period that the current deadlines are based on.
     period: Duration,
     /// When this leader took over.
     began_at: Timestamp,
-    /// Until when workers are awaited at least, after a recovery.
+    /// The earliest deadline for workers after a recovery.
     workers_awaited_until: Timestamp,
     /// Nodes whose managers do not answer.
     silent: BTreeSet<NodeId>,
-    /// When the grace of a node ends.
+    /// The heartbeat deadline of each node.
     heartbeats: Timers<NodeId>,
-    /// When a node may be sent assignments that are due.
+    /// When to send each node its pending assignments.
     sends: Timers<NodeId>,
-    /// When the tasks of a lost node are given up.
+    /// When to orphan the tasks of each lost node.
     orphans: Timers<NodeId>,
     batcher: Batcher,
     effects: Vec<Effect>,
 }
 
-/// What an input is handled with.
+/// The cluster state and the time at which an input is handled.
 #[derive(Clone, Copy)]
 struct Context<'a> {
     view: &'a State,
@@ -61,9 +61,9 @@ struct Context<'a> {
 }
 
 impl Dispatcher {
-    /// Takes over. Every node that is not down is awaited for one grace period from now, and for
-    /// as long as an agent may take to find out that its leader is gone ([`Input::Silent`] has the
-    /// exception).
+    /// Creates the dispatcher of a new leader. Each node that is not down has one grace period to
+    /// register, and at least the time to notice the leader change. [`Input::Silent`] shortens
+    /// that.
     ///
     /// The effects of the first [`Input::Tick`], due at once, mark those nodes as unknown.
     pub fn new(leader: LeaderInfo, view: &State, now: Timestamp) -> Self {
@@ -101,8 +101,8 @@ impl Dispatcher {
         this
     }
 
-    /// Awaits workers for longer, since the cluster was restored or forced `ago` before this leader
-    /// took over. The managers that it has lost are not waited for.
+    /// Extends the deadlines of workers, because the cluster was restored or forced `ago` before
+    /// this leader took over. The deadlines of managers do not change.
     pub fn follow_recovery(&mut self, ago: Duration, view: &State) {
         let left = limits::AWAITED_AFTER_RECOVERY.saturating_sub(ago);
         self.workers_awaited_until = self.began_at.plus(left);
@@ -168,7 +168,7 @@ impl Dispatcher {
         std::mem::take(&mut self.effects)
     }
 
-    /// When the dispatcher wants an [`Input::Tick`], if nothing comes before.
+    /// Returns the time of the next [`Input::Tick`].
     pub fn wake_at(&self) -> Option<Timestamp> {
         let wishes = [
             self.heartbeats.next(),
@@ -193,7 +193,7 @@ pub(crate) fn heartbeat_period(view: &State) -> Duration {
         .unwrap_or(defaults::HEARTBEAT_PERIOD)
 }
 
-/// How long a node may be silent that was given this period.
+/// Returns the heartbeat timeout for a period.
 pub(crate) fn grace(period: Duration) -> Duration {
     period.saturating_mul(defaults::HEARTBEAT_GRACE_MULTIPLIER)
 }

@@ -1,4 +1,4 @@
-//! What nodes report, and the batches it is written in.
+//! Validates status reports and proposes them in batches.
 
 use store::{Action, Guard, Plan, Step};
 use types::{NodeId, NodeState, Task, TaskId, TaskReason, TaskState, TaskStatus};
@@ -8,7 +8,7 @@ use crate::batch::{Contents, InFlight};
 use crate::error::CallError;
 use crate::input::{Answer, BatchId, BatchOutcome, CallId, Effect};
 
-/// Message of a task whose node is lost for good.
+/// The status message of an orphaned task.
 const NODE_LOST: &str = "its node has been down for too long";
 
 impl Dispatcher {
@@ -32,7 +32,7 @@ impl Dispatcher {
         self.effects.push(Effect::Answer { call, result });
     }
 
-    /// Proposes what has gathered, if it is time.
+    /// Proposes the next batch, if it is due.
     pub(super) fn flush(&mut self, cx: Context<'_>) {
         let Some(contents) = self.batcher.take(cx.now) else {
             return;
@@ -144,7 +144,7 @@ impl Dispatcher {
     }
 }
 
-/// The updates that say something new.
+/// Drops redundant updates, and fails if one belongs to another node.
 fn news(
     node: NodeId,
     updates: Vec<(TaskId, TaskStatus)>,
@@ -166,10 +166,11 @@ fn news(
     Ok(news)
 }
 
-/// Why a task has ended, as it is recorded. Stock engines and older agents state no reason, and
-/// when they are back from a reboot they tell only the exit code of what it ended. Of a task that
-/// was told to stop meanwhile, a failure would use up a restart attempt, and a success would stop
-/// the task that does the work by now.
+/// Returns the end reason to store for a report.
+///
+/// Stock engines and older agents send no reason, and after a reboot they report only an exit code.
+/// If the task was asked to stop in the meantime, that counts as a shutdown: a failure would use up
+/// a restart attempt, and a success would stop the replacement.
 fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
     let reason = reported.reason()?;
     let is_doubtful = match reason {
@@ -184,7 +185,7 @@ fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
     )
 }
 
-/// Whether a report moves a task on, or says more about where it is.
+/// Whether a report advances a task's state or changes its details.
 fn is_news(task: &Task, status: &TaskStatus) -> bool {
     let known = &task.status;
     if status.state != known.state {
@@ -197,7 +198,7 @@ fn is_news(task: &Task, status: &TaskStatus) -> bool {
             || known.ports != status.ports)
 }
 
-/// A standalone container is back with its node, however late, and only its task tells of it.
+/// A standalone container is never orphaned: it returns with its node, and has no other record.
 pub(super) fn can_be_orphaned(task: &types::Task) -> bool {
     task.is_active() && !task.is_standalone()
 }

@@ -1,4 +1,4 @@
-//! Sessions of nodes: registration, heartbeats, and what a node is told about itself.
+//! Node sessions: registration, heartbeats and session messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,12 +79,12 @@ impl Dispatcher {
         self.reconcile(node, cx);
     }
 
-    /// A node can run nothing, or must not: it is down, with the trouble as the reason, and gets no
-    /// session that could be taken for readiness.
+    /// Marks a node that cannot or must not run tasks as down, with `problem` as the reason. It
+    /// gets no session, which would imply that it is ready.
     fn unable(&mut self, open: &OpenSession, trouble: String, error: CallError, cx: Context<'_>) {
         let (node, stream) = (open.node, open.stream);
         self.end_session(node, &error);
-        // One that was awaited has told its reason.
+        // Keep a heartbeat timeout from overwriting the reason.
         self.heartbeats.clear(node);
         let message = trouble.into();
         self.nodes.entry(node).or_default().presence = Presence::Lost { message };
@@ -92,7 +92,7 @@ impl Dispatcher {
         self.reconcile(node, cx);
     }
 
-    /// A node reopens its session stream, usually to describe itself anew.
+    /// Replaces the stream of an existing session, usually to update the node's description.
     pub(super) fn refresh(&mut self, open: OpenSession, cx: Context<'_>) {
         let entry = self.nodes.get_mut(&open.node);
         let Some(session) = entry.and_then(Entry::session) else {
@@ -185,9 +185,9 @@ impl Dispatcher {
         Ok(Answer::Heartbeat { period })
     }
 
-    /// Applies a new heartbeat period to the deadlines that are set. Agents hear of it only in the
-    /// answer to their next heartbeat; those who would sleep for long until then lose their
-    /// streams, upon which every kind of agent registers again.
+    /// Applies a changed heartbeat period to existing deadlines. Agents learn the period only from
+    /// their next heartbeat. If that is too far off, their streams are closed so that they register
+    /// again.
     pub(super) fn follow_period(&mut self, cx: Context<'_>) {
         let period = heartbeat_period(cx.view);
         let before = std::mem::replace(&mut self.period, period);
@@ -267,7 +267,7 @@ impl Dispatcher {
         self.tell_all(cx);
     }
 
-    /// Awaits nodes whose managers fell silent for less time, and others for longer again.
+    /// Recomputes the deadlines of unregistered nodes whose managers stopped or resumed responding.
     pub(super) fn silent_changed(&mut self, silent: BTreeSet<NodeId>, cx: Context<'_>) {
         let changed: Vec<_> = silent.symmetric_difference(&self.silent).copied().collect();
         self.silent = silent;
@@ -280,7 +280,7 @@ impl Dispatcher {
         }
     }
 
-    /// Until when a node is awaited that was not down when this leader took over.
+    /// Returns the deadline by which a node must register with a new leader.
     pub(super) fn awaited_until(&self, node: NodeId, view: &State) -> Timestamp {
         let grace = grace(heartbeat_period(view));
         let wait = match self.silent.contains(&node) {
@@ -294,7 +294,7 @@ impl Dispatcher {
         }
     }
 
-    /// Every session gets a new message.
+    /// Sends a new session message to every node.
     pub(super) fn tell_all(&mut self, cx: Context<'_>) {
         let nodes: Vec<_> = self.nodes.keys().copied().collect();
         for node in nodes {
@@ -310,7 +310,7 @@ impl Dispatcher {
         self.send_session(node, cx);
     }
 
-    /// Sends the session message if one is due and there is room for it.
+    /// Sends the session message if one is due and the stream is ready.
     pub(super) fn send_session(&mut self, node: NodeId, cx: Context<'_>) {
         let Some(record) = cx.view.nodes().get(node) else {
             return;
@@ -342,8 +342,7 @@ impl Dispatcher {
     }
 }
 
-/// Why a node says it cannot run tasks, if it says so. It is kept in the node's record, so its
-/// length is bounded.
+/// Returns the executor problem that a node reports, truncated for storage.
 fn trouble(open: &OpenSession) -> Option<String> {
     let labels = &open.description.as_ref()?.engine.labels;
     let mut text = labels.get(EXECUTOR_TROUBLE_LABEL)?.clone();
@@ -377,7 +376,7 @@ fn is_current(entry: &mut Entry, session: &str) -> bool {
     entry.session().is_some_and(|s| s.id == named)
 }
 
-/// A period around the given one, so that nodes do not answer in step.
+/// Adds jitter to a period, so that heartbeats do not synchronize.
 fn jittered(period: Duration, entropy: &mut dyn Entropy) -> Duration {
     let nanos = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX);
     let jitter = nanos / HEARTBEAT_JITTER_DIVISOR;

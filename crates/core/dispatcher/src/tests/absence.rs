@@ -1,4 +1,4 @@
-//! A node whose daemon was stopped in order, and one that is back after a power cut.
+//! Tests of graceful daemon shutdown, and of reports after a power cut.
 
 use types::Availability;
 
@@ -22,7 +22,7 @@ fn say(rig: &mut Rig, absence: Absence) -> Result<Answer, CallError> {
     rig.answer(call).unwrap()
 }
 
-/// The node's state after its stand-in has said the same for so many seconds.
+/// Sends the same keep-alive report for `seconds`, and returns the node's state.
 fn after(rig: &mut Rig, absence: Absence, seconds: u64) -> NodeState {
     for _ in 0..seconds {
         let _answer = say(rig, absence);

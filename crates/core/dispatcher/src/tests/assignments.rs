@@ -1,4 +1,4 @@
-//! Tests of what nodes are told to run.
+//! Tests of the assignments stream.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Labels that wait for nodes.
+//! Tests of pending node labels.
 
 use types::{Cluster, ClusterId, ClusterSpec, waiting_labels};
 

@@ -1,4 +1,4 @@
-//! Tests of the dispatcher as a whole: numbers, reports, assignments.
+//! Tests of the dispatcher as a whole: sessions, timeouts and status reports.
 
 mod absence;
 mod assignments;
@@ -87,12 +87,12 @@ fn a_node_that_can_run_nothing_is_down_in_its_own_words_until_it_opens_a_session
     let status = rig.node(node_id(0)).status.clone();
     assert_eq!(status.state, NodeState::Down);
     assert_eq!(status.message, "docker is not there");
-    // Its description stays, and a session from before counts no more.
+    // The description is kept, and the earlier session is invalid.
     let described = rig.node(node_id(0)).description.clone();
     assert_eq!(described.map(|d| d.hostname.clone()), Some("host".into()));
     let late = rig.heartbeat(node_id(0), &session);
     assert_eq!(late, Err(CallError::NotRegistered));
-    // Knocking again, however often, writes nothing.
+    // Repeated reports cause no writes.
     let before = rig.state.version();
     for _ in 0..20 {
         rig.knock(node_id(0), "docker is not there");
@@ -461,7 +461,7 @@ fn missed_commits_are_made_good_by_looking_at_everything() {
     let stream = rig.assignments(node, &session);
     rig.add_task(task_id(1), node, &[]);
     rig.pass(secs(1));
-    // Commits that the dispatcher is not told of.
+    // Commit without notifying the dispatcher.
     let mut state = rig.state.clone();
     for action in [
         Action::Remove(store::Key::Task(task_id(1))),

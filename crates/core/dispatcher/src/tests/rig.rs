@@ -1,4 +1,4 @@
-//! A cluster around one dispatcher: applies what it proposes and plays the shell.
+//! A test harness that acts as the dispatcher's shell and commits its proposals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) struct Rig {
     pub dispatcher: Dispatcher,
     pub now: Timestamp,
     pub entropy: SeededEntropy,
-    /// Everything the dispatcher wanted, in order.
+    /// All effects so far, in order.
     pub effects: Vec<Effect>,
     /// Whether batches are committed as soon as they are proposed.
     pub commits: bool,
@@ -122,7 +122,7 @@ impl Rig {
         self.input(Input::Tick);
     }
 
-    /// Feeds an input and plays the shell until nothing more follows.
+    /// Handles an input and all inputs that result from its effects.
     pub(super) fn input(&mut self, input: Input) {
         let mut queue = vec![input];
         while let Some(input) = queue.pop() {
@@ -202,7 +202,7 @@ impl Rig {
         self.open_as(node, session, description)
     }
 
-    /// A node says that its executor does not answer.
+    /// Opens a session that reports an executor problem.
     pub(super) fn knock(&mut self, node: NodeId, trouble: &str) -> StreamId {
         let mut description = NodeDescription::default();
         let label = types::node::EXECUTOR_TROUBLE_LABEL.to_owned();

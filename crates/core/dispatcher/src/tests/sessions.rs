@@ -1,4 +1,4 @@
-//! Sessions under a period that changes, and claimed by a second machine.
+//! Tests of heartbeat period changes, cloned nodes and recovery.
 
 use types::{Cluster, ClusterId, ClusterSpec};
 

@@ -16,7 +16,7 @@ pub(super) struct Tunnels {
 }
 
 impl Tunnels {
-    /// Makes the kernel hold these. Without `had`, it may hold anything.
+    /// Applies the difference from `had`, or starts from scratch if the kernel's state is unknown.
     pub(super) fn apply(&self, had: Option<&Self>) -> Result<(), CommandError> {
         let had = match had {
             Some(had) => had.peers.clone(),
@@ -39,7 +39,7 @@ impl Tunnels {
         Tool::Ip6.script(&format!("addr replace {own}/128 dev {TUNNEL} nodad\n"))
     }
 
-    /// Whether nobody has removed their routing rules.
+    /// Whether all routing rules still exist.
     pub(super) fn are_whole(&self) -> bool {
         let (rules, ours) = (
             Tool::Ip6.run(&["rule", "show"]),
@@ -50,7 +50,7 @@ impl Tunnels {
     }
 }
 
-/// Removes the routing rules. Addresses and routes end with the device.
+/// Removes the routing rules. Addresses and routes disappear with the device.
 pub(super) fn remove() {
     if has_ipv6() {
         let rules = Tool::Ip6.run(&["rule", "show"]).unwrap_or_default();

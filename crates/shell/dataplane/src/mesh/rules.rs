@@ -1,5 +1,4 @@
-//! The rules that lead connections to published ports to tasks, as texts. Asks nothing, runs
-//! nothing.
+//! Generates the nftables rules that forward published ports to tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -15,8 +14,8 @@ use crate::family::Family;
 use crate::script::{line, list, mac};
 use crate::uplink;
 
-/// The rules of a node for one family, given what it was told and the mesh as it is routed. They
-/// replace all earlier ones in one step.
+/// Returns the script that atomically replaces a node's rules for one family. `mesh` is the result
+/// of [`DesiredMesh::routed`].
 pub(crate) fn rules(ways: &Ways, (told, mesh): (&Told<'_>, &Mesh), local: &Local) -> String {
     let family = ways.family;
     let mut text = no_rules(family);
@@ -54,7 +53,7 @@ fn confined(text: &mut String, family: Family) {
     );
 }
 
-/// Takes the rules away.
+/// Returns the script that deletes the rules.
 pub(crate) fn no_rules(family: Family) -> String {
     let ip = family.nft();
     format!("table {ip} swarmd_mesh\ndelete table {ip} swarmd_mesh\n")
@@ -80,7 +79,7 @@ fn targets(text: &mut String, ways: &Ways) {
     }
 }
 
-/// Writes a chain for each port that chooses one of its targets, and returns which port has which.
+/// Writes a load balancing chain for each port, and returns the map from ports to chains.
 fn choices(
     text: &mut String,
     (whose, first): (&str, &str),
@@ -102,7 +101,7 @@ fn choices(
     list(ways.iter().map(port))
 }
 
-/// What may fail to match: a rule about any of these, none if there are none.
+/// Returns a rule that matches a set, or nothing for an empty set, which nftables rejects.
 fn about(rule: &str, members: impl Iterator<Item = impl ToString>, then: &str) -> String {
     match list(members.map(|member| member.to_string())) {
         none if none.is_empty() => none,
@@ -110,8 +109,8 @@ fn about(rule: &str, members: impl Iterator<Item = impl ToString>, then: &str) -
     }
 }
 
-/// For each address or interface that `unlike` has a test for, the rule that leaves a chain where
-/// one of its ports is asked for elsewhere.
+/// Returns the rules that skip bound ports on other addresses or interfaces. `unlike` builds the
+/// test for a mismatch.
 fn unbound(ways: &Ways, unlike: impl Fn(&Bind) -> Option<String>) -> String {
     let mut ports: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for ((protocol, port), bind) in &ways.bound {
@@ -130,7 +129,7 @@ fn unbound(ways: &Ways, unlike: impl Fn(&Bind) -> Option<String>) -> String {
     ports.into_iter().map(rule).collect()
 }
 
-/// The rules that leave a chain for connections that are none of the mesh's, by their addresses.
+/// Returns the rules that exempt connections from the mesh by address.
 fn other_addresses(ways: &Ways) -> String {
     let ip = ways.family.nft();
     let spared = match ways.family {
@@ -148,7 +147,7 @@ fn other_addresses(ways: &Ways) -> String {
     spared + &unbound(ways, unlike)
 }
 
-/// The same by the interface at which they arrive.
+/// Returns the rules that exempt connections from the mesh by input interface.
 fn other_interfaces(ways: &Ways) -> String {
     unbound(ways, |bind| match bind {
         Bind::Interface(name) => Some(format!("iifname != \"{name}\"")),
@@ -156,11 +155,11 @@ fn other_interfaces(ways: &Ways) -> String {
     })
 }
 
-/// The chains that new connections enter by, before those of the engine.
+/// Writes the DNAT entry chains, which run before those of the engine.
 fn entrances(text: &mut String, ways: &Ways) {
     let set_mark = format!("ct mark set {MARK}; ");
     let clients = choices(text, ("client", &set_mark), &ways.clients);
-    // Theirs say where they came from.
+    // Connections from peers keep the mark of their tunnel.
     let peers = choices(text, ("peer", ""), &ways.peers);
     for (name, first, ports) in [
         ("from_clients", other_addresses(ways), clients),
@@ -187,8 +186,8 @@ fn entrances(text: &mut String, ways: &Ways) {
     );
 }
 
-/// A connection that begins while the rules are replaced may miss both. Dropped and not refused, it
-/// is tried again.
+/// A SYN that arrives while the rules are replaced may miss both versions. Drop it instead of
+/// refusing it, so that the client retransmits.
 fn missed(text: &mut String, ways: &Ways) {
     let ports = ways.clients.keys().filter(|port| port.0 == Protocol::Tcp);
     let first = "tcp flags & (syn | ack) == syn ct status & dnat == 0 tcp dport";
@@ -200,8 +199,8 @@ fn missed(text: &mut String, ways: &Ways) {
     );
 }
 
-/// A reply outside the TCP window is not translated. Whoever got it would know no such connection,
-/// and reset the task's end of it.
+/// Drops replies outside the TCP window. They are not translated, so the client would reset the
+/// connection.
 fn untranslated(text: &mut String, ways: &Ways) {
     let all = ways.clients.iter().chain(&ways.peers);
     let targets = all.filter(|(port, _)| port.0 == Protocol::Tcp);
@@ -215,8 +214,8 @@ fn untranslated(text: &mut String, ways: &Ways) {
     );
 }
 
-/// Notes through which tunnel a connection came, and has answers go back there. What goes to a task
-/// is marked too, for an engine that accepts packets by their mark.
+/// Marks each connection with its tunnel, so that replies return through it. Packets to tasks are
+/// marked too, for engines that accept packets by mark.
 fn marking<'a>(text: &mut String, family: Family, peers: impl Iterator<Item = &'a Ipv4Addr>) {
     let marks = peers.map(|peer| format!("{} : {}", mac(*peer), mark(*peer)));
     let new = format!("iifname \"{TUNNEL}\" ct state new ct mark set ether saddr map");
@@ -252,16 +251,16 @@ fn machines(told: &Told<'_>, family: Family) -> BTreeSet<IpAddr> {
     addresses.filter(|at| Family::of(*at) == family).collect()
 }
 
-/// Connections that this node has to seem to ask for itself, or the answer would go astray.
+/// Writes the SNAT rules for connections whose replies would otherwise be misrouted.
 fn leaving(text: &mut String, family: Family, told: &Told<'_>, local: &Local) {
     let (ip, own) = (family.nft(), told.mesh.nodes.get(&told.node));
     // Masqueraded connections would end when the device is replaced to turn encryption on or off.
     let as_own = own.map(|own| format!("snat to {}", family.address(own.address)));
     let as_own = as_own.unwrap_or_else(|| "masquerade".to_owned());
-    // A node drops what seems to come from itself.
+    // A node drops packets that have its own address as their source.
     let to_peers = format!("oifname \"{TUNNEL}\" {ip} saddr");
     let to_peers = about(&to_peers, machines(told, family).iter(), &as_own);
-    // A container looks for such a client on its own network.
+    // A container would send replies for these subnets to its overlay network.
     let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
     let look_alike = format!("oifname {} {of_mesh} {ip} saddr", towards_tasks(family));
     let subnets = told
@@ -291,18 +290,18 @@ fn of_loopback(as_own: &str) -> String {
 }
 
 fn between_containers(local: &Local) -> String {
-    // A task drops what comes from its own address. Bridged, that has no input device to match.
+    // A task drops packets from its own address. Bridged packets have no input device to match.
     let own: BTreeSet<_> = local.values().map(|(at, _)| *at).collect();
     let own = own.iter().map(|at| format!("{at} . {at}"));
     let own = about("ct status dnat ip saddr . ip daddr", own, "masquerade");
-    // A container answers its neighbour directly, who has asked somebody else.
+    // A container would reply directly to a neighbor on its bridge, bypassing NAT.
     let same = BRIDGES.map(|bridge| {
         format!("iifname \"{bridge}\" oifname \"{bridge}\" ct status dnat masquerade;")
     });
     own + &same.join(" ")
 }
 
-/// Tunnels carry connections to published ports and nothing else, in packets that fit.
+/// Restricts the tunnels to published ports, and clamps the TCP segment size.
 fn guarded(text: &mut String) {
     for hook in ["input", "forward"] {
         line(
@@ -314,7 +313,7 @@ fn guarded(text: &mut String) {
             ),
         );
     }
-    // Or a container could reach a port of localhost by another node's address in the tunnels.
+    // Otherwise a container could reach a localhost port through another node's tunnel address.
     line(
         text,
         format_args!(
@@ -331,7 +330,7 @@ fn guarded(text: &mut String) {
     );
 }
 
-/// Matches the names of the interfaces behind which tasks are.
+/// Returns a pattern for the interfaces that lead to tasks.
 fn towards_tasks(family: Family) -> String {
     let bridges = || list(BRIDGES.iter().map(|bridge| format!("\"{bridge}\"")));
     match family {
@@ -340,8 +339,7 @@ fn towards_tasks(family: Family) -> String {
     }
 }
 
-/// Keeps containers from what listens to this machine alone, once its own connections to
-/// `localhost` are let out to where tasks are.
+/// Keeps containers from reaching the host's loopback services while `route_localnet` is on.
 pub(crate) fn localhost_guard() -> &'static str {
     "table ip swarmd_localhost\n\
      delete table ip swarmd_localhost\n\

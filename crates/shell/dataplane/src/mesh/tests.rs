@@ -1,4 +1,4 @@
-//! What is said of the mesh, for two nodes and a port.
+//! Tests of the generated rules, for two nodes and one port.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -139,7 +139,7 @@ fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
         ways.peers,
         [(port, vec![(Ipv4Addr::new(172, 17, 0, 3), 80)])].into()
     );
-    // What serves here is not known here yet, but to others.
+    // Other nodes may learn before this one that a local task serves.
     let mut news = mesh();
     news.backends.remove(&task(20));
     let ways = Ways::find(&news, node(2), &local, Family::V4);

@@ -1,9 +1,8 @@
-//! What the kernel is told of the tunnels between nodes, as texts. Asks nothing, runs nothing.
+//! Generates the `ip` and `bridge` scripts for the tunnels of the routing mesh.
 //!
-//! A client's packet to a published port of any node is sent to one of the tasks that serve:
-//! directly where that runs here, else through a tunnel to its node, whose own rule leads on. The
-//! client's address stays. So the answer has to go back the way that the question came: the node of
-//! the task marks the connection with the tunnel that it came through.
+//! A connection to a published port goes to a local task, or through a tunnel to a node that picks
+//! one of its tasks. The client IP address is preserved, so replies must return through the same
+//! tunnel. The task's node records that tunnel in the connection mark.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,23 +14,23 @@ use crate::family::{Family, mapped};
 use crate::host::word_after;
 use crate::script::{Changes, line, mac};
 
-/// The device of the tunnels between nodes.
+/// The VXLAN device of the routing mesh.
 pub(crate) const TUNNEL: &str = "vxmesh";
 
-/// The bridges through which engines let containers out.
+/// The bridges that connect containers to the host.
 pub(crate) const BRIDGES: [&str; 2] = ["docker0", "docker_gwbridge"];
 
-/// Marks connections of the mesh, in the upper half; the lower one says through which tunnel one
-/// came. The number has no meaning but to be nobody else's.
+/// The upper 16 bits of the mesh's connection marks, an arbitrary value. The lower 16 bits identify
+/// the tunnel.
 pub(crate) const MARK: u32 = 0x5377_0000;
 
-/// The upper half.
+/// The mask of [`MARK`].
 pub(crate) const MARK_MASK: u32 = 0xffff_0000;
 
-/// Place of our routing rules among others.
+/// The priority of the mesh's policy routing rules.
 pub(crate) const RULE_PRIORITY: u32 = 5_377;
 
-/// Places of the rules that lead all other packets past those: there are two for each node.
+/// The priorities of the rules that let other packets skip the mesh's two rules per node.
 const SHORT_CUT_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
 
 /// The range of the far ends of tunnels, as large as that of the nodes' own addresses. It lies
@@ -39,7 +38,7 @@ const SHORT_CUT_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
 pub(crate) const FAR_ENDS: Ipv4Addr = Ipv4Addr::new(169, 254, 192, 0);
 const FAR_ENDS_MASK: u32 = (1 << 14) - 1;
 
-/// Where each tunnel of a node leads.
+/// The underlay address of each peer, by its tunnel address.
 pub(crate) type Tunnels = BTreeMap<Ipv4Addr, IpAddr>;
 
 /// The marks of the mesh as `VALUE/MASK`.
@@ -47,15 +46,15 @@ pub(crate) fn connection_mark() -> String {
     format!("{MARK:#x}/{MARK_MASK:#x}")
 }
 
-/// The mark of what comes through the tunnel to a node, and the table that leads back there.
+/// Returns the connection mark of a peer's tunnel, which is also the number of its routing table.
 pub(crate) fn mark(peer: Ipv4Addr) -> u32 {
     MARK | (peer.to_bits() & !MARK_MASK)
 }
 
-/// The address that a node gives to connections which it sends to a peer.
+/// Returns the DNAT address for connections that `own` forwards to `peer`.
 ///
-/// No two nodes use the same for one peer. A client may ask several nodes from one port of its own,
-/// and a peer that got both connections for one address would take them for one.
+/// Each node uses a different address for a given peer. A client may connect to several nodes from
+/// one source port, and the peer could otherwise not tell those connections apart.
 pub(crate) fn far_end(own: Ipv4Addr, peer: Ipv4Addr) -> Ipv4Addr {
     let pair = (own.to_bits() ^ peer.to_bits()) & FAR_ENDS_MASK;
     Ipv4Addr::from_bits(FAR_ENDS.to_bits() | pair)
@@ -69,8 +68,8 @@ pub(crate) fn tunnels(mesh: &Mesh, node: NodeId) -> Tunnels {
         .collect()
 }
 
-/// What leads answers back through a tunnel. Network managers remove rules that nobody seems to
-/// own; those of the kernel they leave alone.
+/// Returns the rules that route replies through a tunnel. They use `protocol kernel`, because
+/// network managers delete other rules that they do not know.
 fn way_back(verb: &str, peer: Ipv4Addr) -> String {
     let (mut text, mark) = (String::new(), mark(peer));
     for bridge in BRIDGES {
@@ -83,7 +82,7 @@ fn way_back(verb: &str, peer: Ipv4Addr) -> String {
     text
 }
 
-/// What spares packets that are not of the mesh its rules.
+/// Returns the rules that let unmarked packets skip the mesh's rules.
 pub(crate) fn short_cut(verb: &str) -> String {
     let (from, to) = SHORT_CUT_PRIORITIES;
     format!(
@@ -92,7 +91,7 @@ pub(crate) fn short_cut(verb: &str) -> String {
     )
 }
 
-/// Takes a tunnel away. Each line may fail: not all need be there.
+/// Removes a tunnel. Each line may fail if its object is missing.
 pub(crate) fn close(own: Ipv4Addr, peer: Ipv4Addr) -> Changes {
     let (mark, mac, far_end) = (mark(peer), mac(peer), far_end(own, peer));
     Changes {
@@ -107,12 +106,12 @@ pub(crate) fn close(own: Ipv4Addr, peer: Ipv4Addr) -> Changes {
     }
 }
 
-/// Takes away what [`open`] cannot replace, from where an earlier process may have made it.
+/// Removes the leftover rules of an earlier process, which [`open`] cannot replace.
 pub(crate) fn clear(peer: Ipv4Addr) -> String {
     way_back("del", peer)
 }
 
-/// Takes away the ways back through all tunnels, given what `ip rule show` prints.
+/// Removes the return rules of all tunnels, given the output of `ip rule show`.
 pub(crate) fn clear_all(rules: &str) -> String {
     let tables = rules
         .lines()
@@ -122,7 +121,7 @@ pub(crate) fn clear_all(rules: &str) -> String {
         .collect()
 }
 
-/// Makes a tunnel, or has it lead elsewhere.
+/// Creates a tunnel, or changes its destination.
 pub(crate) fn open(own: Ipv4Addr, peer: Ipv4Addr, host: IpAddr) -> Changes {
     let (mark, mac, far_end) = (mark(peer), mac(peer), far_end(own, peer));
     Changes {
@@ -149,7 +148,7 @@ pub(crate) fn open_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
     )
 }
 
-/// Takes it away. Each line may fail.
+/// Removes IPv6 from a tunnel. Each line may fail.
 pub(crate) fn close_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
     let (mark, far_end) = (mark(peer), mapped(far_end(own, peer)));
     let (way_back, peer) = (ipv6_way_back(peer), mapped(peer));
@@ -162,7 +161,7 @@ pub(crate) fn close_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
     )
 }
 
-/// Only for packets of tasks: the VXLAN packet around one has the same mark.
+/// Matches only the source addresses of tasks, because the outer VXLAN packet has the same mark.
 fn ipv6_way_back(peer: Ipv4Addr) -> String {
     let (tasks, mark) = (Family::V6.subnet(Ipv4Addr::UNSPECIFIED, 0), mark(peer));
     format!("pref {RULE_PRIORITY} from {tasks} fwmark {mark} lookup {mark} protocol kernel")

@@ -1,4 +1,4 @@
-//! Where a node leads the connections to each published port. Asks nothing, runs nothing.
+//! Computes the targets to which a node forwards each published port.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -18,19 +18,19 @@ pub(crate) const DNS_PORT: u32 = 53;
 /// A published port.
 pub(crate) type Port = (Protocol, u32);
 
-/// Where a connection is led: an address, which [`Family::address`] maps, and a port.
+/// A DNAT target: an address, which [`Family::address`] maps, and a port.
 pub(crate) type Target = (Ipv4Addr, u32);
 
 /// The tasks that run here, with their addresses.
 pub(crate) type Local = BTreeMap<TaskId, (Ipv4Addr, Stage)>;
 
-/// Where connections of one family to each port are led from a node.
+/// The forwarding table of one node and address family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ways {
     pub(crate) family: Family,
-    /// Those of clients.
+    /// The targets for connections from clients.
     pub(crate) clients: BTreeMap<Port, Vec<Target>>,
-    /// Those that another node sends here.
+    /// The local targets for connections that other nodes forward.
     pub(crate) peers: BTreeMap<Port, Vec<Target>>,
     /// Ports that are open at one address or interface.
     pub(crate) bound: BTreeMap<Port, Bind>,
@@ -82,8 +82,8 @@ impl Ways {
 
     pub(crate) fn find(mesh: &Mesh, node: NodeId, local: &Local, family: Family) -> Self {
         let mut ways = Self::none(family);
-        // Where none serves, others may send here for one that did until a moment ago, or that
-        // they heard of first.
+        // Fallback targets: peers may still send connections for a task that has just stopped
+        // serving, or already for one that is about to serve.
         let mut spare = BTreeMap::new();
         let has_family = |(_, backend): &(_, &Backend)| family == Family::V4 || backend.has_ipv6;
         for (task, backend) in mesh.backends.iter().filter(has_family) {
@@ -128,7 +128,7 @@ impl Ways {
         }
     }
 
-    /// Those of UDP alone.
+    /// Keeps only the UDP ports.
     pub(crate) fn of_udp(mut self) -> Self {
         for ways in [&mut self.clients, &mut self.peers] {
             ways.retain(|(protocol, _), _| *protocol == Protocol::Udp);
@@ -136,7 +136,7 @@ impl Ways {
         self
     }
 
-    /// Whether a flow leads where no new one would, on a machine with these addresses.
+    /// Whether a flow has a target that a new flow would not get. `own` are the host's addresses.
     pub(crate) fn is_stale(&self, flow: &Flow, own: &[IpAddr]) -> bool {
         let (address, port) = (flow.asked.ip(), (Protocol::Udp, flow.asked.port().into()));
         let is_bound_here = match self.bound.get(&port) {
@@ -144,7 +144,7 @@ impl Ways {
             _ => true,
         };
         if flow.mark & MARK_MASK != MARK {
-            // It began while nobody served.
+            // The flow began while the port had no target.
             let is_spared = matches!(address, IpAddr::V4(at) if is_local_resolver(at, port.1));
             let is_open = is_bound_here && own.contains(&address) && !is_spared;
             return self.clients.contains_key(&port) && is_open;
@@ -167,7 +167,7 @@ fn way_to(mesh: &Mesh, node: NodeId, other: NodeId) -> Option<Ipv4Addr> {
     Some(far_end(mesh.nodes.get(&node)?.address, other.address))
 }
 
-/// The lower, the more likely a task answers.
+/// Ranks fallback targets. A task with a lower rank is more likely to respond.
 fn rank(stage: Stage) -> u8 {
     match stage {
         Stage::Listening => 0,

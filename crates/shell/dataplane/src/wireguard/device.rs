@@ -14,7 +14,7 @@ use super::peers::{self, Configured};
 use crate::host;
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 
-/// The name of the interface and of its namespace.
+/// The name of the WireGuard interface and of its namespace.
 const NAME: &str = "swarmd-wg";
 
 const USERSPACE: &str = "wireguard-go";
@@ -34,7 +34,7 @@ const ETHERNET_MTU: u16 = 1_500;
 /// Peers in one call of `wg`, which takes them as arguments.
 const PEERS_PER_CALL: usize = 500;
 
-/// The interface as it is.
+/// The current configuration of the interface.
 pub(super) struct Shown {
     pub(super) key: KeyPair,
     pub(super) peers: Configured,
@@ -44,8 +44,8 @@ pub(crate) fn namespace() -> Namespace {
     Namespace::named(NAME)
 }
 
-/// Creates the namespace unless it exists. It stays until the node leaves, because the VXLAN
-/// devices of encrypted networks would vanish with it.
+/// Creates the WireGuard namespace unless it exists. It stays until the node leaves, because the
+/// VXLAN devices of encrypted networks would vanish with it.
 pub(crate) async fn provide_namespace() -> Result<Namespace, CommandError> {
     static CREATING: Mutex<()> = Mutex::new(());
     let provide = || {
@@ -70,7 +70,7 @@ fn no_implementation() -> CommandError {
 /// Finds out whether this machine can run WireGuard.
 ///
 /// # Errors
-/// What to install.
+/// If it cannot. The message names the package to install.
 pub fn check_wireguard() -> Result<(), CommandError> {
     const TRIAL: &str = "swarmd-wg-try";
     Tool::Wg.run(&["--version"])?;
@@ -97,7 +97,7 @@ pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<Shown, Comma
     let namespace = provide_namespace().await?;
     match namespace.within(move || show(port)).await {
         Ok(Some(shown)) => return Ok(shown),
-        // An interface that works is not given up for a program that is missing.
+        // Do not remove a working interface just because a program is missing.
         Err(error @ (CommandError::NotRun { .. } | CommandError::Io(_))) => return Err(error),
         Ok(None) | Err(CommandError::Failed { .. }) => remove().await,
     }
@@ -114,7 +114,7 @@ pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<Shown, Comma
     Ok(shown)
 }
 
-/// `None` for an interface that was not set up to the end.
+/// Reads the configuration, or returns `None` if the setup is incomplete.
 fn show(port: u16) -> Result<Option<Shown>, CommandError> {
     let dump = Tool::Wg.run(&["show", NAME, "dump"])?;
     let mut lines = dump.lines();
@@ -133,7 +133,7 @@ fn show(port: u16) -> Result<Option<Shown>, CommandError> {
     }))
 }
 
-/// The UDP socket of an interface stays in the namespace in which that was created.
+/// Creates the interface on the host, where its UDP socket stays, and moves it to its namespace.
 fn create(port: u16) -> Result<(), CommandError> {
     // `wireguard-go` would not report this.
     if UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
@@ -145,7 +145,7 @@ fn create(port: u16) -> Result<(), CommandError> {
     let in_kernel = Tool::Ip.run(&["link", "add", NAME, "type", "wireguard"]);
     if in_kernel.is_err() {
         start_userspace()?;
-        // It answers once it has read its interface. It would exit if that moved before.
+        // Wait until `wireguard-go` has opened the interface. It would exit if that moved first.
         Tool::Wg.run(&["show", NAME, "listen-port"])?;
     }
     Tool::Ip.script(&format!("link set {NAME} netns {NAME}\n"))
@@ -224,7 +224,7 @@ pub(super) async fn tune(
     namespace().within(tune).await
 }
 
-/// Removes the interface with its key, wherever its creation got to.
+/// Removes the interface and its key, even if the setup is incomplete.
 pub(super) async fn remove() {
     if !namespace().exists() {
         return;

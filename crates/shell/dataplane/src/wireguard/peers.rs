@@ -1,4 +1,4 @@
-//! What `wg` shows of the peers, and what it is told about them. Runs nothing.
+//! Parses the peers from `wg show`, and generates the arguments of `wg set`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -9,7 +9,7 @@ use types::network::plain_address;
 
 use super::keys;
 
-/// Seconds between packets that keep the way through NAT open; WireGuard's recommendation.
+/// The keepalive interval in seconds, as WireGuard recommends for NAT traversal.
 const KEEPALIVE: u8 = 25;
 
 /// The endpoints that the managers named last, by the peer's address inside WireGuard.
