@@ -144,7 +144,7 @@ fn is_node_lost(view: &State, task: &Task) -> bool {
 
 /// The addresses of one network during one plan: the stored claims and the plan's allocations.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct AddressPool {
     view: State,
     claims: Arc<Claims>,
     id: NetworkId,
@@ -152,12 +152,12 @@ pub(crate) struct Held {
     subnet: Subnet,
     hosts: RangeInclusive<u128>,
     /// The gateway and the reserved addresses that are within the allocation range.
-    own: BTreeSet<u128>,
+    reserved_numbers: BTreeSet<u128>,
     /// The gateway and all reserved addresses.
-    set_aside: Vec<IpAddr>,
-    given: BTreeMap<u128, Holder>,
+    reserved: Vec<IpAddr>,
+    allocated: BTreeMap<u128, Holder>,
     /// This plan's allocations to services and nodes.
-    given_for: BTreeMap<Holder, u128>,
+    allocated_to: BTreeMap<Holder, u128>,
     /// The tasks that were given an address.
     users: BTreeMap<u128, Vec<User>>,
     /// All lower addresses are taken.
@@ -166,7 +166,7 @@ pub(crate) struct Held {
     is_full: bool,
 }
 
-impl Held {
+impl AddressPool {
     /// Creates the pool of a network from the stored claims.
     ///
     /// # Errors
@@ -189,8 +189,8 @@ impl Held {
                 subnet: config.subnet,
             });
         };
-        let own = config.reserved.values().chain([&config.gateway]);
-        let mut held = Self {
+        let reserved = config.reserved.values().chain([&config.gateway]);
+        let mut pool = Self {
             view: view.clone(),
             claims: claims.clone(),
             id: network.id,
@@ -198,16 +198,18 @@ impl Held {
             subnet,
             searched: *hosts.start(),
             hosts,
-            own: BTreeSet::new(),
-            set_aside: own.filter_map(|own| parse(own)).collect(),
-            given: BTreeMap::new(),
-            given_for: BTreeMap::new(),
+            reserved_numbers: BTreeSet::new(),
+            reserved: reserved.filter_map(|address| parse(address)).collect(),
+            allocated: BTreeMap::new(),
+            allocated_to: BTreeMap::new(),
             users: BTreeMap::new(),
             is_full: false,
         };
-        let own = held.set_aside.iter();
-        held.own = own.filter_map(|own| held.number(*own)).collect();
-        Ok(held)
+        let reserved = pool.reserved.iter();
+        pool.reserved_numbers = reserved
+            .filter_map(|address| pool.number(*address))
+            .collect();
+        Ok(pool)
     }
 
     fn number(&self, addr: IpAddr) -> Option<u128> {
@@ -226,7 +228,7 @@ impl Held {
     }
 
     /// Returns the addresses that a holder claims.
-    fn had(&self, holder: Holder) -> impl Iterator<Item = u128> {
+    fn claimed_by(&self, holder: Holder) -> impl Iterator<Item = u128> {
         let had = self.claims.of_holder(self.id, holder);
         had.filter_map(|address| self.number(address))
     }
@@ -235,10 +237,13 @@ impl Held {
     fn holder_of(&self, number: u128) -> Option<Holder> {
         let last = self.claims_to(number).next_back();
         let live = last.filter(|claim| matches!(claim, Claim::Live(..)));
-        let given = self.given.get(&number).copied();
-        given
+        let allocated = self.allocated.get(&number).copied();
+        allocated
             .or(live.map(Claim::holder))
-            .or(self.own.contains(&number).then_some(Holder::Network))
+            .or(self
+                .reserved_numbers
+                .contains(&number)
+                .then_some(Holder::Network))
             .or_else(|| self.claims_to(number).next().map(Claim::holder))
     }
 
@@ -259,11 +264,14 @@ impl Held {
     /// If every address is held.
     pub(crate) fn choose(&mut self, task: &Task) -> Result<String, AddressError> {
         let holder = Holder::of(task);
-        let kept = self.had(holder).find(|n| self.is_for(task, *n));
-        let number = self.give(holder, kept)?;
-        debug_assert!(self.is_for(task, number), "no other task goes on using it");
+        let kept = self.claimed_by(holder).find(|n| self.is_reusable(task, *n));
+        let number = self.allocate(holder, kept)?;
+        debug_assert!(
+            self.is_reusable(task, number),
+            "no other task goes on using it"
+        );
         self.users.entry(number).or_default().push(User::new(task));
-        Ok(self.write(number))
+        Ok(self.to_cidr(number))
     }
 
     /// Allocates a requested address, in CIDR notation. It may be outside the allocation range,
@@ -283,21 +291,21 @@ impl Held {
             });
         }
         let is_kept = |holder| !matches!(holder, Holder::Task(_));
-        if self.set_aside.contains(&address)
+        if self.reserved.contains(&address)
             || self.holder_of(number).is_some_and(is_kept)
             || self.users_of(number).next().is_some()
         {
             return Err(AddressError::Taken { address, network });
         }
         if self.hosts.contains(&number) {
-            self.given.insert(number, Holder::of(task));
+            self.allocated.insert(number, Holder::of(task));
         }
         self.users.entry(number).or_default().push(User::new(task));
-        Ok(self.write(number))
+        Ok(self.to_cidr(number))
     }
 
     /// Whether a task can reuse an earlier address of its slot.
-    fn is_for(&self, task: &Task, number: u128) -> bool {
+    fn is_reusable(&self, task: &Task, number: u128) -> bool {
         let predecessor = self.view.predecessor(task).map(|old| old.id);
         let yields = |user: User| user.yields_to(task) || Some(user.task) == predecessor;
         let is_idle = self.users_of(number).all(yields);
@@ -310,28 +318,28 @@ impl Held {
     /// If every address is held.
     pub(crate) fn choose_for(&mut self, holder: Holder) -> Result<String, AddressError> {
         let had = self
-            .had(holder)
+            .claimed_by(holder)
             .find(|n| self.holder_of(*n) == Some(holder));
-        let number = self.give(holder, had.or(self.given_for.get(&holder).copied()))?;
-        self.given_for.insert(holder, number);
-        Ok(self.write(number))
+        let number = self.allocate(holder, had.or(self.allocated_to.get(&holder).copied()))?;
+        self.allocated_to.insert(holder, number);
+        Ok(self.to_cidr(number))
     }
 
     /// Reverts an allocation of this plan.
-    pub(crate) fn take_back(&mut self, task: &Task, address: &str) {
+    pub(crate) fn release(&mut self, task: &Task, address: &str) {
         let Some(number) = parse(address).and_then(|address| self.number(address)) else {
             return;
         };
         let users = self.users.entry(number).or_default();
         users.retain(|user| user.task != task.id);
         if users.is_empty() {
-            self.given.remove(&number);
+            self.allocated.remove(&number);
         }
         self.searched = self.searched.min(number);
         self.is_full = false;
     }
 
-    fn give(&mut self, holder: Holder, kept: Option<u128>) -> Result<u128, AddressError> {
+    fn allocate(&mut self, holder: Holder, kept: Option<u128>) -> Result<u128, AddressError> {
         let number = kept.or_else(|| if self.is_full { None } else { self.free() });
         self.is_full |= number.is_none();
         let number = number.ok_or_else(|| AddressError::Exhausted {
@@ -347,7 +355,7 @@ impl Held {
                 .is_none_or(|by| by == holder || by.is_of_tasks()),
             "the address of a gateway, node or service goes to nobody else"
         );
-        self.given.insert(number, holder);
+        self.allocated.insert(number, holder);
         Ok(number)
     }
 
@@ -355,7 +363,11 @@ impl Held {
     /// addresses. Falls back to the lowest free address, then to that of an idle slot.
     fn free(&mut self) -> Option<u128> {
         let (first, last) = (*self.hosts.start(), *self.hosts.end());
-        let highest = self.own.last().max(self.given.keys().next_back()).copied();
+        let highest = self
+            .reserved_numbers
+            .last()
+            .max(self.allocated.keys().next_back())
+            .copied();
         let highest = highest.max(self.claimed(first).next_back());
         match highest {
             None => Some(first),
@@ -373,8 +385,8 @@ impl Held {
         let mut claimed = self.claimed(self.searched).peekable();
         (self.searched..=*self.hosts.end()).find(|number| {
             claimed.next_if_eq(number).is_none()
-                && !self.own.contains(number)
-                && !self.given.contains_key(number)
+                && !self.reserved_numbers.contains(number)
+                && !self.allocated.contains_key(number)
         })
     }
 
@@ -386,7 +398,7 @@ impl Held {
         })
     }
 
-    fn write(&self, number: u128) -> String {
+    fn to_cidr(&self, number: u128) -> String {
         let addr = self.subnet.address(number);
         format!("{addr}/{}", self.subnet.prefix_len())
     }

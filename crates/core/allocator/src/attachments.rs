@@ -9,29 +9,29 @@ use types::network::{NODE_NETWORKS, NetworkAttachment};
 use types::service::{ResolutionMode, VirtualIp};
 use types::{Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, Task};
 
-use crate::addresses::{AddressError, Held, Holder};
+use crate::addresses::{AddressError, AddressPool, Holder};
 use crate::claims::Claims;
 
 /// The address pools of all networks during one plan.
 #[derive(Debug)]
-pub(crate) struct Addresses {
+pub(crate) struct AddressPools {
     claims: Arc<Claims>,
-    held: BTreeMap<NetworkId, Held>,
+    pools: BTreeMap<NetworkId, AddressPool>,
 }
 
-impl Addresses {
+impl AddressPools {
     /// Starts a plan with the stored claims.
     pub(crate) fn new(claims: Arc<Claims>) -> Self {
         Self {
             claims,
-            held: BTreeMap::new(),
+            pools: BTreeMap::new(),
         }
     }
 
-    fn held(&mut self, view: &State, network: &Network) -> Result<&mut Held, AddressError> {
-        Ok(match self.held.entry(network.id) {
-            Entry::Occupied(held) => held.into_mut(),
-            Entry::Vacant(held) => held.insert(Held::new(view, &self.claims, network)?),
+    fn pool(&mut self, view: &State, network: &Network) -> Result<&mut AddressPool, AddressError> {
+        Ok(match self.pools.entry(network.id) {
+            Entry::Occupied(pool) => pool.into_mut(),
+            Entry::Vacant(pool) => pool.insert(AddressPool::new(view, &self.claims, network)?),
         })
     }
 
@@ -53,13 +53,13 @@ impl Addresses {
                 network: wanted.target.clone(),
             };
             let network = view.attached_network(&wanted.target).ok_or_else(removed);
-            let address = network.and_then(|n| Ok((n, self.held(view, n)?.choose(task)?)));
+            let address = network.and_then(|n| Ok((n, self.pool(view, n)?.choose(task)?)));
             match address {
                 Ok(address) => given.push(address),
                 Err(error) => {
                     // Release the partial allocation, so that other tasks can use it.
                     for (network, address) in given {
-                        self.held(view, network)?.take_back(task, &address);
+                        self.pool(view, network)?.release(task, &address);
                     }
                     return Err(error);
                 }
@@ -85,10 +85,10 @@ impl Addresses {
             network: wanted.network.to_string(),
         };
         let network = view.networks().get(wanted.network).ok_or_else(removed)?;
-        let held = self.held(view, network)?;
+        let pool = self.pool(view, network)?;
         match wanted.address {
-            Some(address) => held.grant(task, address.into()),
-            None => held.choose(task),
+            Some(address) => pool.grant(task, address.into()),
+            None => pool.choose(task),
         }
     }
 
@@ -106,7 +106,7 @@ impl Addresses {
             let holder = Holder::Service(service.id);
             Ok(VirtualIp {
                 network_id: network.id,
-                addr: self.held(view, network)?.choose_for(holder)?,
+                addr: self.pool(view, network)?.choose_for(holder)?,
             })
         };
         networks.map(choose).collect()
@@ -125,7 +125,7 @@ impl Addresses {
         let holder = Holder::Node(node.id);
         let attachment = NetworkAttachment {
             network: mesh.clone(),
-            addresses: vec![self.held(view, mesh)?.choose_for(holder)?],
+            addresses: vec![self.pool(view, mesh)?.choose_for(holder)?],
             aliases: Vec::new(),
             driver_attachment_opts: Labels::new(),
         };

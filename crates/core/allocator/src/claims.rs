@@ -24,7 +24,7 @@ pub(crate) enum Claim {
     /// The address of a node on the ingress network.
     Node(NodeId),
     /// A virtual IP that live tasks still list, even if their service has released it.
-    KnownBy(ServiceId),
+    ListedByTask(ServiceId),
     /// The address of a task that has ended and is not marked for removal.
     Ended(TaskId, Holder),
     /// The address of a task that has not ended.
@@ -35,7 +35,7 @@ impl Claim {
     /// Returns the owner of the claim.
     pub(crate) fn holder(self) -> Holder {
         match self {
-            Self::Service(id) | Self::KnownBy(id) => Holder::Service(id),
+            Self::Service(id) | Self::ListedByTask(id) => Holder::Service(id),
             Self::Node(id) => Holder::Node(id),
             Self::Ended(_, holder) | Self::Live(_, holder) => holder,
         }
@@ -43,7 +43,7 @@ impl Claim {
 }
 
 /// The claims of one object, each with its network and unparsed address.
-type Named<'a> = Vec<(NetworkId, &'a str, Claim)>;
+type ObjectClaims<'a> = Vec<(NetworkId, &'a str, Claim)>;
 
 /// All claims, with reference counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -106,10 +106,10 @@ impl Claims {
         from.map_while(move |(key, _)| ((key.0, key.1) == (network, holder)).then_some(key.2))
     }
 
-    fn follow<T>(&mut self, diff: &Diff<T>, named: fn(&T) -> Named<'_>) {
+    fn follow<T>(&mut self, diff: &Diff<T>, named: fn(&T) -> ObjectClaims<'_>) {
         let [old, new] = [&diff.old, &diff.new].map(|row| row.as_deref().map(named));
         if old != new {
-            old.into_iter().flatten().for_each(|old| self.take(old));
+            old.into_iter().flatten().for_each(|old| self.remove(old));
             new.into_iter().flatten().for_each(|new| self.add(new));
         }
     }
@@ -127,7 +127,7 @@ impl Claims {
         *self.by_holder.entry(key).or_default() += 1;
     }
 
-    fn take(&mut self, (network, text, claim): (NetworkId, &str, Claim)) {
+    fn remove(&mut self, (network, text, claim): (NetworkId, &str, Claim)) {
         let Some(address) = parse(text) else { return };
         debug_assert!(self.to(network, address).any(|known| known == claim));
         if let Entry::Occupied(mut claims) = self.by_address.entry((network, address)) {
@@ -154,24 +154,25 @@ pub(crate) fn parse(text: &str) -> Option<IpAddr> {
     text.split('/').next()?.parse().ok()
 }
 
-fn of_service(service: &Service) -> Named<'_> {
+fn of_service(service: &Service) -> ObjectClaims<'_> {
     virtual_ips(service.endpoint.as_ref(), Claim::Service(service.id)).collect()
 }
 
-fn of_node(node: &Node) -> Named<'_> {
+fn of_node(node: &Node) -> ObjectClaims<'_> {
     attached(&node.attachments, Claim::Node(node.id)).collect()
 }
 
-fn of_task(task: &Task) -> Named<'_> {
+fn of_task(task: &Task) -> ObjectClaims<'_> {
     let has_ended = task.status.state.is_terminal();
     if task.networks.is_empty() || (has_ended && task.desired_state == TaskState::Remove) {
-        return Named::new();
+        return ObjectClaims::new();
     }
     if has_ended {
         return attached(&task.networks, Claim::Ended(task.id, Holder::of(task))).collect();
     }
     let service = task.service_id.into_iter();
-    let known_by = service.flat_map(|id| virtual_ips(task.endpoint.as_ref(), Claim::KnownBy(id)));
+    let known_by =
+        service.flat_map(|id| virtual_ips(task.endpoint.as_ref(), Claim::ListedByTask(id)));
     let own = attached(&task.networks, Claim::Live(task.id, Holder::of(task)));
     own.chain(known_by).collect()
 }

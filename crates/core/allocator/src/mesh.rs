@@ -14,7 +14,7 @@ use crate::subnets::settle;
 const TUNNELS: &str = "169.254.64.0/18";
 
 /// Whether a service publishes a port in the routing mesh.
-pub(crate) fn publishes_everywhere(service: &Service) -> bool {
+pub(crate) fn has_ingress_ports(service: &Service) -> bool {
     let ports = service.spec.endpoint.iter().flat_map(|e| &e.ports);
     ports
         .into_iter()
@@ -22,7 +22,7 @@ pub(crate) fn publishes_everywhere(service: &Service) -> bool {
 }
 
 /// Creates the ingress network, unless it exists.
-pub(crate) fn found(view: &State, entropy: &mut dyn Entropy) -> Option<Action> {
+pub(crate) fn create_network(view: &State, entropy: &mut dyn Entropy) -> Option<Action> {
     if view.networks().iter().any(|network| network.spec.ingress) {
         return None;
     }
@@ -44,7 +44,7 @@ pub(crate) fn found(view: &State, entropy: &mut dyn Entropy) -> Option<Action> {
 }
 
 /// Whether a node supports the routing mesh and has no address in it yet.
-pub(crate) fn lacks_place(node: &Node, mesh: NetworkId) -> bool {
+pub(crate) fn needs_address(node: &Node, mesh: NetworkId) -> bool {
     let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
     plugins.any(|plugin| *plugin == PluginDescription::of_networks())
         && node.attachments.iter().all(|a| a.network.id != mesh)

@@ -146,11 +146,13 @@ impl PortsInUse {
         let free = |number: u32| {
             let key = (wanted.protocol, number);
             let is_other = |by: Option<ServiceId>| by.is_some_and(|by| by != service.id);
-            !own.contains(&key) && !is_other(self.holder(view, key)) && !is_other(asker(view, key))
+            !own.contains(&key)
+                && !is_other(self.holder(view, key))
+                && !is_other(requester(view, key))
         };
         let had = service.endpoint.iter().flat_map(|e| &e.ports);
         let had = had
-            .filter(|p| same_but_number(p, wanted))
+            .filter(|p| is_same_target(p, wanted))
             .map(|p| p.published_port);
         let had = had.into_iter().find(|number| *number != 0 && free(*number));
         let own_highest = own.range(dynamic(wanted.protocol)).next_back().copied();
@@ -180,7 +182,7 @@ fn has(service: &Service, key: (Protocol, u32)) -> bool {
 }
 
 /// Returns a service whose spec names this port, which dynamic allocation must then avoid.
-fn asker(view: &State, key: (Protocol, u32)) -> Option<ServiceId> {
+fn requester(view: &State, key: (Protocol, u32)) -> Option<ServiceId> {
     let asks = |s: &Service| s.spec.endpoint.iter().any(|e| is_among(&e.ports, key));
     let mut found = view.services_publishing(key.0, key.1..=key.1);
     found.find(|(_, s)| asks(s)).map(|(_, s)| s.id)
@@ -205,7 +207,7 @@ fn is_ingress(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Ingress
 }
 
-fn same_but_number(a: &PortConfig, b: &PortConfig) -> bool {
+fn is_same_target(a: &PortConfig, b: &PortConfig) -> bool {
     a.name == b.name
         && a.protocol == b.protocol
         && a.target_port == b.target_port

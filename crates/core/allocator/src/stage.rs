@@ -12,7 +12,7 @@ use types::{
 };
 
 use crate::addresses::AddressError;
-use crate::attachments::{Addresses, has_virtual_ips};
+use crate::attachments::{AddressPools, has_virtual_ips};
 use crate::claims::Claims;
 use crate::mesh;
 use crate::ports::{PortError, PortsInUse, has_ports, is_updating};
@@ -30,7 +30,7 @@ const REFRESH_TASKS: u32 = 500;
 
 /// The reason why a service cannot be allocated.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum AllocationError {
     #[error(transparent)]
     Port(#[from] PortError),
     #[error(transparent)]
@@ -49,7 +49,7 @@ pub struct Allocator {
     /// Tasks that wait for their service.
     pub(crate) waiting: BTreeMap<ServiceId, BTreeSet<TaskId>>,
     /// Services whose allocation failed.
-    refused: BTreeMap<ServiceId, Refusal>,
+    failed: BTreeMap<ServiceId, AllocationError>,
     /// Services with tasks for which a network has no address left.
     without_address: BTreeSet<ServiceId>,
     /// Waiting services, by the name of their dependency.
@@ -87,8 +87,8 @@ impl Allocator {
                     true => self.updating.insert(id),
                     false => self.updating.remove(&id),
                 };
-                self.look_again(id);
-                self.came_further(&diff.latest().spec.annotations.name);
+                self.requeue(id);
+                self.wake_dependents(&diff.latest().spec.annotations.name);
                 // Old tasks keep the ports of a service until its update is over.
                 let ports = |service: &Option<Arc<Service>>| {
                     let service = service.as_ref()?;
@@ -97,15 +97,15 @@ impl Allocator {
                 };
                 if ports(&diff.old) != ports(&diff.new) {
                     // The service may have released ports, or no longer need planned ones.
-                    self.retry_refused();
+                    self.retry_failed();
                 }
             }
             Change::Task(diff) => {
-                if tells_how_far(diff) {
-                    self.came_further(&diff.latest().service_annotations().name);
+                if affects_dependents(diff) {
+                    self.wake_dependents(&diff.latest().service_annotations().name);
                 }
-                if gives_up(diff) {
-                    self.retry_refused();
+                if may_release(diff) {
+                    self.retry_failed();
                 }
                 let is_new = |t: &Arc<Task>| t.status.state == TaskState::New;
                 if diff.new.as_ref().is_some_and(is_new) {
@@ -113,7 +113,7 @@ impl Allocator {
                         self.tasks.insert(diff.latest().id);
                     }
                 } else if diff.old.as_ref().is_some_and(is_new) {
-                    self.passed(diff.latest());
+                    self.stop_waiting(diff.latest());
                 }
             }
             Change::Node(diff) => {
@@ -125,10 +125,10 @@ impl Allocator {
                     .any(|old| old.status.state == types::NodeState::Down)
                 {
                     let waiting = std::mem::take(&mut self.awaited).into_values().flatten();
-                    waiting.for_each(|id| self.look_again(id));
+                    waiting.for_each(|id| self.requeue(id));
                 }
             }
-            Change::Network(_) => self.retry_refused(),
+            Change::Network(_) => self.retry_failed(),
             _ => {}
         }
     }
@@ -136,19 +136,19 @@ impl Allocator {
     /// Plans the allocations for all marked objects.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
-        let mut found = Found {
+        let mut cache = PlanCache {
             order: BTreeMap::new(),
-            addresses: Addresses::new(self.claims.clone()),
+            addresses: AddressPools::new(self.claims.clone()),
         };
-        self.plan_mesh(view, &mut found, entropy, &mut plan);
-        self.plan_services(view, &mut found, &mut plan);
+        self.plan_mesh(view, &mut cache, entropy, &mut plan);
+        self.plan_services(view, &mut cache, &mut plan);
         self.refresh_due(now);
         while plan.steps.len() < ACTIONS_PER_PLAN_MAX
             && let Some(id) = self.tasks.pop_first()
         {
             if let Some(task) = view.tasks().get(id) {
                 plan.steps
-                    .extend(self.task_step(view, task, now, &mut found));
+                    .extend(self.task_step(view, task, now, &mut cache));
             }
         }
         if !self.tasks.is_empty() {
@@ -160,7 +160,7 @@ impl Allocator {
         plan
     }
 
-    fn passed(&mut self, task: &Task) {
+    fn stop_waiting(&mut self, task: &Task) {
         let Some(service) = task.service_id else {
             return;
         };
@@ -173,7 +173,7 @@ impl Allocator {
     }
 
     /// Queues the services that depend on `name`.
-    fn came_further(&mut self, name: &str) {
+    fn wake_dependents(&mut self, name: &str) {
         if self.awaited.is_empty() {
             return;
         }
@@ -182,7 +182,7 @@ impl Allocator {
             .remove(&name.to_lowercase())
             .unwrap_or_default()
         {
-            self.look_again(id);
+            self.requeue(id);
         }
     }
 
@@ -195,20 +195,20 @@ impl Allocator {
             .collect();
         for id in due {
             self.refresh.remove(&id);
-            self.look_again(id);
+            self.requeue(id);
         }
     }
 
     /// Retries the failed allocations, because an address or port may have been released.
-    fn retry_refused(&mut self) {
-        let refused = std::mem::take(&mut self.refused).into_keys();
+    fn retry_failed(&mut self) {
+        let failed = std::mem::take(&mut self.failed).into_keys();
         let without_address = std::mem::take(&mut self.without_address);
-        for id in refused.chain(without_address).collect::<BTreeSet<_>>() {
-            self.look_again(id);
+        for id in failed.chain(without_address).collect::<BTreeSet<_>>() {
+            self.requeue(id);
         }
     }
 
-    fn look_again(&mut self, id: ServiceId) {
+    fn requeue(&mut self, id: ServiceId) {
         self.services.insert(id);
         self.tasks
             .extend(self.waiting.remove(&id).unwrap_or_default());
@@ -217,7 +217,7 @@ impl Allocator {
     fn plan_mesh(
         &mut self,
         view: &State,
-        found: &mut Found,
+        cache: &mut PlanCache,
         entropy: &mut dyn Entropy,
         plan: &mut Plan,
     ) {
@@ -226,29 +226,29 @@ impl Allocator {
                 .services
                 .iter()
                 .filter_map(|id| view.services().get(*id));
-            let mut dirty = dirty.filter(|service| mesh::publishes_everywhere(service));
+            let mut dirty = dirty.filter(|service| mesh::has_ingress_ports(service));
             if dirty.next().is_some() {
-                let founding = mesh::found(view, entropy);
-                plan.steps.extend(founding.map(Step::unguarded));
+                let create = mesh::create_network(view, entropy);
+                plan.steps.extend(create.map(Step::unguarded));
                 self.nodes.extend(view.nodes().iter().map(|node| node.id));
             }
             return;
         };
         let nodes = std::mem::take(&mut self.nodes).into_iter();
         let nodes = nodes.filter_map(|id| view.nodes().get(id));
-        for node in nodes.filter(|node| mesh::lacks_place(node, mesh.id)) {
+        for node in nodes.filter(|node| mesh::needs_address(node, mesh.id)) {
             // There are addresses for 16,382 nodes; any further one opens no ports.
-            if let Ok(node) = found.addresses.attach_node(view, mesh, node) {
+            if let Ok(node) = cache.addresses.attach_node(view, mesh, node) {
                 plan.push(Step::unguarded(Action::Update(Object::from(node))));
             }
         }
     }
 
-    fn plan_services(&mut self, view: &State, found: &mut Found, plan: &mut Plan) {
+    fn plan_services(&mut self, view: &State, cache: &mut PlanCache, plan: &mut Plan) {
         let dirty = std::mem::take(&mut self.services).into_iter();
         let mut dirty: Vec<&Arc<Service>> = dirty
             .filter_map(|id| {
-                self.refused.remove(&id);
+                self.failed.remove(&id);
                 view.services().get(id)
             })
             .filter(|s| !is_allocated(view, s))
@@ -257,12 +257,12 @@ impl Allocator {
             return;
         }
         dirty.sort_by_key(|s| (s.meta.created_at, s.id));
-        let mut ports = match dirty.iter().any(|s| mesh::publishes_everywhere(s)) {
+        let mut ports = match dirty.iter().any(|s| mesh::has_ingress_ports(s)) {
             true => PortsInUse::of(view, &self.updating),
             false => PortsInUse::default(),
         };
         for service in dirty {
-            match endpoint(view, service, &ports, &mut found.addresses) {
+            match endpoint(view, service, &ports, &mut cache.addresses) {
                 Ok(endpoint) => {
                     debug_assert_eq!(
                         endpoint.ports.len(),
@@ -274,7 +274,7 @@ impl Allocator {
                     next.endpoint = Some(Arc::new(endpoint));
                     plan.push(Step::unguarded(Action::Update(Object::from(next))));
                 }
-                Err(refusal) => _ = self.refused.insert(service.id, refusal),
+                Err(error) => _ = self.failed.insert(service.id, error),
             }
         }
     }
@@ -285,14 +285,14 @@ impl Allocator {
         view: &State,
         task: &Task,
         now: Timestamp,
-        found: &mut Found,
+        cache: &mut PlanCache,
     ) -> Option<Step> {
         if task.status.state != TaskState::New || task.desired_state >= TaskState::Shutdown {
             return None;
         }
         if let Some(wanted) = Attachment::of(task) {
-            let given = found.addresses.attach_container(view, task, &wanted);
-            return Some(attaching(task.id, wanted.network, given, now));
+            let given = cache.addresses.attach_container(view, task, &wanted);
+            return Some(attachment_step(task.id, wanted.network, given, now));
         }
         let allocate = Action::Allocate { task: task.id };
         let Some(id) = task.service_id else {
@@ -303,13 +303,13 @@ impl Allocator {
         // Track the task until it is PENDING: a service change may drop this step or unblock it.
         self.waiting.entry(id).or_default().insert(task.id);
         let why = if is_allocated(view, service) {
-            match found.why(view, service) {
+            match cache.unmet_reason(view, service) {
                 Some(why) if !has_started_before(view, task) => {
-                    self.wait_for_others(service);
+                    self.watch_dependencies(service);
                     why
                 }
-                _ => match found.addresses.attach(view, task) {
-                    Ok(addresses) => return Some(passing(guard, task.id, addresses)),
+                _ => match cache.addresses.attach(view, task) {
+                    Ok(addresses) => return Some(allocation_step(guard, task.id, addresses)),
                     Err(error) => {
                         self.without_address.insert(id);
                         error.to_string().into()
@@ -317,21 +317,21 @@ impl Allocator {
                 },
             }
         } else {
-            self.refused.get(&id)?.to_string().into()
+            self.failed.get(&id)?.to_string().into()
         };
         if *task.status.err == *why {
             return None;
         }
-        let again = task.status.timestamp.plus(self.pace(id));
+        let again = task.status.timestamp.plus(self.refresh_interval(id));
         if !task.status.err.is_empty() && again > now {
             let refresh = self.refresh.entry(id).or_insert(again);
             *refresh = again.min(*refresh);
             return None;
         }
-        Some(Step::guarded(guard, say(task, &why, now)))
+        Some(Step::guarded(guard, report_waiting(task, &why, now)))
     }
 
-    fn wait_for_others(&mut self, service: &Service) {
+    fn watch_dependencies(&mut self, service: &Service) {
         for dependency in &service.spec.options.depends_on {
             let name = dependency.service.to_lowercase();
             self.awaited.entry(name).or_default().insert(service.id);
@@ -339,7 +339,7 @@ impl Allocator {
     }
 
     /// Returns the minimum time between status updates of a service's waiting tasks.
-    fn pace(&self, id: ServiceId) -> Duration {
+    fn refresh_interval(&self, id: ServiceId) -> Duration {
         let count = self.waiting.get(&id).map_or(0, BTreeSet::len);
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         REFRESH.saturating_mul(1 + count / REFRESH_TASKS)
@@ -348,14 +348,14 @@ impl Allocator {
 
 /// Values that are computed once per plan.
 #[derive(Debug)]
-struct Found {
+struct PlanCache {
     /// What each service waits for.
     order: BTreeMap<ServiceId, Option<Arc<str>>>,
-    addresses: Addresses,
+    addresses: AddressPools,
 }
 
-impl Found {
-    fn why(&mut self, view: &State, service: &Service) -> Option<Arc<str>> {
+impl PlanCache {
+    fn unmet_reason(&mut self, view: &State, service: &Service) -> Option<Arc<str>> {
         let find = || unmet(view, &service.spec).map(|u| u.to_string().into());
         self.order.entry(service.id).or_insert_with(find).clone()
     }
@@ -370,8 +370,8 @@ fn endpoint(
     view: &State,
     service: &Service,
     ports: &PortsInUse,
-    addresses: &mut Addresses,
-) -> Result<Endpoint, Refusal> {
+    addresses: &mut AddressPools,
+) -> Result<Endpoint, AllocationError> {
     Ok(Endpoint {
         virtual_ips: addresses.virtual_ips(view, service)?,
         ..ports.allocate(view, service)?
@@ -379,7 +379,7 @@ fn endpoint(
 }
 
 /// Returns the step that stores a task's addresses and moves it to PENDING.
-fn passing(guard: Guard, task: TaskId, addresses: Vec<(NetworkId, String)>) -> Step {
+fn allocation_step(guard: Guard, task: TaskId, addresses: Vec<(NetworkId, String)>) -> Step {
     let attach = (!addresses.is_empty()).then_some(Action::Attach { task, addresses });
     Step {
         guards: [guard].into_iter().collect(),
@@ -391,7 +391,7 @@ fn passing(guard: Guard, task: TaskId, addresses: Vec<(NetworkId, String)>) -> S
 }
 
 /// Accepts or rejects an attachment. It skips the scheduler: its container already has a node.
-fn attaching(
+fn attachment_step(
     task: TaskId,
     network: NetworkId,
     given: Result<String, AddressError>,
@@ -418,7 +418,7 @@ fn attaching(
 }
 
 /// Whether a task change may release an address or a port.
-fn gives_up(diff: &Diff<Task>) -> bool {
+fn may_release(diff: &Diff<Task>) -> bool {
     let holds = |task: &Arc<Task>| {
         let ports = task
             .endpoint
@@ -438,7 +438,7 @@ fn gives_up(diff: &Diff<Task>) -> bool {
 }
 
 /// Whether a task change can affect the services that depend on its service.
-fn tells_how_far(diff: &Diff<Task>) -> bool {
+fn affects_dependents(diff: &Diff<Task>) -> bool {
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
         return true;
     };
@@ -447,7 +447,7 @@ fn tells_how_far(diff: &Diff<Task>) -> bool {
         || old.status.err != new.status.err
 }
 
-fn say(task: &Task, why: &str, now: Timestamp) -> Action {
+fn report_waiting(task: &Task, why: &str, now: Timestamp) -> Action {
     debug_assert!(!why.is_empty(), "a task that waits says why");
     let status = TaskStatus {
         timestamp: now,

@@ -16,6 +16,7 @@ use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};
 
 /// A dependency that is not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: UnmetDependency
 pub struct Unmet {
     /// The name of the service that is depended on.
     pub service: String,
@@ -29,6 +30,7 @@ pub struct Unmet {
 
 /// The reason why a dependency is not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: UnmetReason
 pub enum Missing {
     /// The service does not exist.
     Service,
@@ -48,6 +50,7 @@ pub enum Missing {
 }
 
 /// Returns the first unmet dependency of a spec, or `None` if its tasks may start.
+// RENAME: unmet_dependency
 pub fn unmet(view: &State, spec: &ServiceSpec) -> Option<Unmet> {
     let found = spec.options.depends_on.iter();
     let mut unmet = found.filter_map(|dependency| Some((dependency, missing(view, dependency)?)));
@@ -70,7 +73,7 @@ fn missing(view: &State, dependency: &Dependency) -> Option<Missing> {
         DependencyCondition::Completed if !is_job => Some(Missing::OtherMode),
         DependencyCondition::Started if is_for_no_node(view, &service.spec) => None,
         DependencyCondition::Healthy => {
-            short_of(view, service, TaskState::Running..=TaskState::Running)
+            missing_tasks(view, service, TaskState::Running..=TaskState::Running)
         }
         DependencyCondition::Completed | DependencyCondition::Started => {
             let run = service.job_status.unwrap_or_default().iteration;
@@ -82,7 +85,7 @@ fn missing(view: &State, dependency: &Dependency) -> Option<Missing> {
                 DependencyCondition::Started => TaskState::Starting,
                 _ => TaskState::Complete,
             };
-            short_of(view, service, first..=TaskState::Complete)
+            missing_tasks(view, service, first..=TaskState::Complete)
         }
     }
 }
@@ -100,7 +103,11 @@ fn is_for_no_node(view: &State, spec: &ServiceSpec) -> bool {
 }
 
 /// Checks that every slot of a service has a task in one of the `goal` states.
-fn short_of(view: &State, service: &Service, goal: RangeInclusive<TaskState>) -> Option<Missing> {
+fn missing_tasks(
+    view: &State,
+    service: &Service,
+    goal: RangeInclusive<TaskState>,
+) -> Option<Missing> {
     let mut reached = BTreeSet::new();
     let mut live = Vec::new();
     for task in view
@@ -170,12 +177,12 @@ pub(crate) fn has_started_before(view: &State, task: &Task) -> bool {
             // Skip failed tasks that remain as history after a scale to 0.
             && !(t.desired_state == TaskState::Remove && t.status.has_failed())
     });
-    earlier.any(was_let_through)
+    earlier.any(was_allocated)
 }
 
 /// Whether a task is known to have been allocated. One that was shut down before any agent reported
 /// on it may not have been.
-fn was_let_through(task: &Arc<Task>) -> bool {
+fn was_allocated(task: &Arc<Task>) -> bool {
     match task.status.state {
         TaskState::New => false,
         TaskState::Shutdown => {

@@ -57,33 +57,34 @@ pub enum SubnetError {
 ///
 /// # Errors
 /// If the subnet is taken, or none is left.
+// RENAME: allocate_network
 pub fn settle(
     view: &State,
     spec: NetworkSpec,
     entropy: &mut dyn Entropy,
 ) -> Result<Network, SubnetError> {
-    let asked = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
-    let (asked_ipv6, asked) = (
-        asked().find(|c| c.is_ipv6()),
-        asked().find(|c| !c.is_ipv6()),
+    let requested = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
+    let (requested_ipv6, requested) = (
+        requested().find(|c| c.is_ipv6()),
+        requested().find(|c| !c.is_ipv6()),
     );
-    let asked_subnet = asked.and_then(|config| config.subnet.parse::<Subnet>().ok());
-    let subnet = match asked_subnet {
-        Some(subnet) => free(view, subnet)?,
+    let requested_subnet = requested.and_then(|config| config.subnet.parse::<Subnet>().ok());
+    let subnet = match requested_subnet {
+        Some(subnet) => check_free(view, subnet)?,
         None => choose(view)?,
     };
-    debug_assert!(free(view, subnet).is_ok(), "subnets never overlap");
+    debug_assert!(check_free(view, subnet).is_ok(), "subnets never overlap");
     let gateway = subnet.hosts().map(|hosts| subnet.address(*hosts.start()));
     let mut config = IpamConfig {
         family: IpFamily::V4,
         subnet: subnet.to_string(),
         gateway: gateway.map_or_else(String::new, |gateway| gateway.to_string()),
-        ..asked.cloned().unwrap_or_default()
+        ..requested.cloned().unwrap_or_default()
     };
-    if let Some(asked) = asked.filter(|asked| !asked.gateway.is_empty()) {
-        config.gateway.clone_from(&asked.gateway);
+    if let Some(requested) = requested.filter(|requested| !requested.gateway.is_empty()) {
+        config.gateway.clone_from(&requested.gateway);
     }
-    let ipv6 = || settle_ipv6(view, (subnet, &config.gateway), asked_ipv6, entropy);
+    let ipv6 = || allocate_ipv6(view, (subnet, &config.gateway), requested_ipv6, entropy);
     let ipv6 = spec.ipv6_enabled.then(ipv6).transpose()?;
     let mut options = spec.driver.clone().unwrap_or_default().options;
     if let Some(mtu) = reduced_mtu(view, &spec) {
@@ -124,14 +125,14 @@ fn reduced_mtu(view: &State, spec: &NetworkSpec) -> Option<u16> {
 }
 
 /// The IPv6 subnet of a network with this IPv4 subnet and gateway.
-fn settle_ipv6(
+fn allocate_ipv6(
     view: &State,
     (ipv4, gateway): (Subnet, &str),
-    asked: Option<&IpamConfig>,
+    requested: Option<&IpamConfig>,
     entropy: &mut dyn Entropy,
 ) -> Result<IpamConfig, SubnetError> {
-    let subnet = match asked.and_then(|config| config.subnet.parse().ok()) {
-        Some(subnet) => free(view, subnet)?,
+    let subnet = match requested.and_then(|config| config.subnet.parse().ok()) {
+        Some(subnet) => check_free(view, subnet)?,
         None => choose_ipv6(view, entropy),
     };
     let unfit = |why: String| SubnetError::Unfit { subnet, why };
@@ -141,9 +142,9 @@ fn settle_ipv6(
     let dual = DualStack::new(ipv4, subnet);
     let dual = dual.ok_or_else(|| unfit(format!("it is smaller than {ipv4}; use a /64")))?;
     let gateway = gateway.parse().ok().and_then(|ipv4| dual.ipv6_of(ipv4));
-    let asked_gateway = asked.and_then(|config| config.gateway.parse::<Ipv6Addr>().ok());
+    let requested_gateway = requested.and_then(|config| config.gateway.parse::<Ipv6Addr>().ok());
     let (is_other, gateway) = (
-        asked_gateway.is_some() && asked_gateway != gateway,
+        requested_gateway.is_some() && requested_gateway != gateway,
         gateway.map(|ip| ip.to_string()).unwrap_or_default(),
     );
     if is_other {
@@ -164,7 +165,7 @@ fn choose_ipv6(view: &State, entropy: &mut dyn Entropy) -> Subnet {
         let bits = (0xfd << 120) | (u128::from(entropy.below(1 << 40)) << 80);
         let drawn = Subnet::of(Ipv6Addr::from_bits(bits).into(), 64);
         // No network has more than a /32, so nearly every draw is free.
-        if let Some(Ok(subnet)) = drawn.map(|subnet| free(view, subnet)) {
+        if let Some(Ok(subnet)) = drawn.map(|subnet| check_free(view, subnet)) {
             return subnet;
         }
     }
@@ -178,7 +179,7 @@ fn taken(view: &State) -> impl Iterator<Item = (Subnet, &Network)> {
     })
 }
 
-fn free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
+fn check_free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
     match taken(view).find(|(other, _)| other.overlaps(subnet)) {
         None => Ok(subnet),
         Some((other, network)) => Err(SubnetError::Taken {

@@ -13,14 +13,14 @@ use types::{Annotations, Service, ServiceId, ServiceSpec, Task, TaskId, TaskStat
 use crate::Allocator;
 use crate::claims::Claims;
 
-struct Bench {
+struct Harness {
     state: State,
     stage: Allocator,
     entropy: SeededEntropy,
     now: Timestamp,
 }
 
-impl Bench {
+impl Harness {
     fn new() -> Self {
         let state = State::default();
         Self {
@@ -141,13 +141,13 @@ fn host_port(target: u32, published: u32) -> PortConfig {
 
 #[test]
 fn a_task_without_ports_passes_at_once() {
-    let mut bench = Bench::new();
-    let service = bench.service("web", Vec::new());
-    let task = bench.task(service);
-    bench.settle();
-    assert_eq!(bench.get(task).status.state, TaskState::Pending);
+    let mut harness = Harness::new();
+    let service = harness.service("web", Vec::new());
+    let task = harness.task(service);
+    harness.settle();
+    assert_eq!(harness.get(task).status.state, TaskState::Pending);
     assert!(
-        bench
+        harness
             .state
             .services()
             .get(service)
@@ -155,37 +155,37 @@ fn a_task_without_ports_passes_at_once() {
             .endpoint
             .is_none()
     );
-    assert!(bench.stage.waiting.is_empty());
+    assert!(harness.stage.waiting.is_empty());
 }
 
 #[test]
 fn a_task_gets_the_ports_that_its_service_was_given() {
-    let mut bench = Bench::new();
+    let mut harness = Harness::new();
     let ports = vec![
         port(80, 8080),
         port(81, 0),
         host_port(82, 0),
         host_port(83, 8080),
     ];
-    let service = bench.service("web", ports);
-    let task = bench.task(service);
-    bench.settle();
-    assert_eq!(bench.published(service), [8080, 30_000, 0, 8080]);
-    let endpoint = bench.get(task).endpoint.clone().unwrap();
+    let service = harness.service("web", ports);
+    let task = harness.task(service);
+    harness.settle();
+    assert_eq!(harness.published(service), [8080, 30_000, 0, 8080]);
+    let endpoint = harness.get(task).endpoint.clone().unwrap();
     assert_eq!(endpoint.ports[1].published_port, 30_000);
 }
 
 #[test]
 fn a_task_of_an_earlier_spec_publishes_the_ports_of_that_spec() {
-    let mut bench = Bench::new();
-    let service = bench.service("web", vec![host_port(80, 80)]);
-    bench.task(service);
-    bench.settle();
+    let mut harness = Harness::new();
+    let service = harness.service("web", vec![host_port(80, 80)]);
+    harness.task(service);
+    harness.settle();
     for present in [vec![host_port(8080, 80)], Vec::new()] {
-        bench.change_ports(service, present.clone());
-        let (like, new) = (bench.task_of(service, 0), bench.task(service));
-        bench.settle();
-        let ports = |task| bench.get(task).endpoint.clone().unwrap().ports.clone();
+        harness.change_ports(service, present.clone());
+        let (like, new) = (harness.task_of(service, 0), harness.task(service));
+        harness.settle();
+        let ports = |task| harness.get(task).endpoint.clone().unwrap().ports.clone();
         assert_eq!(ports(like), [host_port(80, 80)]);
         assert_eq!(ports(new), present);
     }
@@ -193,103 +193,109 @@ fn a_task_of_an_earlier_spec_publishes_the_ports_of_that_spec() {
 
 #[test]
 fn upstream_services_made_at_the_same_time_publish_the_same_port() {
-    let mut bench = Bench::new();
-    let first = bench.service("first", vec![port(80, 8080)]);
-    bench.settle();
-    let second = bench.service("second", vec![port(80, 8080)]);
-    let task = bench.task(second);
-    bench.settle();
-    assert_eq!(bench.get(task).status.state, TaskState::New);
+    let mut harness = Harness::new();
+    let first = harness.service("first", vec![port(80, 8080)]);
+    harness.settle();
+    let second = harness.service("second", vec![port(80, 8080)]);
+    let task = harness.task(second);
+    harness.settle();
+    assert_eq!(harness.get(task).status.state, TaskState::New);
     assert_eq!(
-        &*bench.get(task).status.err,
+        &*harness.get(task).status.err,
         "port 8080/tcp is published by service first, choose another or remove that"
     );
-    bench.change_ports(first, vec![port(80, 8081)]);
-    bench.settle();
-    assert_eq!(bench.get(task).status.state, TaskState::Pending);
-    assert_eq!(bench.published(second), [8080]);
+    harness.change_ports(first, vec![port(80, 8081)]);
+    harness.settle();
+    assert_eq!(harness.get(task).status.state, TaskState::Pending);
+    assert_eq!(harness.published(second), [8080]);
 }
 
 #[test]
-fn a_port_that_is_given_up_goes_to_another_service_only_when_that_is_seen() {
-    let mut bench = Bench::new();
-    let mut ids = ["one", "two"].map(|name| bench.service(name, Vec::new()));
+fn reuses_port_only_after_its_release_is_observed() {
+    let mut harness = Harness::new();
+    let mut ids = ["one", "two"].map(|name| harness.service(name, Vec::new()));
     ids.sort();
     let [first, second] = ids;
-    bench.change_ports(first, vec![port(80, 8080)]);
-    bench.settle();
-    bench.change_ports(first, Vec::new());
-    bench.change_ports(second, vec![port(80, 8080)]);
-    let plan = bench.plan();
+    harness.change_ports(first, vec![port(80, 8080)]);
+    harness.settle();
+    harness.change_ports(first, Vec::new());
+    harness.change_ports(second, vec![port(80, 8080)]);
+    let plan = harness.plan();
     // A concurrent update invalidates the step that releases the port.
-    bench.change_ports(first, vec![port(80, 8080)]);
+    harness.change_ports(first, vec![port(80, 8080)]);
     for step in plan.steps {
         let of_first =
             |a: &Action| matches!(a, Action::Update(Object::Service(s)) if s.id == first);
         if !step.actions.iter().any(of_first) {
-            bench.apply(step.actions.into_vec());
+            harness.apply(step.actions.into_vec());
         }
     }
-    bench.settle();
-    assert_eq!(bench.published(first), [8080]);
-    let has = bench.state.services().get(second).unwrap().endpoint.clone();
+    harness.settle();
+    assert_eq!(harness.published(first), [8080]);
+    let has = harness
+        .state
+        .services()
+        .get(second)
+        .unwrap()
+        .endpoint
+        .clone();
     assert_eq!(has, None, "the port belongs to one service");
-    bench.change_ports(first, Vec::new());
-    bench.settle();
-    assert_eq!(bench.published(second), [8080]);
+    harness.change_ports(first, Vec::new());
+    harness.settle();
+    assert_eq!(harness.published(second), [8080]);
 }
 
 #[test]
-fn a_port_that_was_planned_for_a_service_which_went_meanwhile_goes_to_the_next() {
-    let mut bench = Bench::new();
-    let mut ids = ["one", "two"].map(|name| bench.service(name, vec![port(80, 8080)]));
+fn reassigns_port_planned_for_removed_service() {
+    let mut harness = Harness::new();
+    let mut ids = ["one", "two"].map(|name| harness.service(name, vec![port(80, 8080)]));
     ids.sort();
     let [first, second] = ids;
-    let plan = bench.plan();
+    let plan = harness.plan();
     let actions = plan.steps.iter().flat_map(|step| &step.actions);
     let given = actions.filter(|a| matches!(a, Action::Update(Object::Service(_))));
     assert_eq!(given.count(), 1);
-    bench.apply(vec![Action::Remove(store::Key::Service(first))]);
-    bench.settle();
-    assert_eq!(bench.published(second), [8080]);
+    harness.apply(vec![Action::Remove(store::Key::Service(first))]);
+    harness.settle();
+    assert_eq!(harness.published(second), [8080]);
 }
 
 #[test]
-fn a_chosen_port_stays_when_the_service_changes_and_the_leader_too() {
-    let mut bench = Bench::new();
-    bench.service("other", vec![port(1, 0)]);
-    let service = bench.service("web", vec![port(80, 0)]);
-    bench.settle();
-    assert_eq!(bench.published(service), [30_001]);
-    bench.stage = Allocator::new(&bench.state, Timestamp::ZERO);
-    bench.change_ports(service, vec![port(80, 0), port(90, 0)]);
-    bench.settle();
-    assert_eq!(bench.published(service), [30_001, 30_002]);
+fn dynamic_port_survives_update_and_leader_change() {
+    let mut harness = Harness::new();
+    harness.service("other", vec![port(1, 0)]);
+    let service = harness.service("web", vec![port(80, 0)]);
+    harness.settle();
+    assert_eq!(harness.published(service), [30_001]);
+    harness.stage = Allocator::new(&harness.state, Timestamp::ZERO);
+    harness.change_ports(service, vec![port(80, 0), port(90, 0)]);
+    harness.settle();
+    assert_eq!(harness.published(service), [30_001, 30_002]);
 }
 
 #[test]
-fn a_chosen_port_is_never_one_that_another_service_asks_for() {
-    let mut bench = Bench::new();
-    let chooser = bench.service("chooser", vec![port(80, 0)]);
-    let asker = bench.service("asker", vec![port(80, 30_000)]);
-    bench.settle();
-    assert_eq!(bench.published(asker), [30_000]);
-    assert_ne!(bench.published(chooser), [30_000]);
+fn dynamic_port_avoids_explicitly_requested_ports() {
+    let mut harness = Harness::new();
+    let chooser = harness.service("chooser", vec![port(80, 0)]);
+    let asker = harness.service("asker", vec![port(80, 30_000)]);
+    harness.settle();
+    assert_eq!(harness.published(asker), [30_000]);
+    assert_ne!(harness.published(chooser), [30_000]);
 }
 
 #[test]
 fn a_service_finds_every_dynamic_port_and_then_says_that_none_is_left() {
-    let mut bench = Bench::new();
+    let mut harness = Harness::new();
     let all = DYNAMIC.map(|n| port(n, 0)).collect();
-    let service = bench.service("all", all);
-    let late = bench.service("late", vec![port(80, 0)]);
-    let task = bench.task(late);
-    bench.settle();
-    let mut ports = bench.published(service);
+    let service = harness.service("all", all);
+    let late = harness.service("late", vec![port(80, 0)]);
+    let task = harness.task(late);
+    harness.settle();
+    let mut ports = harness.published(service);
     ports.sort_unstable();
     assert_eq!(ports, DYNAMIC.collect::<Vec<_>>());
     assert!(
-        bench
+        harness
             .get(task)
             .status
             .err
@@ -301,12 +307,12 @@ const DYNAMIC: std::ops::RangeInclusive<u32> = crate::DYNAMIC_PORTS;
 
 #[test]
 fn planning_on_the_planned_state_proposes_nothing_also_after_a_leader_change() {
-    let mut bench = Bench::new();
-    bench.service("a", vec![port(80, 80)]);
-    let refused = bench.service("b", vec![port(80, 80), port(81, 0)]);
-    bench.task(refused);
-    bench.settle();
-    assert!(bench.plan().steps.is_empty());
-    bench.stage = Allocator::new(&bench.state, Timestamp::ZERO);
-    assert!(bench.plan().steps.is_empty());
+    let mut harness = Harness::new();
+    harness.service("a", vec![port(80, 80)]);
+    let refused = harness.service("b", vec![port(80, 80), port(81, 0)]);
+    harness.task(refused);
+    harness.settle();
+    assert!(harness.plan().steps.is_empty());
+    harness.stage = Allocator::new(&harness.state, Timestamp::ZERO);
+    assert!(harness.plan().steps.is_empty());
 }

@@ -10,7 +10,7 @@ use types::autoscale::Autoscale;
 use types::service::UpdateState;
 use types::{NodeId, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
 
-use crate::errors::{Outcomes, Trial};
+use crate::errors::{ErrorRates, Outcomes};
 use crate::scaler::{Decision, Load, Sample, Scaler};
 use crate::traffic::{Report, Traffic, is_entry};
 
@@ -25,11 +25,12 @@ const WARM_UP: Duration = Duration::from_secs(30);
 pub struct Controller {
     traffic: Traffic,
     scalers: BTreeMap<ServiceId, Scaler>,
-    trials: BTreeMap<ServiceId, Trial>,
+    error_rates: BTreeMap<ServiceId, ErrorRates>,
 }
 
 /// A change of a service.
 #[derive(Debug, Clone)]
+// RENAME: ServiceChange
 pub struct Order {
     /// The version of the service that the decision is based on.
     pub service: Arc<Service>,
@@ -39,6 +40,7 @@ pub struct Order {
 
 /// What to do with a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: ChangeKind
 pub enum Change {
     /// Set its number of replicas.
     Scale(Decision),
@@ -98,16 +100,16 @@ impl Controller {
         let Some(service) = service.filter(|service| service.spec.options.error_margin > 0) else {
             return;
         };
-        let (update, trial) = (
+        let (update, rates) = (
             update_of(service),
-            self.trials.entry(service.id).or_default(),
+            self.error_rates.entry(service.id).or_default(),
         );
-        trial.follow(update);
+        rates.set_update(update);
         let is_outdated = Judge::new(state, service, &[]).is_outdated(task);
         let is_over = service.update_status.iter().all(|s| s.state.is_over());
         // The errors of a version that is paused or rolled back must not excuse the next one.
         if update.is_some() || (is_over && !is_outdated) {
-            trial.add(now, update.is_some() && !is_outdated, outcomes);
+            rates.add(now, update.is_some() && !is_outdated, outcomes);
         }
     }
 
@@ -127,7 +129,7 @@ impl Controller {
         let options = |id: &ServiceId| Some(&state.services().get(*id)?.spec.options);
         self.scalers
             .retain(|id, _| options(id).is_some_and(|o| o.autoscale.is_some()));
-        self.trials
+        self.error_rates
             .retain(|id, _| options(id).is_some_and(|o| o.error_margin > 0));
         let is_complete = self.traffic.is_complete(state, now);
         let mut orders = Vec::new();
@@ -136,9 +138,9 @@ impl Controller {
             .iter()
             .filter(|service| is_watched(service))
         {
-            let rollback = self.trials.get_mut(&service.id).and_then(|trial| {
-                trial.follow(update_of(service));
-                trial.verdict(service.spec.options.error_margin)
+            let rollback = self.error_rates.get_mut(&service.id).and_then(|rates| {
+                rates.set_update(update_of(service));
+                rates.rollback_reason(service.spec.options.error_margin)
             });
             let scale = service.spec.options.autoscale.and_then(|policy| {
                 let mut sample = sample(state, (service, &policy), now, cpu)?;

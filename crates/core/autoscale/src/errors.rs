@@ -20,6 +20,7 @@ const SCORE_MIN: f64 = 4.5;
 
 /// Responses, and the errors among them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+// RENAME: ResponseCounts
 pub struct Outcomes {
     /// All responses.
     pub responses: u64,
@@ -70,15 +71,15 @@ impl Series {
 
 /// The responses of one service. Between updates, all of them count as those of old tasks.
 #[derive(Debug, Default)]
-pub(crate) struct Trial {
+pub(crate) struct ErrorRates {
     /// When the update began that `new` belongs to.
     update: Option<Timestamp>,
     old: Series,
     new: Series,
 }
 
-impl Trial {
-    pub(crate) fn follow(&mut self, update: Option<Timestamp>) {
+impl ErrorRates {
+    pub(crate) fn set_update(&mut self, update: Option<Timestamp>) {
         if std::mem::replace(&mut self.update, update) != update {
             self.new = Series::default();
         }
@@ -90,7 +91,7 @@ impl Trial {
     }
 
     /// Why the update is to be rolled back, if it is. `margin` is in percentage points.
-    pub(crate) fn verdict(&self, margin: u8) -> Option<String> {
+    pub(crate) fn rollback_reason(&self, margin: u8) -> Option<String> {
         let [new, ever] = [&self.new, &self.old].map(|series| series.since(Timestamp::ZERO));
         // An outage that began after the new tasks did is diluted in the longer series.
         let beside = self.old.since(Timestamp::from_secs(self.new.0.front()?.0));
@@ -127,31 +128,31 @@ mod tests {
 
     /// The second in which a canary with a fifth of the requests is rolled back, within an hour.
     fn rolled_back_at(seed: u64, old_percent: u64, new_percent: u64) -> Option<u64> {
-        let (mut entropy, mut trial) = (SeededEntropy::new(seed), Trial::default());
+        let (mut entropy, mut rates) = (SeededEntropy::new(seed), ErrorRates::default());
         (0..3_600).find(|second| {
             for (is_new, responses, percent) in [(false, 8, old_percent), (true, 2, new_percent)] {
                 let errors = (0..responses).filter(|_| entropy.below(100) < percent);
                 let errors = errors.count() as u64;
                 let now = Timestamp::from_secs(*second);
-                trial.add(now, is_new, Outcomes { responses, errors });
+                rates.add(now, is_new, Outcomes { responses, errors });
             }
-            trial.verdict(5).is_some()
+            rates.rollback_reason(5).is_some()
         })
     }
 
     #[test]
     fn an_outage_that_hits_both_versions_rolls_nothing_back() {
-        let mut trial = Trial::default();
+        let mut rates = ErrorRates::default();
         for second in 0..900 {
             let outcomes = |responses| Outcomes {
                 responses,
                 errors: if second >= 310 { responses } else { 0 },
             };
-            trial.add(Timestamp::from_secs(second), false, outcomes(80));
+            rates.add(Timestamp::from_secs(second), false, outcomes(80));
             if second >= 300 {
-                trial.add(Timestamp::from_secs(second), true, outcomes(20));
+                rates.add(Timestamp::from_secs(second), true, outcomes(20));
             }
-            assert_eq!(trial.verdict(5), None, "{second}");
+            assert_eq!(rates.rollback_reason(5), None, "{second}");
         }
     }
 

@@ -59,7 +59,7 @@ pub(crate) struct Scaler {
     /// The last time at which there was a request, or may have been one.
     busy_at: Timestamp,
     /// Whether a request is waiting for the first replica.
-    is_called: bool,
+    has_waiting_request: bool,
     pub(crate) status: String,
     pub(crate) decisions: VecDeque<Decision>,
 }
@@ -99,14 +99,14 @@ impl Scaler {
             needs: VecDeque::new(),
             replicas: None,
             busy_at: now,
-            is_called: false,
+            has_waiting_request: false,
             status: String::new(),
             decisions: VecDeque::new(),
         }
     }
 
     pub(crate) fn note_request(&mut self, now: Timestamp) {
-        (self.busy_at, self.is_called) = (now, true);
+        (self.busy_at, self.has_waiting_request) = (now, true);
     }
 
     pub(crate) fn remember(&mut self, decision: Decision) {
@@ -160,11 +160,11 @@ impl Scaler {
         if is_held {
             self.busy_at = now;
         }
-        self.is_called &= from == 0;
+        self.has_waiting_request &= from == 0;
         let (figures, idle) = (describe(policy, load), now.since(self.busy_at));
         let is_overloaded = needed(policy, load, UP_PERCENT) > from;
         let (to, reason) = match from {
-            0 if self.is_called => (1, "a request is waiting".to_owned()),
+            0 if self.has_waiting_request => (1, "a request is waiting".to_owned()),
             0 => (0, "asleep until the next request".to_owned()),
             _ if is_overloaded && from < policy.max => {
                 (policy.bound(needed(policy, load, 100)), figures)

@@ -16,6 +16,7 @@ const ROUTE_WINDOW: Duration = Duration::from_secs(60);
 
 /// What an entry node has seen since its last report.
 #[derive(Debug, Clone, Default)]
+// RENAME: NodeTraffic
 pub struct Report {
     /// The routes that had traffic.
     pub routes: Vec<RouteTraffic>,

@@ -24,10 +24,10 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
 
 /// How long the record of an ended operation stays, unless it is the latest backup.
-const RECORD_LIFE: Duration = Duration::from_secs(10 * 60);
+const RECORD_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// How long the record of a restore stays. It names the volume with the previous data.
-const RESTORE_RECORD_LIFE: Duration = Duration::from_secs(7 * 24 * 3_600);
+const RESTORE_RECORD_TTL: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Maximum number of steps in one plan.
 const STEPS_MAX: usize = 1_000;
@@ -99,7 +99,7 @@ impl BackupController {
 }
 
 /// Whether `at` has passed. If not, schedules a wake-up for it.
-fn has_come(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
+fn has_passed(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
     if at > now {
         plan.wake(at);
     }
@@ -108,17 +108,17 @@ fn has_come(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
 
 fn expire(operation: &Operation, now: Timestamp, plan: &mut Plan) {
     let life = match operation.work.replaces_data() {
-        true => RESTORE_RECORD_LIFE,
-        false => RECORD_LIFE,
+        true => RESTORE_RECORD_TTL,
+        false => RECORD_TTL,
     };
-    if has_come(operation.meta.updated_at.plus(life), now, plan) {
+    if has_passed(operation.meta.updated_at.plus(life), now, plan) {
         let remove = Action::Remove(Key::Operation(operation.id));
         plan.push(Step::unguarded(remove));
     }
 }
 
 fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
-    match obstacle(view, operation, now, plan) {
+    match failure_reason(view, operation, now, plan) {
         Some(why) => plan.push(Step::unguarded(fail(operation, why))),
         None if operation.phase == Phase::Stopping => stop_tasks(view, operation, plan),
         None => {}
@@ -126,7 +126,7 @@ fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan)
 }
 
 /// Why an operation cannot finish.
-fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Option<String> {
+fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Option<String> {
     let name = view.node_name(op.node);
     let Some(node) = view.nodes().get(op.node) else {
         return Some(format!("node {name} was removed"));
@@ -136,7 +136,7 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
     if op.phase == Phase::Swapping && moved.is_none() {
         return None;
     }
-    if let Some(why) = moved.and_then(|moved| crate::moves::obstacle(view, op, moved)) {
+    if let Some(why) = moved.and_then(|moved| crate::moves::failure_reason(view, op, moved)) {
         return Some(why);
     }
     let source = moved.and_then(|moved| view.nodes().get(moved.from));
@@ -145,7 +145,7 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
             Phase::Running => node.meta.updated_at.plus(ABSENCE_MAX),
             _ => Timestamp::ZERO,
         };
-        if view.is_node_lost(node.id) && has_come(absence, now, plan) {
+        if view.is_node_lost(node.id) && has_passed(absence, now, plan) {
             return Some(format!("node {} is down", view.node_name(node.id)));
         }
     }
@@ -155,10 +155,10 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
     }
     let since = op.meta.updated_at;
     match op.phase {
-        Phase::Assigned => has_come(since.plus(ACCEPT_TIMEOUT), now, plan).then(|| {
+        Phase::Assigned => has_passed(since.plus(ACCEPT_TIMEOUT), now, plan).then(|| {
             format!("node {name} did not respond\nhint: it must run swarmd 0.3.0 or later")
         }),
-        _ => has_come(since.plus(PHASE_TIMEOUT), now, plan)
+        _ => has_passed(since.plus(PHASE_TIMEOUT), now, plan)
             .then(|| "it did not finish within 24 hours".to_owned()),
     }
 }
@@ -189,12 +189,12 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
         Work::Restore(restore) => restore.abandoned,
         _ => None,
     };
-    let is_written_off = |node: NodeId| {
+    let is_abandoned = |node: NodeId| {
         view.is_node_lost(node) && (abandoned == Some(node) || !view.nodes().contains(node))
     };
     let users: Vec<_> = users(view, operation).collect();
     let nodes = || users.iter().filter_map(|task| task.node_id);
-    if let Some(node) = nodes().find(|node| view.is_node_lost(*node) && !is_written_off(*node)) {
+    if let Some(node) = nodes().find(|node| view.is_node_lost(*node) && !is_abandoned(*node)) {
         let node = view.node_name(node);
         let why = format!("node {node} is down, and its task may still use the volume");
         return plan.push(Step::unguarded(fail(operation, why)));
@@ -211,7 +211,7 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
     }
     if !running.is_empty() {
         plan.push(step);
-    } else if nodes().all(is_written_off) {
+    } else if nodes().all(is_abandoned) {
         let next = Operation {
             phase: Phase::Swapping,
             ..operation.clone()
@@ -239,7 +239,7 @@ fn start_due(
             continue;
         };
         let latest = history.latest(&subject, &target);
-        let is_due = next_run(&schedule, latest).is_some_and(|at| has_come(at, now, plan));
+        let is_due = next_run(&schedule, latest).is_some_and(|at| has_passed(at, now, plan));
         let failed = latest.failure.map(|failure| failure.node);
         let node = schedule.claim.map(|c| c.node);
         let node = node.or_else(|| manager(view, failed)).filter(|_| is_due);

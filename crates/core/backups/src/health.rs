@@ -14,6 +14,7 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 3_600);
 
 /// The state of the backups of one volume, or of the cluster state, on one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: BackupStatus
 pub struct Health {
     /// The volume; empty for the cluster state.
     pub volume: String,
@@ -31,6 +32,7 @@ pub struct Health {
 
 /// What is wrong with backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: BackupProblem
 pub struct Problem {
     /// The machine-readable kind: `invalid`, `failed`, `overdue` or `retention`.
     pub kind: &'static str,
@@ -46,10 +48,10 @@ pub fn health(view: &State, now: Timestamp) -> Vec<Health> {
         let key = (job.subject, job.target);
         let latest = history.latest.remove(&key).unwrap_or_default();
         let schedule = job.schedule.as_ref().map(Some).map_err(String::as_str);
-        all.push(judge(key, schedule, latest, now));
+        all.push(evaluate(key, schedule, latest, now));
     }
     let on_demand = history.latest.into_iter();
-    all.extend(on_demand.map(|(key, latest)| judge(key, Ok(None), latest, now)));
+    all.extend(on_demand.map(|(key, latest)| evaluate(key, Ok(None), latest, now)));
     all
 }
 
@@ -61,7 +63,7 @@ pub fn is_backed_up(view: &State, volume: &str) -> bool {
     })
 }
 
-fn judge(
+fn evaluate(
     ((volume, slot), target): (Subject, String),
     schedule: Result<Option<&Scheduled<'_>>, &str>,
     latest: Latest<'_>,

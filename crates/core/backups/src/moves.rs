@@ -12,7 +12,7 @@ use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Tas
 use crate::history::History;
 use crate::jobs::{Subject, tasks_of};
 use crate::progress::fail;
-use crate::request::{Refusal, Result, busy, capable, check_capacity, slot_of};
+use crate::request::{Refusal, Result, busy, check_capacity, check_node, slot_of};
 
 /// Maximum number of claims that move together.
 const CLAIMS_MAX: usize = 64;
@@ -45,7 +45,7 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
             hint,
         )
     })?;
-    let from = capable(view, claim.node, "bring the node back, or restore a backup")?;
+    let from = check_node(view, claim.node, "bring the node back, or restore a backup")?;
     let claims = group(view, &subject, from);
     let moved = Move { from, claims };
     check_source(view, &moved)?;
@@ -127,8 +127,8 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     if to == moved.from {
         return Err(Refusal::new(format!("it is already on node {name}"), other));
     }
-    capable(view, to, other)?;
-    check_lasting(view, moved, to)?;
+    check_node(view, to, other)?;
+    check_until_commit(view, moved, to)?;
     let active = view.operations().iter().filter(|one| one.is_active());
     let mut incoming = active.filter(|one| one.node == to && one.work.replaces_data());
     if let Some(rival) = incoming.find(|one| moved.volumes().iter().any(|v| one.concerns(v))) {
@@ -136,7 +136,9 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     }
     for task in tasks_using(view, &moved.claims) {
         let node = view.nodes().get(to);
-        if let Some(why) = node.and_then(|node| scheduler::explain::misfit(view, &task, node)) {
+        if let Some(why) =
+            node.and_then(|node| scheduler::explain::rejection_reason(view, &task, node))
+        {
             let service = &task.service_annotations().name;
             let cause = format!("node {name} cannot run service {service}: {why}");
             return Err(Refusal::new(cause, other));
@@ -146,7 +148,7 @@ fn check_destination(view: &State, moved: &Move, to: NodeId) -> Result<()> {
 }
 
 /// Checks the conditions that the destination must meet until the commit.
-fn check_lasting(view: &State, moved: &Move, to: NodeId) -> Result<()> {
+fn check_until_commit(view: &State, moved: &Move, to: NodeId) -> Result<()> {
     let (name, other) = (view.node_name(to), "select another node");
     let availability = view.nodes().get(to).map(|node| node.spec.availability);
     if let Some(closed) = availability.filter(|found| *found != Availability::Active) {
@@ -210,7 +212,7 @@ fn choose(view: &State, moved: &Move, avoided: &BTreeSet<NodeId>) -> Result<Node
 }
 
 /// Describes any change since the start of a move that forbids its commit.
-pub(crate) fn obstacle(view: &State, operation: &Operation, moved: &Move) -> Option<String> {
+pub(crate) fn failure_reason(view: &State, operation: &Operation, moved: &Move) -> Option<String> {
     if !view.nodes().contains(moved.from) {
         return Some(format!("node {} was removed", view.node_name(moved.from)));
     }
@@ -218,7 +220,7 @@ pub(crate) fn obstacle(view: &State, operation: &Operation, moved: &Move) -> Opt
     if group(view, &subject, moved.from) != moved.claims {
         return Some("the claims or the mounts of its services have changed".to_owned());
     }
-    let refusal = check_lasting(view, moved, operation.node).err();
+    let refusal = check_until_commit(view, moved, operation.node).err();
     refusal.map(|refusal| refusal.cause)
 }
 
@@ -255,7 +257,7 @@ fn commit(view: &State, done: Operation, moved: &Move) -> Vec<Action> {
         let task = crate::controller::users(view, &done).next()?;
         Some(format!("task {} may still use the volume", task.id))
     };
-    if let Some(why) = obstacle(view, &done, moved).or_else(writer) {
+    if let Some(why) = failure_reason(view, &done, moved).or_else(writer) {
         return vec![fail(&done, why)];
     }
     let claims = moved.claims.iter();

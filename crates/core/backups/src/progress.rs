@@ -25,14 +25,14 @@ pub fn report(
         return crate::moves::report(view, (operation, moved), node, (phase, outcome));
     }
     let replaces = operation.work.replaces_data();
-    let is_in_turn = match (operation.phase, phase) {
+    let is_valid_transition = match (operation.phase, phase) {
         (Phase::Assigned, Phase::Running) => true,
         (Phase::Running, Phase::Stopping) | (Phase::Swapping, Phase::Done) => replaces,
         (Phase::Running, Phase::Done) => !replaces,
         (_, Phase::Failed) => operation.is_active(),
         _ => false,
     };
-    if !is_in_turn {
+    if !is_valid_transition {
         return Vec::new();
     }
     let next = Operation {

@@ -35,6 +35,7 @@ pub(crate) type Result<T> = std::result::Result<T, Refusal>;
 
 /// An operation that an operator asks for.
 #[derive(Debug, Clone)]
+// RENAME: OperationRequest
 pub struct Request {
     /// The volume whose repository is meant; empty for the cluster state.
     pub volume: String,
@@ -43,11 +44,13 @@ pub struct Request {
     /// Name of the target; `None` for the volume's own, or the only one.
     pub target: Option<String>,
     /// What is to be done.
+    // RENAME: kind
     pub wanted: Wanted,
 }
 
 /// The kinds of requests.
 #[derive(Debug, Clone)]
+// RENAME: RequestKind
 pub enum Wanted {
     /// Test the target.
     Check,
@@ -209,11 +212,11 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
             hint,
         )
     })?;
-    capable(view, claim.node, "bring the node back")
+    check_node(view, claim.node, "bring the node back")
 }
 
 /// Checks that a node is up, and that its agent supports volume operations.
-pub(crate) fn capable(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
+pub(crate) fn check_node(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
     let name = view.node_name(node);
     if view.is_node_lost(node) {
         return Err(Refusal::new(format!("node {name} is unavailable"), hint));
@@ -239,7 +242,7 @@ fn restore(
         Refusal::new(cause, elsewhere)
     };
     let node = request.node.or(claim.map(|claim| claim.node));
-    let node = capable(view, node.ok_or_else(unclaimed)?, elsewhere)?;
+    let node = check_node(view, node.ok_or_else(unclaimed)?, elsewhere)?;
     let subject = match request.new_name {
         Some(name) if !volumes::holders(view, &name).is_empty() => {
             let cause = format!("volume {name:?} already exists");

@@ -10,6 +10,7 @@ use crate::jobs::calendar;
 
 /// The backup settings of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: BackupSettings
 pub struct Settings {
     /// Name of the target.
     pub target: String,

@@ -170,11 +170,11 @@ impl World {
 
     fn reports(&mut self, id: OperationId, phases: &[Phase]) {
         for phase in phases {
-            let (operation, news) = (self.get(id).clone(), (*phase, Outcome::default()));
+            let (operation, progress) = (self.get(id).clone(), (*phase, Outcome::default()));
             let actions = report(
                 &self.state,
                 (&operation, operation.node),
-                news,
+                progress,
                 &mut self.entropy,
             );
             self.write(actions);
@@ -308,7 +308,7 @@ fn a_restore_swaps_only_after_the_task_has_ended_and_then_moves_the_claim() {
 }
 
 #[test]
-fn an_unreachable_node_is_given_up_only_on_the_word_of_the_operator() {
+fn restore_needs_abandon_for_unreachable_node() {
     let mut world = World::new(&[], false);
     let backup = world.ask(Wanted::Backup(None)).unwrap();
     world.reports(backup, &[Phase::Running]);

@@ -12,6 +12,7 @@ const COUNT_MAX: u32 = 100;
 
 /// Due times at which no run started.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: SkippedRuns
 pub struct LeftOut {
     /// How many, up to 100.
     pub count: u32,
@@ -25,12 +26,12 @@ impl LeftOut {
     /// Returns the runs that were skipped since the current run began. `last_execution` is the
     /// latest due time that was handled. `begun` is the creation time of the run's oldest task, or
     /// of the service before its first run.
-    pub fn of(schedule: &Schedule, begun: Timestamp, dealt_with: Timestamp) -> Option<Self> {
+    pub fn of(schedule: &Schedule, begun: Timestamp, last_execution: Timestamp) -> Option<Self> {
         let calendar = Calendar::of(schedule).ok()?;
         // A manual run or a schedule change records a time that is not a due time.
         let newest = calendar
-            .last_until(dealt_with)
-            .filter(|t| *t == dealt_with)?;
+            .last_until(last_execution)
+            .filter(|t| *t == last_execution)?;
         let mut count = 0;
         let mut due = calendar.next_after(begun).filter(|t| *t <= newest);
         while let Some(at) = due.filter(|_| count < COUNT_MAX) {

@@ -65,29 +65,27 @@ impl Calendar {
     }
 
     /// Returns the first due time after `time`, if any.
-    pub fn next_after(&self, moment: Timestamp) -> Option<Timestamp> {
-        let found = self.cron.find_next_occurrence(&self.local(moment)?, false);
-        self.moment(&found.ok()?)
+    pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
+        let found = self.cron.find_next_occurrence(&self.local(time)?, false);
+        self.timestamp(&found.ok()?)
     }
 
     /// Returns the last due time at or before `time`, if any.
-    pub fn last_until(&self, moment: Timestamp) -> Option<Timestamp> {
-        let found = self
-            .cron
-            .find_previous_occurrence(&self.local(moment)?, true);
-        self.moment(&found.ok()?)
+    pub fn last_until(&self, time: Timestamp) -> Option<Timestamp> {
+        let found = self.cron.find_previous_occurrence(&self.local(time)?, true);
+        self.timestamp(&found.ok()?)
     }
 
     /// Converts to local time, truncated to seconds.
-    fn local(&self, moment: Timestamp) -> Option<DateTime<Tz>> {
-        let secs = i64::try_from(moment.secs()).ok()?;
+    fn local(&self, time: Timestamp) -> Option<DateTime<Tz>> {
+        let secs = i64::try_from(time.secs()).ok()?;
         Some(DateTime::<Utc>::from_timestamp(secs, 0)?.with_timezone(&self.zone))
     }
 
-    fn moment(&self, local: &DateTime<Tz>) -> Option<Timestamp> {
+    fn timestamp(&self, local: &DateTime<Tz>) -> Option<Timestamp> {
         let secs = u64::try_from(local.timestamp()).ok()?;
-        let moment = Timestamp::from_secs(secs);
-        (moment < Timestamp::MAX).then_some(moment)
+        let time = Timestamp::from_secs(secs);
+        (time < Timestamp::MAX).then_some(time)
     }
 }
 

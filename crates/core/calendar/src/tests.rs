@@ -60,7 +60,7 @@ fn expressions_are_due_when_cron_says() {
 }
 
 #[test]
-fn what_is_no_cron_expression_or_time_zone_is_refused_with_words() {
+fn rejects_invalid_cron_and_time_zone() {
     for cron in [
         "",
         "* * * *",
@@ -108,7 +108,7 @@ fn an_expression_that_never_fires_has_no_next_time() {
 }
 
 #[test]
-fn a_time_in_the_gap_of_spring_is_due_once_right_after_it() {
+fn time_in_skipped_dst_hour_is_due_right_after_it() {
     let spring = at(2026, 3, 28, 23, 0);
     assert_eq!(
         due(&calendar("30 2 * * *", "Europe/Berlin"), spring, 24),
@@ -124,7 +124,7 @@ fn a_time_in_the_gap_of_spring_is_due_once_right_after_it() {
 }
 
 #[test]
-fn a_time_in_the_double_hour_of_autumn_is_due_once_and_an_interval_goes_on() {
+fn repeated_dst_hour_fires_fixed_time_once_and_interval_twice() {
     let autumn = at(2026, 10, 24, 23, 0);
     assert_eq!(
         due(&calendar("30 2 * * *", "Europe/Berlin"), autumn, 24),
@@ -176,23 +176,23 @@ proptest! {
 }
 
 #[test]
-fn due_times_that_began_no_run_are_counted_from_when_the_run_began() {
+fn counts_skipped_runs_since_run_began() {
     let schedule = Schedule::of("*/5 * * * *");
-    let moment = |minute| at(2026, 5, 1, 12, minute);
-    let begun = moment(0).plus(Duration::from_millis(300));
-    assert_eq!(LeftOut::of(&schedule, begun, moment(0)), None);
-    let left_out = LeftOut::of(&schedule, begun, moment(10)).unwrap();
-    assert_eq!((left_out.count, left_out.newest), (2, moment(10)));
+    let time = |minute| at(2026, 5, 1, 12, minute);
+    let begun = time(0).plus(Duration::from_millis(300));
+    assert_eq!(LeftOut::of(&schedule, begun, time(0)), None);
+    let skipped = LeftOut::of(&schedule, begun, time(10)).unwrap();
+    assert_eq!((skipped.count, skipped.newest), (2, time(10)));
     assert_eq!(
-        left_out.to_string(),
+        skipped.to_string(),
         "left out: 2 runs, last due 2026-05-01T12:10:00Z: this run was not over"
     );
-    let years = LeftOut::of(&schedule, Timestamp::ZERO, moment(10)).unwrap();
+    let years = LeftOut::of(&schedule, Timestamp::ZERO, time(10)).unwrap();
     assert_eq!(years.count, 100);
 }
 
 #[test]
-fn a_run_by_hand_and_a_changed_schedule_leave_nothing_out() {
+fn manual_run_and_schedule_change_skip_nothing() {
     let schedule = Schedule::of("*/5 * * * *");
     let between = at(2026, 5, 1, 12, 7);
     assert_eq!(LeftOut::of(&schedule, Timestamp::ZERO, between), None);

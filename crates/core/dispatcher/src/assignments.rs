@@ -32,7 +32,7 @@ pub(crate) struct AssignmentSet {
     pub(crate) last_sent_at: Timestamp,
     sequence: u64,
     /// The tasks that were sent to the node.
-    told: BTreeSet<TaskId>,
+    sent: BTreeSet<TaskId>,
     dirty: BTreeMap<TaskId, Dirty>,
     /// The live tasks that use each secret or config.
     users: BTreeMap<ItemId, BTreeSet<TaskId>>,
@@ -56,7 +56,7 @@ impl AssignmentSet {
             busy: false,
             last_sent_at: Timestamp::ZERO,
             sequence: 0,
-            told: BTreeSet::new(),
+            sent: BTreeSet::new(),
             dirty: BTreeMap::new(),
             users: BTreeMap::new(),
             uses: BTreeMap::new(),
@@ -64,14 +64,14 @@ impl AssignmentSet {
     }
 
     /// Marks a changed task, and returns whether it needs a message.
-    pub(crate) fn note(&mut self, old: Option<&Task>, new: Option<&Task>) -> bool {
+    pub(crate) fn mark(&mut self, old: Option<&Task>, new: Option<&Task>) -> bool {
         let Some(id) = new.or(old).map(|t| t.id) else {
             return false;
         };
         let Some(why) = relevance(old, new) else {
             return false;
         };
-        if new.is_none() && !self.told.contains(&id) && !self.dirty.contains_key(&id) {
+        if new.is_none() && !self.sent.contains(&id) && !self.dirty.contains_key(&id) {
             return false;
         }
         if why == Dirty::Dependencies && !self.uses.contains_key(&id) {
@@ -83,9 +83,9 @@ impl AssignmentSet {
     }
 
     /// Marks every task of the node.
-    pub(crate) fn note_all(&mut self, view: &State, node: NodeId) {
+    pub(crate) fn mark_all(&mut self, view: &State, node: NodeId) {
         let present = view.tasks().on_node(node).map(|t| t.id);
-        let all: Vec<_> = present.chain(self.told.iter().copied()).collect();
+        let all: Vec<_> = present.chain(self.sent.iter().copied()).collect();
         self.dirty
             .extend(all.into_iter().map(|id| (id, Dirty::Task)));
     }
@@ -101,7 +101,7 @@ impl AssignmentSet {
         let kind = if self.sequence == 0 {
             self.dirty.clear();
             for task in view.tasks().on_node(node).filter(|t| is_for_node(t)) {
-                self.tell(view, task, &mut message);
+                self.send_task(view, task, &mut message);
             }
             AssignmentKind::Complete
         } else {
@@ -119,7 +119,7 @@ impl AssignmentSet {
             "a secret or config is held as long as a task uses it"
         );
         debug_assert!(
-            self.uses.len() <= self.told.len(),
+            self.uses.len() <= self.sent.len(),
             "only tasks that the node was told hold anything"
         );
         let applies_to = self.sequence;
@@ -140,11 +140,11 @@ impl AssignmentSet {
             let task = view.tasks().get(id);
             let task = task.filter(|t| t.node_id == Some(node) && is_for_node(t));
             match task {
-                Some(task) if why == Dirty::Task || !self.told.contains(&id) => {
-                    self.tell(view, task, message);
+                Some(task) if why == Dirty::Task || !self.sent.contains(&id) => {
+                    self.send_task(view, task, message);
                 }
                 Some(task) => self.hold(view, task, message),
-                None if self.told.remove(&id) => {
+                None if self.sent.remove(&id) => {
                     self.release(id, message);
                     let gone = AssignmentChange::Remove(ItemId::Task(id));
                     message.tasks.push(gone);
@@ -154,14 +154,14 @@ impl AssignmentSet {
         }
     }
 
-    fn tell(&mut self, view: &State, task: &Arc<Task>, message: &mut Message) {
+    fn send_task(&mut self, view: &State, task: &Arc<Task>, message: &mut Message) {
         self.hold(view, task, message);
         debug_assert!(
             is_for_node(task),
             "a node sees only what was committed to it"
         );
-        self.told.insert(task.id);
-        let update = AssignmentChange::Update(Item::Task(as_told(view, task)));
+        self.sent.insert(task.id);
+        let update = AssignmentChange::Update(Item::Task(for_agent(view, task)));
         message.tasks.push(update);
     }
 
@@ -208,12 +208,12 @@ impl AssignmentSet {
 }
 
 /// Labels the mounts whose volumes the node must not create.
-fn mark_required_volumes(view: &State, task: &Task, told: &mut Arc<Task>) {
+fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
     let required = volumes::must_exist(view, task);
     if required.is_empty() {
         return;
     }
-    let spec = Arc::make_mut(&mut Arc::make_mut(told).service_spec);
+    let spec = Arc::make_mut(&mut Arc::make_mut(sent).service_spec);
     let mounts = spec
         .task
         .container_mut()
@@ -226,20 +226,20 @@ fn mark_required_volumes(view: &State, task: &Task, told: &mut Arc<Task>) {
 }
 
 /// Prepares a task for sending. A stopping task gets the grace period that applies now.
-fn as_told(view: &State, task: &Arc<Task>) -> Arc<Task> {
+fn for_agent(view: &State, task: &Arc<Task>) -> Arc<Task> {
     let stops = task.desired_state >= TaskState::Shutdown && task.is_active();
     let service = task.service_id.filter(|_| stops);
     let service = service.and_then(|id| view.services().get(id));
     let grace = service.map(|service| task.stop_grace_period(&service.spec));
-    let mut told = task.clone();
+    let mut sent = task.clone();
     if grace.is_some_and(|grace| grace != task.spec().stop_grace_period()) {
-        let spec = Arc::make_mut(&mut Arc::make_mut(&mut told).service_spec);
+        let spec = Arc::make_mut(&mut Arc::make_mut(&mut sent).service_spec);
         if let Some(container) = spec.task.container_mut() {
             container.stop_grace_period = grace;
         }
     }
-    mark_required_volumes(view, task, &mut told);
-    told
+    mark_required_volumes(view, task, &mut sent);
+    sent
 }
 
 impl Message {
@@ -277,8 +277,11 @@ fn relevance(old: Option<&Task>, new: Option<&Task>) -> Option<Dirty> {
     };
     let ended = !old.status.state.is_terminal() && new.status.state.is_terminal();
     // Managers set this state, so the node must learn of it and stop the task.
-    let given_up = new.status.state == TaskState::Orphaned;
-    if new.status.state == TaskState::Assigned || (ended && given_up) || !same_order(old, new) {
+    let orphaned = new.status.state == TaskState::Orphaned;
+    if new.status.state == TaskState::Assigned
+        || (ended && orphaned)
+        || !is_same_assignment(old, new)
+    {
         Some(Dirty::Task)
     } else {
         ended.then_some(Dirty::Dependencies)
@@ -286,7 +289,7 @@ fn relevance(old: Option<&Task>, new: Option<&Task>) -> Option<Dirty> {
 }
 
 /// Whether two versions of a task are identical from the agent's point of view.
-fn same_order(old: &Task, new: &Task) -> bool {
+fn is_same_assignment(old: &Task, new: &Task) -> bool {
     let same_spec = std::sync::Arc::ptr_eq(&old.service_spec, &new.service_spec)
         || old.service_spec == new.service_spec;
     same_spec

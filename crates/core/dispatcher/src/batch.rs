@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, TaskId, TaskStatus, Timestamp};
 
 use crate::input::{BatchId, CallId};
-use crate::limits::{BATCH_PACE, BATCH_REPORTS_MAX, BATCHES_IN_FLIGHT_MAX, REFUSED_PAUSE};
+use crate::limits::{BATCH_INTERVAL, BATCH_REPORTS_MAX, BATCHES_IN_FLIGHT_MAX, REFUSED_PAUSE};
 
 /// The pending changes and the batches in flight.
 #[derive(Debug, Default)]
@@ -82,10 +82,10 @@ impl Batcher {
     pub(crate) fn take(&mut self, now: Timestamp) -> Option<Contents> {
         let is_full = self.reports.len() >= BATCH_REPORTS_MAX;
         let due = self.wake_at()?;
-        if now < due && !(is_full && due.since(now) <= BATCH_PACE) {
+        if now < due && !(is_full && due.since(now) <= BATCH_INTERVAL) {
             return None;
         }
-        self.not_before = now.plus(BATCH_PACE);
+        self.not_before = now.plus(BATCH_INTERVAL);
         Some(Contents {
             reports: std::mem::take(&mut self.reports),
             nodes: std::mem::take(&mut self.nodes),

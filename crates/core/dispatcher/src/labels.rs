@@ -8,10 +8,10 @@ use types::{Cluster, Node, waiting_labels};
 /// cluster object: host names are self-reported, so a second node with the same name must get
 /// nothing. If a batch has two such steps, the second is dropped and planned again.
 pub(crate) fn record(view: &State, old: &Node, mut new: Node) -> Step {
-    let is_first_word = old.description.is_none() && new.description.is_some();
+    let is_first_description = old.description.is_none() && new.description.is_some();
     let rest = view
         .cluster()
-        .filter(|_| is_first_word)
+        .filter(|_| is_first_description)
         .and_then(|cluster| hand_over(cluster, &mut new));
     let objects = [Some(Object::from(new)), rest.map(Object::from)];
     Step::together(objects.into_iter().flatten().map(Action::Update))

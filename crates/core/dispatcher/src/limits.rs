@@ -16,7 +16,7 @@ pub const REGISTRATIONS_MAX: u32 = 8;
 pub const REGISTRATION_WINDOW: Duration = Duration::from_secs(8);
 
 /// The minimum time between batches. SwarmKit uses 100 ms, but batches here are small deltas.
-pub const BATCH_PACE: Duration = Duration::from_millis(10);
+pub const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The number of reports at which a batch is proposed immediately: about 0.5 MiB of log.
 pub const BATCH_REPORTS_MAX: usize = 2_000;
@@ -30,7 +30,7 @@ pub const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The minimum time between assignment messages to one node. SwarmKit waits for 100 ms of quiet;
 /// here the first message after an idle period is sent immediately.
-pub const ASSIGNMENTS_PACE: Duration = Duration::from_millis(20);
+pub const ASSIGNMENTS_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Tasks changed by one incremental message. SwarmKit sends at 100; agents take any number, and
 /// 1,000 tasks are about a mebibyte.
@@ -47,16 +47,16 @@ pub const ORPHAN_RECHECK: Duration = Duration::from_secs(60);
 pub const MANAGER_WEIGHT: i64 = 10;
 
 /// Bytes kept of a node's reason for not running tasks: one sentence.
-pub const TROUBLE_BYTES_MAX: usize = 512;
+pub const PROBLEM_BYTES_MAX: usize = 512;
 
 /// The time that a stock agent needs to reconnect when its manager stops responding. Its heartbeat
 /// times out after 5 s (`dispatcherRPCTimeout`). swarmd agents notice sooner.
-pub const STOCK_AGENT_NOTICES: Duration = Duration::from_secs(6);
+pub const STOCK_AGENT_RECONNECT: Duration = Duration::from_secs(6);
 
 /// The minimum time that a new leader waits for nodes, as in SwarmKit. After a power cut of the
 /// leader, an agent needs its next heartbeat (2 s), the timeout (5 s), and perhaps a dial to
 /// another dead manager (5 s). [`crate::Input::Silent`] shortens the wait.
-pub const AWAITED_MIN: Duration = Duration::from_secs(15);
+pub const NEW_LEADER_GRACE: Duration = Duration::from_secs(15);
 
 /// The number of heartbeats that prove a machine alive after another one claimed its node. One may
 /// have been in transit when the machine died.
@@ -67,4 +67,4 @@ pub const CLAIMS_MAX: usize = 256;
 
 /// How long workers are awaited after a restore or a forced new cluster. Most managers that they
 /// know are gone, and stock agents and those of 0.2.0 try one at random every 13 s or so.
-pub const AWAITED_AFTER_RECOVERY: Duration = Duration::from_secs(120);
+pub const RECOVERY_GRACE: Duration = Duration::from_secs(120);

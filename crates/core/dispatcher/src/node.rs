@@ -54,7 +54,7 @@ pub(crate) struct Session {
     pub(crate) description: Option<Arc<NodeDescription>>,
     /// Whether READY is committed, so that session messages may be sent.
     pub(crate) announced: bool,
-    pub(crate) outlet: Option<Outlet>,
+    pub(crate) session_stream: Option<SessionStream>,
     pub(crate) assignments: Option<AssignmentSet>,
     pub(crate) machine: Option<u64>,
     pub(crate) heartbeats: u64,
@@ -66,7 +66,7 @@ pub(crate) struct Session {
 
 /// The session stream. Its messages are always full, so one flag says what is still to be sent.
 #[derive(Debug)]
-pub(crate) struct Outlet {
+pub(crate) struct SessionStream {
     pub(crate) stream: StreamId,
     pub(crate) busy: bool,
     pub(crate) dirty: bool,
@@ -81,7 +81,7 @@ struct Registrations {
 
 /// The status and description that a node's record should have.
 #[derive(Debug)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct DesiredRecord<'a> {
     status: NodeStatus,
     description: Option<Cow<'a, Arc<NodeDescription>>>,
 }
@@ -117,7 +117,7 @@ impl Entry {
     }
 
     /// Returns the desired record, or `None` to leave it unchanged.
-    pub(crate) fn wanted<'a>(&'a self, node: &'a Node) -> Option<Wanted<'a>> {
+    pub(crate) fn desired<'a>(&'a self, node: &'a Node) -> Option<DesiredRecord<'a>> {
         let addr = node.status.addr.clone();
         let (state, message, addr, description) = match &self.presence {
             Presence::Absent => return None,
@@ -135,7 +135,7 @@ impl Entry {
                 )
             }
         };
-        Some(Wanted {
+        Some(DesiredRecord {
             status: NodeStatus {
                 state,
                 message: message.to_owned(),
@@ -167,7 +167,7 @@ pub(crate) const HEARTBEAT_FAILURE_UNKNOWN: &str =
 impl Session {
     /// Rejects a registration from another machine while this session is connected. A clone would
     /// report all of the node's tasks as gone.
-    pub(crate) fn defend(&mut self, open: &OpenSession) -> Option<CallError> {
+    pub(crate) fn reject_clone(&mut self, open: &OpenSession) -> Option<CallError> {
         let other = open.machine?;
         if self.machine? == other || self.streams().next().is_none() {
             return None;
@@ -192,8 +192,8 @@ impl Session {
 
     /// The streams that are open.
     pub(crate) fn streams(&self) -> impl Iterator<Item = StreamId> {
-        let outlet = self.outlet.as_ref().map(|o| o.stream);
-        outlet
+        let session_stream = self.session_stream.as_ref().map(|o| o.stream);
+        session_stream
             .into_iter()
             .chain(self.assignments.as_ref().map(|a| a.stream))
     }
@@ -201,9 +201,9 @@ impl Session {
 
 // === impl DesiredRecord ===
 
-impl Wanted<'_> {
+impl DesiredRecord<'_> {
     /// Whether the stored record already matches.
-    pub(crate) fn is_met(&self, node: &Node) -> bool {
+    pub(crate) fn matches(&self, node: &Node) -> bool {
         let described = match &self.description {
             None => true,
             Some(wanted) => node

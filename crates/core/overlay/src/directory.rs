@@ -9,12 +9,13 @@ use types::{Network, NetworkId, NodeId, TaskId};
 
 use crate::encryption::Encryption;
 use crate::mesh::{Mesh, MeshNews};
-use crate::names::Meaning;
+use crate::names::NameKind;
 use crate::news::News;
-use crate::reserved::OnNetwork;
+use crate::reserved::NetworkReservations;
 
 /// A task or standalone container on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: DirectoryEntry
 pub struct Entry {
     /// The node that runs it.
     pub node: NodeId,
@@ -55,12 +56,13 @@ pub struct Directory {
     pub vxlan_port: u16,
     pub(crate) entries: OrdMap<Ipv4Addr, Entry>,
     /// The addresses of each lowercase DNS name.
-    pub(crate) names: OrdMap<String, OrdMap<Ipv4Addr, Meaning>>,
-    pub(crate) reserved: OnNetwork,
+    pub(crate) names: OrdMap<String, OrdMap<Ipv4Addr, NameKind>>,
+    pub(crate) reserved: NetworkReservations,
 }
 
 /// All networks that the tasks of a node are on.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: NodeNetworks
 pub struct Attached {
     /// The node.
     pub node: NodeId,
@@ -90,24 +92,25 @@ impl Attached {
     }
 
     /// Extracts this node's data path address from an update.
-    fn own_host(&self, news: &News) -> Option<IpAddr> {
-        match news {
+    fn own_host(&self, update: &News) -> Option<IpAddr> {
+        match update {
             News::Changed { entries, .. } => {
                 let mut own = entries.iter().filter(|(_, entry)| entry.node == self.node);
                 own.find_map(|(_, entry)| entry.host)
             }
             News::Mesh(MeshNews { nodes, .. }) => {
-                let (_, gate) = nodes.iter().find(|(node, _)| *node == self.node)?;
-                gate.as_ref()?.host
+                let (_, mesh_node) = nodes.iter().find(|(node, _)| *node == self.node)?;
+                mesh_node.as_ref()?.host
             }
             _ => None,
         }
     }
 
     /// Applies an update from the leader.
-    pub fn learn(&mut self, news: News) {
-        self.host = self.own_host(&news).or(self.host);
-        match news {
+    // RENAME: apply
+    pub fn learn(&mut self, update: News) {
+        self.host = self.own_host(&update).or(self.host);
+        match update {
             News::Joined {
                 network,
                 vxlan_port,
@@ -148,13 +151,13 @@ impl Attached {
                     };
                 }
             }
-            News::Mesh(news) => {
+            News::Mesh(update) => {
                 let mesh = self.mesh.as_mut();
                 mesh.into_iter()
-                    .for_each(|mesh| Arc::make_mut(mesh).learn(news.clone()));
+                    .for_each(|mesh| Arc::make_mut(mesh).apply(update.clone()));
             }
-            News::Encryption(news) => {
-                self.encryption = Encryption::learn(self.encryption.take(), news);
+            News::Encryption(update) => {
+                self.encryption = Encryption::apply(self.encryption.take(), update);
             }
             News::Left(network) => {
                 self.networks.remove(&network);
@@ -195,8 +198,8 @@ impl Directory {
 
     fn insert(&mut self, address: Ipv4Addr, entry: Entry) {
         self.remove(address);
-        for (name, meaning) in entry.names(&self.network) {
-            self.names.entry(name).or_default().insert(address, meaning);
+        for (name, kind) in entry.names(&self.network) {
+            self.names.entry(name).or_default().insert(address, kind);
         }
         self.entries.insert(address, entry);
     }

@@ -12,7 +12,7 @@ use crate::registry::{Registry, serves};
 
 /// The progress of one node.
 #[derive(Debug, Clone, Copy, Default)]
-struct Receipt {
+struct Progress {
     /// The latest version that was compared with what the node knows.
     compared: u64,
     /// The latest version that had updates for the node.
@@ -23,29 +23,31 @@ struct Receipt {
 
 /// The registry versions that each node was sent and has applied.
 #[derive(Debug, Default)]
-pub struct Receipts(BTreeMap<NodeId, Receipt>);
+// RENAME: Confirmations
+pub struct Receipts(BTreeMap<NodeId, Progress>);
 
 impl Receipts {
     /// Records that a node was sent all updates up to `version`, and whether there were any.
-    pub fn told(&mut self, node: NodeId, version: u64, had_news: bool) {
-        let receipt = self.0.entry(node).or_default();
-        receipt.compared = receipt.compared.max(version);
-        if had_news {
-            receipt.sent = receipt.sent.max(version);
+    // RENAME: record_sent
+    pub fn told(&mut self, node: NodeId, version: u64, had_updates: bool) {
+        let progress = self.0.entry(node).or_default();
+        progress.compared = progress.compared.max(version);
+        if had_updates {
+            progress.sent = progress.sent.max(version);
         }
     }
 
     /// Records that a node has applied a version. A version that was never sent belongs to another
     /// history, such as the one before a restore, and is ignored.
     pub fn confirm(&mut self, node: NodeId, version: u64) {
-        if let Some(receipt) = self.0.get_mut(&node).filter(|r| version <= r.sent) {
-            receipt.applied = receipt.applied.max(version);
+        if let Some(progress) = self.0.get_mut(&node).filter(|r| version <= r.sent) {
+            progress.applied = progress.applied.max(version);
         }
     }
 
     /// Whether a node has applied all of its updates up to `version`.
     pub fn has_applied(&self, node: NodeId, version: u64) -> bool {
-        let holds = |r: &Receipt| r.compared >= version && r.applied >= r.sent.min(version);
+        let holds = |r: &Progress| r.compared >= version && r.applied >= r.sent.min(version);
         self.0.get(&node).is_some_and(holds)
     }
 
@@ -71,11 +73,11 @@ impl Registry {
     pub fn senders(&self, view: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
         let mut nodes = BTreeSet::new();
         let networks = task.networks.iter();
-        for roster in networks.filter_map(|one| self.rosters.get(&one.network.id)) {
-            if roster.leads_to(task) {
+        for endpoints in networks.filter_map(|one| self.endpoints.get(&one.network.id)) {
+            if endpoints.routes_to(task) {
                 return None;
             }
-            nodes.extend(roster.nodes.keys());
+            nodes.extend(endpoints.nodes.keys());
         }
         if let Some(mesh) = &self.mesh
             && let Some(backend) = mesh.backends.get(&task.id)
@@ -100,32 +102,35 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_applied_once_all_news_up_to_it_are_confirmed() {
-        let mut receipts = Receipts::default();
-        assert!(!receipts.has_applied(node(), 5), "it has no stream");
-        receipts.told(node(), 5, true);
-        receipts.told(node(), 7, false);
-        assert!(!receipts.has_applied(node(), 7));
-        receipts.confirm(node(), 5);
-        assert!(receipts.has_applied(node(), 7));
-        assert!(!receipts.has_applied(node(), 8), "it was not compared yet");
-        receipts.told(node(), 9, true);
-        receipts.told(node(), 12, true);
-        receipts.confirm(node(), 9);
-        assert!(receipts.has_applied(node(), 9));
-        assert!(!receipts.has_applied(node(), 12));
+    fn version_is_applied_once_its_updates_are_confirmed() {
+        let mut confirmations = Receipts::default();
+        assert!(!confirmations.has_applied(node(), 5), "it has no stream");
+        confirmations.told(node(), 5, true);
+        confirmations.told(node(), 7, false);
+        assert!(!confirmations.has_applied(node(), 7));
+        confirmations.confirm(node(), 5);
+        assert!(confirmations.has_applied(node(), 7));
+        assert!(
+            !confirmations.has_applied(node(), 8),
+            "it was not compared yet"
+        );
+        confirmations.told(node(), 9, true);
+        confirmations.told(node(), 12, true);
+        confirmations.confirm(node(), 9);
+        assert!(confirmations.has_applied(node(), 9));
+        assert!(!confirmations.has_applied(node(), 12));
     }
 
     #[test]
     fn late_confirmations_and_those_of_another_history_change_nothing() {
-        let mut receipts = Receipts::default();
-        receipts.told(node(), 5, true);
-        receipts.confirm(node(), 900);
-        assert!(!receipts.has_applied(node(), 5));
-        receipts.confirm(node(), 5);
-        receipts.confirm(node(), 3);
-        assert!(receipts.has_applied(node(), 5));
-        receipts.prune(&State::default());
-        assert!(!receipts.has_applied(node(), 5));
+        let mut confirmations = Receipts::default();
+        confirmations.told(node(), 5, true);
+        confirmations.confirm(node(), 900);
+        assert!(!confirmations.has_applied(node(), 5));
+        confirmations.confirm(node(), 5);
+        confirmations.confirm(node(), 3);
+        assert!(confirmations.has_applied(node(), 5));
+        confirmations.prune(&State::default());
+        assert!(!confirmations.has_applied(node(), 5));
     }
 }

@@ -47,6 +47,7 @@ pub struct Encryption {
 
 /// A change of [`Encryption`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: EncryptionUpdate
 pub struct EncryptionNews {
     /// `None` when the cluster stops using WireGuard.
     pub settings: Option<EncryptionSettings>,
@@ -135,22 +136,23 @@ impl Encryption {
     }
 
     /// Returns the difference from `sent` to `known`, if any.
-    pub(crate) fn news(told: Option<&Self>, known: Option<&Self>) -> Option<EncryptionNews> {
+    pub(crate) fn diff(sent: Option<&Self>, known: Option<&Self>) -> Option<EncryptionNews> {
         let none = OrdMap::new();
-        let before = told.map_or(&none, |told| &told.peers);
-        let news = EncryptionNews {
+        let before = sent.map_or(&none, |sent| &sent.peers);
+        let update = EncryptionNews {
             settings: known.map(|known| known.settings),
             peers: known.map_or_else(Vec::new, |known| differences(before, &known.peers)),
         };
-        (news.settings != told.map(|told| told.settings) || !news.peers.is_empty()).then_some(news)
+        (update.settings != sent.map(|sent| sent.settings) || !update.peers.is_empty())
+            .then_some(update)
     }
 
-    pub(crate) fn learn(known: Option<Self>, news: EncryptionNews) -> Option<Self> {
+    pub(crate) fn apply(known: Option<Self>, update: EncryptionNews) -> Option<Self> {
         let mut peers = known.map(|known| known.peers).unwrap_or_default();
-        for (node, peer) in news.peers {
+        for (node, peer) in update.peers {
             put(&mut peers, node, peer);
         }
-        news.settings.map(|settings| Self { settings, peers })
+        update.settings.map(|settings| Self { settings, peers })
     }
 }
 

@@ -23,9 +23,9 @@ pub use drain::{Receipts, is_draining};
 pub use encryption::{Encryption, EncryptionNews, EncryptionSettings, KeyStep, Peer, Underlay};
 pub use mesh::{Backend, Gate, Mesh, MeshNews};
 pub use names::{
-    ATTACHED_SUFFIX, Next, SHORT_ID_LEN, attached_network_name, engine_network_name,
+    ATTACHED_SUFFIX, SHORT_ID_LEN, Upstream, attached_network_name, engine_network_name,
     read_attached_network_name,
 };
-pub use news::{ENTRIES_PER_NEWS_MAX, News, Told};
+pub use news::{News, Told, UPDATE_ENTRIES_MAX};
 pub use registry::{Registry, VXLAN_PORT_DEFAULT, data_path_port};
 pub use reserved::{Reservation, ReservedNames};

@@ -30,6 +30,7 @@ pub struct Mesh {
 
 /// A node of the mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: MeshNode
 pub struct Gate {
     /// Its address in the tunnels.
     pub address: Ipv4Addr,
@@ -58,6 +59,7 @@ pub struct Backend {
 
 /// A change of the mesh. `None` marks a removal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+// RENAME: MeshUpdate
 pub struct MeshNews {
     /// Nodes.
     pub nodes: Vec<(NodeId, Option<Gate>)>,
@@ -77,17 +79,17 @@ impl Mesh {
     }
 
     /// Applies an update.
-    pub(crate) fn learn(&mut self, news: MeshNews) {
-        for (node, gate) in news.nodes {
-            put(&mut self.nodes, node, gate);
+    pub(crate) fn apply(&mut self, update: MeshNews) {
+        for (node, mesh_node) in update.nodes {
+            put(&mut self.nodes, node, mesh_node);
         }
-        for (task, backend) in news.backends {
+        for (task, backend) in update.backends {
             put(&mut self.backends, task, backend);
         }
     }
 
     /// Returns the difference from `self` to `newer`.
-    pub(crate) fn news(&self, newer: &Self) -> MeshNews {
+    pub(crate) fn diff(&self, newer: &Self) -> MeshNews {
         MeshNews {
             nodes: differences(&self.nodes, &newer.nodes),
             backends: differences(&self.backends, &newer.backends),

@@ -57,7 +57,7 @@ pub fn read_attached_network_name(of_engine: &str) -> Option<(&str, NetworkId)> 
 
 /// The kind of a DNS name, which determines the address that an endpoint contributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum NameKind {
     Task,
     Service,
     AllTasks,
@@ -68,18 +68,18 @@ pub(crate) enum Meaning {
 struct Match<'a> {
     address: Ipv4Addr,
     entry: &'a Entry,
-    meaning: Meaning,
+    kind: NameKind,
 }
 
 /// The DNS servers that resolve external names for a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum Upstream {
     /// The name servers of its node.
-    OfNode,
+    Node,
     /// The name servers in its spec.
-    Own,
+    Task,
     /// None, because the task has no external access.
-    Nobody,
+    Blocked,
 }
 
 impl Attached {
@@ -90,30 +90,33 @@ impl Attached {
     pub fn resolve(
         &self,
         network: NetworkId,
-        asker: Ipv4Addr,
+        client: Ipv4Addr,
         name: &str,
     ) -> Option<Vec<Ipv4Addr>> {
         let name = name.trim_end_matches('.').to_lowercase();
-        let own = self.networks.get(&network)?.entries.get(&asker);
+        let own = self.networks.get(&network)?.entries.get(&client);
         let stack = own.map(|own| &own.stack).filter(|stack| !stack.is_empty());
         let is_attached = own.is_some_and(Entry::is_attachment);
         let mut ranked = Vec::new();
-        for (order, directory) in self.networks_of(network, asker).enumerate() {
+        for (order, directory) in self.networks_of(network, client).enumerate() {
             ranked.extend(directory.lookup(&name).map(|found| {
                 let is_foreign = Some(&found.entry.stack) != stack;
-                let is_host = found.meaning == Meaning::Host;
+                let is_host = found.kind == NameKind::Host;
                 let is_idle_host = is_host && !found.entry.serves;
                 let is_other_kind = found.entry.is_attachment() != is_attached;
                 let rank = (is_foreign, is_host, is_idle_host, is_other_kind, order);
-                let is_asker = own.is_some_and(|own| own.task == found.entry.task);
-                let means_asker = is_asker && found.meaning == Meaning::Service;
-                (rank, (found.answer(), means_asker.then_some(found.address)))
+                let is_client = own.is_some_and(|own| own.task == found.entry.task);
+                let resolves_to_client = is_client && found.kind == NameKind::Service;
+                (
+                    rank,
+                    (found.answer(), resolves_to_client.then_some(found.address)),
+                )
             }));
         }
         let best = ranked.iter().map(|(rank, _)| *rank).min();
         let is_foreign = best.is_none_or(|(is_foreign, ..)| is_foreign);
         let reserves = |stack| {
-            self.networks_of(network, asker)
+            self.networks_of(network, client)
                 .any(|d| d.reserves(stack, &name))
         };
         if is_foreign && stack.map(String::as_str).is_some_and(reserves) {
@@ -131,17 +134,17 @@ impl Attached {
 
     /// Returns the upstream servers of a client. An unknown address on an internal network gets
     /// none, because a container can spoof its address.
-    pub fn next(&self, network: NetworkId, asker: Ipv4Addr) -> Next {
+    pub fn upstream(&self, network: NetworkId, client: Ipv4Addr) -> Upstream {
         let Some(here) = self.networks.get(&network) else {
-            return Next::Nobody;
+            return Upstream::Blocked;
         };
-        let entry = here.entries.get(&asker);
-        let mut networks = self.networks_of(network, asker);
+        let entry = here.entries.get(&client);
+        let mut networks = self.networks_of(network, client);
         let is_inside = networks.all(|directory| directory.network.spec.internal);
         match entry {
-            _ if is_inside => Next::Nobody,
-            Some(entry) if entry.has_nameservers => Next::Own,
-            _ => Next::OfNode,
+            _ if is_inside => Upstream::Blocked,
+            Some(entry) if entry.has_nameservers => Upstream::Task,
+            _ => Upstream::Node,
         }
     }
 
@@ -150,10 +153,10 @@ impl Attached {
     pub fn name_of(
         &self,
         network: NetworkId,
-        asker: Ipv4Addr,
+        client: Ipv4Addr,
         address: Ipv4Addr,
     ) -> Option<String> {
-        self.networks_of(network, asker).find_map(|directory| {
+        self.networks_of(network, client).find_map(|directory| {
             let entry = directory.entries.get(&address)?;
             Some(entry.reverse_name(&directory.network))
         })
@@ -178,9 +181,13 @@ impl Attached {
     }
 
     /// Returns `network`, then the client's other networks.
-    fn networks_of(&self, network: NetworkId, asker: Ipv4Addr) -> impl Iterator<Item = &Directory> {
+    fn networks_of(
+        &self,
+        network: NetworkId,
+        client: Ipv4Addr,
+    ) -> impl Iterator<Item = &Directory> {
         let here = self.networks.get(&network);
-        let own = here.and_then(|here| here.entries.get(&asker));
+        let own = here.and_then(|here| here.entries.get(&client));
         let others = self.networks.values().filter(move |other| {
             other.network.id != network && own.is_some_and(|own| other.has_task_of(own))
         });
@@ -211,16 +218,13 @@ impl Directory {
         let network = self.network.spec.annotations.name.to_lowercase();
         let bare = || name.strip_suffix(&network)?.strip_suffix('.');
         let known = self.names.get(name).or_else(|| self.names.get(bare()?));
-        known
-            .into_iter()
-            .flatten()
-            .filter_map(|(address, meaning)| {
-                Some(Match {
-                    address: *address,
-                    entry: self.entries.get(address)?,
-                    meaning: *meaning,
-                })
+        known.into_iter().flatten().filter_map(|(address, kind)| {
+            Some(Match {
+                address: *address,
+                entry: self.entries.get(address)?,
+                kind: *kind,
             })
+        })
     }
 }
 
@@ -228,10 +232,10 @@ impl Match<'_> {
     /// Returns the address that this endpoint adds to the answer.
     fn answer(&self) -> Option<Ipv4Addr> {
         let serving = Some(self.address).filter(|_| self.entry.serves);
-        match self.meaning {
-            Meaning::Task | Meaning::Host => Some(self.address),
-            Meaning::AllTasks => serving,
-            Meaning::Service => serving.map(|own| self.entry.virtual_ip.unwrap_or(own)),
+        match self.kind {
+            NameKind::Task | NameKind::Host => Some(self.address),
+            NameKind::AllTasks => serving,
+            NameKind::Service => serving.map(|own| self.entry.virtual_ip.unwrap_or(own)),
         }
     }
 }
@@ -255,27 +259,27 @@ impl Entry {
     }
 
     /// Returns all DNS names of the endpoint, in lowercase. A later duplicate takes precedence.
-    pub(crate) fn names(&self, network: &Network) -> Vec<(String, Meaning)> {
+    pub(crate) fn names(&self, network: &Network) -> Vec<(String, NameKind)> {
         let mut names = Vec::new();
-        let mut add = |name: &str, meaning| {
-            names.extend((!name.is_empty()).then(|| (name.to_lowercase(), meaning)));
+        let mut add = |name: &str, kind| {
+            names.extend((!name.is_empty()).then(|| (name.to_lowercase(), kind)));
         };
-        add(&self.hostname, Meaning::Host);
-        add(&self.container, Meaning::Host);
+        add(&self.hostname, NameKind::Host);
+        add(&self.container, NameKind::Host);
         if self.is_attachment() {
             for own in self.aliases.iter().chain([&self.name]) {
-                add(own, Meaning::Service);
+                add(own, NameKind::Service);
             }
-            add(&self.reverse_name(network), Meaning::Task);
+            add(&self.reverse_name(network), NameKind::Task);
             return names;
         }
         for service in self.aliases.iter().chain([&self.service]) {
-            add(service, Meaning::Service);
-            add(&format!("tasks.{service}"), Meaning::AllTasks);
+            add(service, NameKind::Service);
+            add(&format!("tasks.{service}"), NameKind::AllTasks);
         }
         let slot = self.name.rsplit_once('.').map_or("", |(slot, _)| slot);
         for own in [slot, &self.name, &self.reverse_name(network)] {
-            add(own, Meaning::Task);
+            add(own, NameKind::Task);
         }
         names
     }

@@ -10,14 +10,15 @@ use types::{Network, NetworkId, NodeId};
 use crate::directory::{Directory, Entry};
 use crate::encryption::{Encryption, EncryptionNews};
 use crate::mesh::{Mesh, MeshNews};
-use crate::registry::{Place, Registry, Roster};
-use crate::reserved::{self, OnNetwork, Reservation};
+use crate::registry::{Endpoints, Member, Registry};
+use crate::reserved::{self, NetworkReservations, Reservation};
 
 /// The maximum number of entries in one update. Each takes a few hundred bytes.
-pub const ENTRIES_PER_NEWS_MAX: usize = 1_000;
+pub const UPDATE_ENTRIES_MAX: usize = 1_000;
 
 /// A change of a node's networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: NetworkUpdate
 pub enum News {
     /// The node has joined a network, or the routing mesh if this is the ingress network. The
     /// endpoints follow in later updates.
@@ -67,7 +68,7 @@ impl News {
             },
             Self::Reserved {
                 network: directory.network.id,
-                services: reserved::changes(&OnNetwork::new(), &directory.reserved),
+                services: reserved::changes(&NetworkReservations::new(), &directory.reserved),
             },
         ]
     }
@@ -75,10 +76,11 @@ impl News {
 
 /// The state that was last sent to one node.
 #[derive(Debug)]
+// RENAME: NodeSubscription
 pub struct Told {
     node: NodeId,
-    rosters: BTreeMap<NetworkId, Arc<Roster>>,
-    reserved: BTreeMap<NetworkId, OnNetwork>,
+    endpoints: BTreeMap<NetworkId, Arc<Endpoints>>,
+    reserved: BTreeMap<NetworkId, NetworkReservations>,
     mesh: Option<Mesh>,
     encryption: Option<Encryption>,
     knows_encryption: bool,
@@ -89,7 +91,7 @@ impl Told {
     pub fn new(node: NodeId) -> Self {
         Self {
             node,
-            rosters: BTreeMap::new(),
+            endpoints: BTreeMap::new(),
             reserved: BTreeMap::new(),
             mesh: None,
             encryption: None,
@@ -110,60 +112,65 @@ impl Told {
         self.knows_encryption || !Encryption::covers(registry.encryption.as_ref(), network)
     }
 
-    fn encryption_news(&mut self, registry: &Registry) -> Option<News> {
+    fn encryption_update(&mut self, registry: &Registry) -> Option<News> {
         let known = registry.encryption.as_ref();
         let known = known.filter(|_| self.knows_encryption);
-        let told = std::mem::replace(&mut self.encryption, known.cloned());
-        Encryption::news(told.as_ref(), known).map(News::Encryption)
+        let sent = std::mem::replace(&mut self.encryption, known.cloned());
+        Encryption::diff(sent.as_ref(), known).map(News::Encryption)
     }
 
     /// Returns the updates that bring the node up to date, and records them as sent.
+    // RENAME: updates
     pub fn news(&mut self, registry: &Registry) -> Vec<News> {
-        let mut news = Vec::from_iter(self.encryption_news(registry));
+        let mut updates = Vec::from_iter(self.encryption_update(registry));
         let own = registry.networks_of.get(&self.node).into_iter().flatten();
-        let is_told = |id: &&NetworkId| {
-            let roster = registry.rosters.get(*id);
-            roster.is_some_and(|roster| self.may_know(registry, &roster.network))
+        let is_visible = |id: &&NetworkId| {
+            let endpoints = registry.endpoints.get(*id);
+            endpoints.is_some_and(|endpoints| self.may_know(registry, &endpoints.network))
         };
-        let networks: BTreeSet<_> = own.filter(is_told).copied().collect();
-        self.rosters.retain(|id, _| {
+        let networks: BTreeSet<_> = own.filter(is_visible).copied().collect();
+        self.endpoints.retain(|id, _| {
             let stays = networks.contains(id);
             if !stays {
-                news.push(News::Left(*id));
+                updates.push(News::Left(*id));
             }
             stays
         });
-        for (id, roster) in networks
+        for (id, endpoints) in networks
             .iter()
-            .filter_map(|id| registry.rosters.get_key_value(id))
+            .filter_map(|id| registry.endpoints.get_key_value(id))
         {
-            let told = self.rosters.insert(*id, roster.clone());
-            if told.as_ref().is_some_and(|told| Arc::ptr_eq(told, roster)) {
+            let sent = self.endpoints.insert(*id, endpoints.clone());
+            if sent
+                .as_ref()
+                .is_some_and(|sent| Arc::ptr_eq(sent, endpoints))
+            {
                 continue;
             }
-            if told.is_none() {
-                news.push(News::Joined {
-                    network: roster.network.clone(),
+            if sent.is_none() {
+                updates.push(News::Joined {
+                    network: endpoints.network.clone(),
                     vxlan_port: registry.vxlan_port,
                 });
             }
-            let changes = changes(*id, told.as_deref(), roster);
-            news.extend(in_parts(*id, &changes));
+            let changes = changes(*id, sent.as_deref(), endpoints);
+            updates.extend(in_parts(*id, &changes));
         }
-        self.reserved_news(registry, &mut news);
-        self.mesh_news(registry, &mut news);
-        news
+        self.reserved_updates(registry, &mut updates);
+        self.mesh_updates(registry, &mut updates);
+        updates
     }
 
-    fn reserved_news(&mut self, registry: &Registry, news: &mut Vec<News>) {
-        self.reserved.retain(|id, _| self.rosters.contains_key(id));
-        for network in self.rosters.keys().copied() {
+    fn reserved_updates(&mut self, registry: &Registry, updates: &mut Vec<News>) {
+        self.reserved
+            .retain(|id, _| self.endpoints.contains_key(id));
+        for network in self.endpoints.keys().copied() {
             let known = registry.reserved.on(network);
-            let told = self.reserved.insert(network, known.clone());
-            let changes = reserved::changes(&told.unwrap_or_default(), &known);
-            news.extend(
+            let sent = self.reserved.insert(network, known.clone());
+            let changes = reserved::changes(&sent.unwrap_or_default(), &known);
+            updates.extend(
                 changes
-                    .chunks(ENTRIES_PER_NEWS_MAX)
+                    .chunks(UPDATE_ENTRIES_MAX)
                     .map(|part| News::Reserved {
                         network,
                         services: part.to_vec(),
@@ -172,36 +179,36 @@ impl Told {
         }
     }
 
-    fn mesh_news(&mut self, registry: &Registry, news: &mut Vec<News>) {
+    fn mesh_updates(&mut self, registry: &Registry, updates: &mut Vec<News>) {
         let mesh = registry.mesh.as_ref();
         let mesh = mesh.filter(|mesh| mesh.nodes.contains_key(&self.node));
         let mesh = mesh.filter(|mesh| self.may_know(registry, &mesh.network));
         let id = |mesh: &Mesh| mesh.network.id;
         if let Some(left) = self
             .mesh
-            .take_if(|told| Some(told.network.id) != mesh.map(id))
+            .take_if(|sent| Some(sent.network.id) != mesh.map(id))
         {
-            news.push(News::Left(left.network.id));
+            updates.push(News::Left(left.network.id));
         }
         let Some(mesh) = mesh else { return };
-        let told = self.mesh.take().unwrap_or_else(|| {
+        let sent = self.mesh.take().unwrap_or_else(|| {
             let (network, vxlan_port) = (mesh.network.clone(), mesh.vxlan_port);
-            news.push(News::Joined {
+            updates.push(News::Joined {
                 network: network.clone(),
                 vxlan_port,
             });
             Mesh::new(network, vxlan_port)
         });
-        let MeshNews { nodes, backends } = told.news(mesh);
-        let nodes = nodes.chunks(ENTRIES_PER_NEWS_MAX).map(|part| MeshNews {
+        let MeshNews { nodes, backends } = sent.diff(mesh);
+        let nodes = nodes.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshNews {
             nodes: part.to_vec(),
             ..MeshNews::default()
         });
-        let backends = backends.chunks(ENTRIES_PER_NEWS_MAX).map(|part| MeshNews {
+        let backends = backends.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshNews {
             backends: part.to_vec(),
             ..MeshNews::default()
         });
-        news.extend(nodes.chain(backends).map(News::Mesh));
+        updates.extend(nodes.chain(backends).map(News::Mesh));
         self.mesh = Some(mesh.clone());
     }
 }
@@ -209,18 +216,18 @@ impl Told {
 /// Returns the changed addresses with their new endpoints. `None` marks a removal.
 fn changes(
     network: NetworkId,
-    told: Option<&Roster>,
-    roster: &Roster,
+    sent: Option<&Endpoints>,
+    endpoints: &Endpoints,
 ) -> Vec<(Ipv4Addr, Option<Entry>)> {
     let nothing = imbl::OrdMap::new();
-    let told = told.map_or(&nothing, |told| &told.places);
-    let differences = told.diff(&roster.places);
-    let change = |difference: DiffItem<'_, '_, Ipv4Addr, Place>| match difference {
-        DiffItem::Add(address, place) => (*address, place.entry(network)),
+    let sent = sent.map_or(&nothing, |sent| &sent.members);
+    let differences = sent.diff(&endpoints.members);
+    let change = |difference: DiffItem<'_, '_, Ipv4Addr, Member>| match difference {
+        DiffItem::Add(address, member) => (*address, member.entry(network)),
         DiffItem::Update {
-            new: (address, place),
+            new: (address, member),
             ..
-        } => (*address, place.entry(network)),
+        } => (*address, member.entry(network)),
         DiffItem::Remove(address, _) => (*address, None),
     };
     differences.map(change).collect()
@@ -230,7 +237,7 @@ fn in_parts(
     network: NetworkId,
     changes: &[(Ipv4Addr, Option<Entry>)],
 ) -> impl Iterator<Item = News> {
-    changes.chunks(ENTRIES_PER_NEWS_MAX).map(move |part| {
+    changes.chunks(UPDATE_ENTRIES_MAX).map(move |part| {
         let entries = part
             .iter()
             .filter_map(|(a, entry)| Some((*a, entry.clone()?)));

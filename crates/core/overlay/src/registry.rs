@@ -33,7 +33,7 @@ pub fn data_path_port(view: &State) -> u16 {
 #[derive(Debug, Clone)]
 pub struct Registry {
     version: u64,
-    pub(crate) rosters: OrdMap<NetworkId, Arc<Roster>>,
+    pub(crate) endpoints: OrdMap<NetworkId, Arc<Endpoints>>,
     /// The networks that a node has tasks on.
     pub(crate) networks_of: OrdMap<NodeId, OrdSet<NetworkId>>,
     pub(crate) vxlan_port: u16,
@@ -46,28 +46,28 @@ pub struct Registry {
 
 /// The endpoints of one network.
 #[derive(Debug, Clone)]
-pub(crate) struct Roster {
+pub(crate) struct Endpoints {
     pub(crate) network: Arc<Network>,
     /// The task that currently owns each address.
-    pub(crate) places: OrdMap<Ipv4Addr, Place>,
+    pub(crate) members: OrdMap<Ipv4Addr, Member>,
     /// Other tasks with the same address, which wait for it or have handed it over.
-    standby: OrdMap<Ipv4Addr, Vec<Place>>,
+    standby: OrdMap<Ipv4Addr, Vec<Member>>,
     /// Nodes with tasks on it, and how many.
     pub(crate) nodes: OrdMap<NodeId, usize>,
 }
 
 /// A task on a network, and where it is.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct Member {
     task: Arc<Task>,
     node: NodeId,
-    at: Whereabouts,
+    at: Reachability,
     hostname: Arc<str>,
 }
 
 /// How a node is reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Whereabouts {
+struct Reachability {
     /// Its address, once that is known.
     host: Option<IpAddr>,
     is_up: bool,
@@ -79,7 +79,7 @@ impl Registry {
     pub fn new(view: &State) -> Self {
         let mut registry = Self {
             version: view.version(),
-            rosters: OrdMap::new(),
+            endpoints: OrdMap::new(),
             networks_of: OrdMap::new(),
             vxlan_port: data_path_port(view),
             encryption: Encryption::read(view),
@@ -102,7 +102,7 @@ impl Registry {
         self.mesh = ingress.map(|network| {
             let mut mesh = Mesh::new(network.clone(), self.vxlan_port);
             let id = network.id;
-            let gates = view
+            let mesh_nodes = view
                 .nodes()
                 .iter()
                 .map(|node| (node.id, Gate::of(node, id)));
@@ -110,8 +110,8 @@ impl Registry {
                 .tasks()
                 .iter()
                 .map(|task| (task.id, Backend::of(task, view)));
-            mesh.learn(MeshNews {
-                nodes: gates.collect(),
+            mesh.apply(MeshNews {
+                nodes: mesh_nodes.collect(),
                 backends: backends.filter(|(_, backend)| backend.is_some()).collect(),
             });
             mesh
@@ -126,11 +126,11 @@ impl Registry {
         let of_encryption = self.observe_encryption(change, view);
         let of_mesh = self.observe_mesh(change, view);
         let of_networks = self.observe_networks(change, view);
-        let mattered = of_encryption || of_mesh || of_networks;
-        if mattered {
+        let changed = of_encryption || of_mesh || of_networks;
+        if changed {
             self.version = view.version();
         }
-        mattered
+        changed
     }
 
     /// Returns the version of the cluster state at the last relevant change.
@@ -175,16 +175,16 @@ impl Registry {
             }
             Change::Node(diff) => {
                 let (node, id) = (diff.latest().id, mesh.network.id);
-                let gate = diff.new.as_ref().and_then(|node| Gate::of(node, id));
-                let mut mattered = put(&mut mesh.nodes, node, gate);
+                let mesh_node = diff.new.as_ref().and_then(|node| Gate::of(node, id));
+                let mut changed = put(&mut mesh.nodes, node, mesh_node);
                 let has_turned = is_reachable(diff.old.as_ref()) != is_reachable(diff.new.as_ref());
                 let its = has_turned.then(|| view.tasks().on_node(node));
                 let constrained = self.constrained.iter();
                 let constrained = constrained.filter_map(|id| view.tasks().get(*id));
                 for task in its.into_iter().flatten().chain(constrained) {
-                    mattered |= put(&mut mesh.backends, task.id, Backend::of(task, view));
+                    changed |= put(&mut mesh.backends, task.id, Backend::of(task, view));
                 }
-                mattered
+                changed
             }
             _ => false,
         }
@@ -205,9 +205,9 @@ impl Registry {
                 .reserved
                 .set(diff.latest().id, diff.new.as_deref(), view),
             Change::Node(diff) => {
-                let old = diff.old.as_deref().map(whereabouts);
-                let new = diff.new.as_deref().map(whereabouts);
-                old != new && self.find(diff.latest().id, new.unwrap_or_default())
+                let old = diff.old.as_deref().map(reachability);
+                let new = diff.new.as_deref().map(reachability);
+                old != new && self.update_node(diff.latest().id, new.unwrap_or_default())
             }
             _ => false,
         }
@@ -218,19 +218,19 @@ impl Registry {
             return;
         };
         let known = view.nodes().get(node).map(|node| &**node);
-        let place = Place {
+        let member = Member {
             task: task.clone(),
             node,
-            at: known.map(whereabouts).unwrap_or_default(),
+            at: known.map(reachability).unwrap_or_default(),
             hostname: hostname(task, known).unwrap_or_default().into(),
         };
         for attached in task.networks.iter() {
-            let empty = || Roster::new(attached.network.clone());
-            let roster = self.rosters.entry(attached.network.id);
-            let roster = Arc::make_mut(roster.or_insert_with(|| Arc::new(empty())));
+            let empty = || Endpoints::new(attached.network.clone());
+            let endpoints = self.endpoints.entry(attached.network.id);
+            let endpoints = Arc::make_mut(endpoints.or_insert_with(|| Arc::new(empty())));
             for address in attached.addresses.iter().filter_map(|a| plain_address(a)) {
-                roster.change(address, |places| places.push(place.clone()));
-                *roster.nodes.entry(node).or_default() += 1;
+                endpoints.change(address, |members| members.push(member.clone()));
+                *endpoints.nodes.entry(node).or_default() += 1;
             }
             let networks = self.networks_of.entry(node).or_default();
             networks.insert(attached.network.id);
@@ -242,15 +242,18 @@ impl Registry {
             return;
         };
         for attached in task.networks.iter() {
-            let Some(roster) = self.rosters.get_mut(&attached.network.id) else {
+            let Some(endpoints) = self.endpoints.get_mut(&attached.network.id) else {
                 continue;
             };
-            let roster = Arc::make_mut(roster);
+            let endpoints = Arc::make_mut(endpoints);
             for address in attached.addresses.iter().filter_map(|a| plain_address(a)) {
-                roster.change(address, |places| places.retain(|p| p.task.id != task.id));
-                roster.leave(node);
+                endpoints.change(address, |members| members.retain(|p| p.task.id != task.id));
+                endpoints.leave(node);
             }
-            let (is_left, is_empty) = (!roster.nodes.contains_key(&node), roster.nodes.is_empty());
+            let (is_left, is_empty) = (
+                !endpoints.nodes.contains_key(&node),
+                endpoints.nodes.is_empty(),
+            );
             if let Some(networks) = self.networks_of.get_mut(&node).filter(|_| is_left) {
                 networks.remove(&attached.network.id);
                 if networks.is_empty() {
@@ -259,28 +262,33 @@ impl Registry {
             }
             if is_empty {
                 debug_assert!(
-                    roster.places.is_empty(),
+                    endpoints.members.is_empty(),
                     "a network without nodes has no tasks"
                 );
-                self.rosters.remove(&attached.network.id);
+                self.endpoints.remove(&attached.network.id);
             }
         }
     }
 
     /// Updates the reachability of a node. Returns whether the node has tasks on any network.
-    fn find(&mut self, node: NodeId, at: Whereabouts) -> bool {
+    fn update_node(&mut self, node: NodeId, at: Reachability) -> bool {
         let networks = self.networks_of.get(&node).cloned().unwrap_or_default();
         for id in &networks {
-            let Some(roster) = self.rosters.get_mut(id) else {
+            let Some(endpoints) = self.endpoints.get_mut(id) else {
                 continue;
             };
-            let roster = Arc::make_mut(roster);
-            let its = roster.places.iter().filter(|(_, place)| place.node == node);
-            let its = its.map(|(address, _)| address).chain(roster.standby.keys());
+            let endpoints = Arc::make_mut(endpoints);
+            let its = endpoints
+                .members
+                .iter()
+                .filter(|(_, member)| member.node == node);
+            let its = its
+                .map(|(address, _)| address)
+                .chain(endpoints.standby.keys());
             for address in its.copied().collect::<Vec<_>>() {
-                roster.change(address, |places| {
-                    let its = places.iter_mut().filter(|place| place.node == node);
-                    its.for_each(|place| place.at = at);
+                endpoints.change(address, |members| {
+                    let its = members.iter_mut().filter(|member| member.node == node);
+                    its.for_each(|member| member.at = at);
                 });
             }
         }
@@ -288,36 +296,37 @@ impl Registry {
     }
 }
 
-impl Roster {
+impl Endpoints {
     /// Whether a task has an address here, and gets new connections at it.
-    pub(crate) fn leads_to(&self, task: &Task) -> bool {
+    pub(crate) fn routes_to(&self, task: &Task) -> bool {
         let addresses = task.networks.iter().flat_map(|one| &one.addresses);
-        let mut places = addresses.filter_map(|one| self.places.get(&plain_address(one)?));
-        places.any(|place| place.task.id == task.id && place.serves())
+        let mut members = addresses.filter_map(|one| self.members.get(&plain_address(one)?));
+        members.any(|member| member.task.id == task.id && member.serves())
     }
 
     fn new(network: Arc<Network>) -> Self {
         Self {
             network,
-            places: OrdMap::new(),
+            members: OrdMap::new(),
             standby: OrdMap::new(),
             nodes: OrdMap::new(),
         }
     }
 
     /// Edits the tasks that list an address, and makes the one with the best claim its owner.
-    fn change(&mut self, address: Ipv4Addr, change: impl FnOnce(&mut Vec<Place>)) {
-        let mut places = self.standby.remove(&address).unwrap_or_default();
-        places.extend(self.places.remove(&address));
+    fn change(&mut self, address: Ipv4Addr, change: impl FnOnce(&mut Vec<Member>)) {
+        let mut members = self.standby.remove(&address).unwrap_or_default();
+        members.extend(self.members.remove(&address));
         debug_assert!(
-            places.is_sorted_by_key(Place::claim),
+            members.is_sorted_by_key(Member::claim),
             "the address led to the best claim"
         );
-        change(&mut places);
-        places.sort_by_key(Place::claim);
-        self.places.extend(places.pop().map(|best| (address, best)));
-        if !places.is_empty() {
-            self.standby.insert(address, places);
+        change(&mut members);
+        members.sort_by_key(Member::claim);
+        self.members
+            .extend(members.pop().map(|best| (address, best)));
+        if !members.is_empty() {
+            self.standby.insert(address, members);
         }
     }
 
@@ -337,7 +346,7 @@ impl Roster {
     }
 }
 
-impl Place {
+impl Member {
     /// Returns the task's directory entry, or `None` if it is not on this network.
     pub(crate) fn entry(&self, network: NetworkId) -> Option<Entry> {
         let (task, spec) = (&self.task, &self.task.service_spec);
@@ -404,7 +413,7 @@ impl Place {
 }
 
 /// Compares only the parts of an entry that can change after a task's addresses are allocated.
-impl PartialEq for Place {
+impl PartialEq for Member {
     fn eq(&self, other: &Self) -> bool {
         self.task.id == other.task.id
             && self.at == other.at
@@ -441,8 +450,8 @@ fn hostname(task: &Task, node: Option<&Node>) -> Option<String> {
     (!is_claimed && name.len() <= 253).then_some(name)
 }
 
-fn whereabouts(node: &Node) -> Whereabouts {
-    Whereabouts {
+fn reachability(node: &Node) -> Reachability {
+    Reachability {
         host: host_of(node),
         is_up: node.status.state != NodeState::Down,
         answers_probes: answers_probes(node),

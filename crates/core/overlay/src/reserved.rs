@@ -21,7 +21,7 @@ pub struct ReservedNames {
 }
 
 /// The reserved names on one network, by service.
-pub(crate) type OnNetwork = OrdMap<ServiceId, Arc<ReservedNames>>;
+pub(crate) type NetworkReservations = OrdMap<ServiceId, Arc<ReservedNames>>;
 
 /// A service with its names on a network, or without if it has left.
 pub type Reservation = (ServiceId, Option<Arc<ReservedNames>>);
@@ -29,7 +29,7 @@ pub type Reservation = (ServiceId, Option<Arc<ReservedNames>>);
 /// The reserved names on all networks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reservations {
-    by_network: OrdMap<NetworkId, OnNetwork>,
+    by_network: OrdMap<NetworkId, NetworkReservations>,
     by_service: OrdMap<ServiceId, Vec<(NetworkId, Arc<ReservedNames>)>>,
 }
 
@@ -57,7 +57,7 @@ impl Reservations {
     }
 
     /// The reserved names on a network.
-    pub(crate) fn on(&self, network: NetworkId) -> OnNetwork {
+    pub(crate) fn on(&self, network: NetworkId) -> NetworkReservations {
         self.by_network.get(&network).cloned().unwrap_or_default()
     }
 }
@@ -81,7 +81,7 @@ fn names_of(service: &Service, view: &State) -> Vec<(NetworkId, Arc<ReservedName
 }
 
 /// Returns the difference between two sets of reserved names.
-pub(crate) fn changes(old: &OnNetwork, new: &OnNetwork) -> Vec<Reservation> {
+pub(crate) fn changes(old: &NetworkReservations, new: &NetworkReservations) -> Vec<Reservation> {
     let change = |difference: DiffItem<'_, '_, ServiceId, Arc<ReservedNames>>| match difference {
         DiffItem::Add(id, names)
         | DiffItem::Update {

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_have_reached_a_task_is_repeated_twice_and_only_if_idempotent() {
+    fn retries_sent_request_twice_and_only_if_idempotent() {
         assert!(Attempts::default().may_retry(Unsent, "POST", true));
         assert!(!Attempts::default().may_retry(Broken, "POST", true));
         assert!(!Attempts::default().may_retry(Unsent, "GET", false));

@@ -44,7 +44,7 @@ fn main() {
     }
 }
 
-fn says(shape: &str, word: &str) -> bool {
+fn has_word(shape: &str, word: &str) -> bool {
     shape.split('-').any(|w| w == word)
 }
 
@@ -63,10 +63,10 @@ fn run(nodes: u64, tasks: u64, shape: &str) -> Result<usize, LoadError> {
             break;
         }
     }
-    if says(shape, "wake") {
+    if has_word(shape, "wake") {
         state = flap(state, &mut scheduler);
     }
-    if says(shape, "again") {
+    if has_word(shape, "again") {
         state = replace(state, &mut scheduler);
     }
     Ok(state.tasks().count(TaskState::Assigned))
@@ -177,7 +177,7 @@ fn cluster(nodes: u64, tasks: u64, shape: &str) -> Result<State, LoadError> {
     }
     let mut shared: Option<Arc<Service>> = None;
     for n in 0..tasks {
-        if says(shape, "each") || (!says(shape, "none") && shared.is_none()) {
+        if has_word(shape, "each") || (!has_word(shape, "none") && shared.is_none()) {
             let made = Arc::new(service(ServiceId::random(&mut entropy), n, shape));
             image.add(ImageItem::Object(store::Object::Service(made.clone())))?;
             shared = Some(made);
@@ -217,10 +217,10 @@ fn service(id: ServiceId, n: u64, shape: &str) -> Service {
         ..ServiceSpec::default()
     };
     let ranking = [("binpack", Strategy::Binpack), ("random", Strategy::Random)];
-    let ranking = ranking.into_iter().find(|(word, _)| says(shape, word));
+    let ranking = ranking.into_iter().find(|(word, _)| has_word(shape, word));
     spec.options.strategy = ranking.map(|(_, strategy)| strategy);
     let cpus = match ranking {
-        _ if says(shape, "wake") => 2_000,
+        _ if has_word(shape, "wake") => 2_000,
         Some(_) => 1,
         None => 0,
     };
@@ -228,15 +228,15 @@ fn service(id: ServiceId, n: u64, shape: &str) -> Service {
         nano_cpus: cpus * CPU,
         ..Resources::default()
     });
-    let both = says(shape, "wishes");
-    if both || says(shape, "affinity") {
+    let both = has_word(shape, "wishes");
+    if both || has_word(shape, "affinity") {
         spec.options.affinities = vec!["service!=~service-0".into()];
     }
     let mut placement = Placement::default();
-    if both || says(shape, "constraint") {
+    if both || has_word(shape, "constraint") {
         placement.constraints = vec!["node.labels.rack!=~/^[0-4]$/".into()];
     }
-    if says(shape, "racks") {
+    if has_word(shape, "racks") {
         placement.preferences = vec![PlacementPreference::Spread {
             descriptor: "node.labels.rack".into(),
         }];

@@ -9,7 +9,7 @@ use crate::requirements::{HostPort, Load, Requirements};
 
 /// The total reservations of the tasks on one node.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Account {
+pub(crate) struct NodeUsage {
     /// Tasks that occupy the node.
     pub(crate) held: u32,
     /// Tasks that occupy the node and have not been asked to stop.
@@ -19,9 +19,9 @@ pub(crate) struct Account {
     /// Reserved memory, in bytes.
     pub(crate) memory_bytes: i64,
     /// The reservations of tasks that are stopping.
-    leaving: Share,
+    stopping: Share,
     /// The reservations of preemptible tasks, in ascending order of priority.
-    displaceable: Vec<(u8, Share)>,
+    preemptible: Vec<(u8, Share)>,
     discrete: BTreeMap<String, i64>,
     named: BTreeMap<(String, String), u32>,
     ports: BTreeMap<HostPort, u32>,
@@ -38,11 +38,11 @@ pub(crate) struct Share {
     pub(crate) memory_bytes: i64,
 }
 
-impl Account {
+impl NodeUsage {
     /// Adds the load of a task.
     pub(crate) fn add(&mut self, load: &Load) {
         debug_assert!(
-            !(load.promised && load.active),
+            !(load.nominated && load.active),
             "what is only set aside does not run"
         );
         self.held += 1;
@@ -83,7 +83,7 @@ impl Account {
             share.nano_cpus -= load.nano_cpus;
             share.memory_bytes -= load.memory_bytes;
         }
-        self.displaceable.retain(|(_, share)| share.tasks > 0);
+        self.preemptible.retain(|(_, share)| share.tasks > 0);
         self.nano_cpus -= load.nano_cpus;
         self.memory_bytes -= load.memory_bytes;
         for resource in &load.generic {
@@ -105,7 +105,7 @@ impl Account {
             decrement(&mut self.ports, port);
         }
         debug_assert!(
-            self.active + self.leaving.tasks <= self.held,
+            self.active + self.stopping.tasks <= self.held,
             "a task is active or leaving, not both"
         );
         debug_assert!(
@@ -116,37 +116,37 @@ impl Account {
 
     /// Returns the stopping or preemptible share that a load belongs to, if any.
     fn share(&mut self, load: &Load) -> Option<&mut Share> {
-        if load.promised {
+        if load.nominated {
             return None;
         }
         if !load.active {
-            return Some(&mut self.leaving);
+            return Some(&mut self.stopping);
         }
-        let priority = load.displaceable?;
+        let priority = load.preemptible?;
         let at = self
-            .displaceable
+            .preemptible
             .binary_search_by_key(&priority, |(p, _)| *p);
         let at = at.unwrap_or_else(|before| {
-            self.displaceable
+            self.preemptible
                 .insert(before, (priority, Share::default()));
             before
         });
-        Some(&mut self.displaceable[at].1)
+        Some(&mut self.preemptible[at].1)
     }
 
     /// Returns the reservations of tasks that are stopping.
-    pub(crate) fn leaving(&self) -> Share {
-        self.leaving
+    pub(crate) fn stopping(&self) -> Share {
+        self.stopping
     }
 
     /// Returns the reservations of tasks that are stopping or that `priority` can preempt.
     pub(crate) fn below(&self, priority: u8) -> Share {
         debug_assert!(
-            self.displaceable.is_sorted_by(|a, b| a.0 < b.0),
+            self.preemptible.is_sorted_by(|a, b| a.0 < b.0),
             "one share for each priority, the lowest first"
         );
-        let lower = self.displaceable.iter().take_while(|(p, _)| *p < priority);
-        lower.fold(self.leaving, |sum, (_, share)| Share {
+        let lower = self.preemptible.iter().take_while(|(p, _)| *p < priority);
+        lower.fold(self.stopping, |sum, (_, share)| Share {
             tasks: sum.tasks + share.tasks,
             nano_cpus: sum.nano_cpus + share.nano_cpus,
             memory_bytes: sum.memory_bytes + share.memory_bytes,
@@ -155,18 +155,18 @@ impl Account {
 
     /// Returns classic Swarm's binpack score: percent of CPU plus percent of memory, including the
     /// new task. A resource that the task does not reserve counts as 100.
-    pub(crate) fn weight(&self, asked: &Requirements, node: &Node) -> u32 {
+    pub(crate) fn weight(&self, reqs: &Requirements, node: &Node) -> u32 {
         let nothing = Resources::default();
         let has = node.description.as_ref().map_or(&nothing, |d| &d.resources);
-        let score = |asked: i64, used: i64, has: i64| -> u32 {
-            if asked <= 0 || has <= 0 {
+        let score = |reqs: i64, used: i64, has: i64| -> u32 {
+            if reqs <= 0 || has <= 0 {
                 return 100;
             }
-            let percent = (i128::from(used) + i128::from(asked)) * 100 / i128::from(has);
+            let percent = (i128::from(used) + i128::from(reqs)) * 100 / i128::from(has);
             u32::try_from(percent.clamp(0, 100)).unwrap_or(100)
         };
-        score(asked.nano_cpus, self.nano_cpus, has.nano_cpus)
-            + score(asked.memory_bytes, self.memory_bytes, has.memory_bytes)
+        score(reqs.nano_cpus, self.nano_cpus, has.nano_cpus)
+            + score(reqs.memory_bytes, self.memory_bytes, has.memory_bytes)
     }
 
     /// Whether a port of the node is taken.
@@ -175,26 +175,26 @@ impl Account {
     }
 
     /// Returns the first resource that is insufficient for the task.
-    pub(crate) fn lacks<'a>(&self, asked: &'a Requirements, node: &Node) -> Option<Lack<'a>> {
-        if asked.nano_cpus <= 0 && asked.memory_bytes <= 0 && !asked.takes_units() {
+    pub(crate) fn shortage<'a>(&self, reqs: &'a Requirements, node: &Node) -> Option<Shortage<'a>> {
+        if reqs.nano_cpus <= 0 && reqs.memory_bytes <= 0 && !reqs.takes_units() {
             return None;
         }
         let nothing = Resources::default();
         let has = node.description.as_ref().map_or(&nothing, |d| &d.resources);
-        let lack = |resource, wanted, free| Lack {
+        let lack = |resource, wanted, free| Shortage {
             resource,
             wanted,
             free,
         };
         let cpus_free = has.nano_cpus - self.nano_cpus;
-        if asked.nano_cpus > 0 && asked.nano_cpus > cpus_free {
-            return Some(lack("cpu", asked.nano_cpus, cpus_free));
+        if reqs.nano_cpus > 0 && reqs.nano_cpus > cpus_free {
+            return Some(lack("cpu", reqs.nano_cpus, cpus_free));
         }
         let memory_free = has.memory_bytes - self.memory_bytes;
-        if asked.memory_bytes > 0 && asked.memory_bytes > memory_free {
-            return Some(lack("memory", asked.memory_bytes, memory_free));
+        if reqs.memory_bytes > 0 && reqs.memory_bytes > memory_free {
+            return Some(lack("memory", reqs.memory_bytes, memory_free));
         }
-        if let Some(gpus) = asked.gpus() {
+        if let Some(gpus) = reqs.gpus() {
             let wanted = gpus.wanted(&has.generic);
             let free = self.free_gpus(gpus, &has.generic).count();
             if free < wanted {
@@ -202,7 +202,7 @@ impl Account {
                 return Some(lack(GPU_KIND, units(wanted), units(free)));
             }
         }
-        asked.generic.iter().find_map(|(kind, wanted)| {
+        reqs.generic.iter().find_map(|(kind, wanted)| {
             let free = self.generic_free(kind, &has.generic);
             (free < *wanted).then(|| lack(kind, *wanted, free))
         })
@@ -210,8 +210,8 @@ impl Account {
 
     /// Picks the generic resources for a task: named units in the node's order, or else a count.
     /// The caller must have checked [`NodeUsage::shortage`].
-    pub(crate) fn claim(&self, asked: &Requirements, node: &Node) -> Vec<GenericResource> {
-        if !asked.takes_units() {
+    pub(crate) fn claim(&self, reqs: &Requirements, node: &Node) -> Vec<GenericResource> {
+        if !reqs.takes_units() {
             return Vec::new();
         }
         let Some(described) = &node.description else {
@@ -219,10 +219,10 @@ impl Account {
         };
         let has = &described.resources.generic;
         let mut claimed = Vec::new();
-        if let Some(gpus) = asked.gpus() {
+        if let Some(gpus) = reqs.gpus() {
             claimed.extend(self.free_gpus(gpus, has).take(gpus.wanted(has)).cloned());
         }
-        for (kind, wanted) in &asked.generic {
+        for (kind, wanted) in &reqs.generic {
             if has.iter().any(|r| is_named(r, kind)) {
                 let count = usize::try_from(*wanted).unwrap_or(usize::MAX);
                 claimed.extend(self.free_units(kind, has).take(count).cloned());
@@ -275,7 +275,7 @@ impl Account {
 
 /// An insufficient resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Lack<'a> {
+pub(crate) struct Shortage<'a> {
     /// `cpu`, `memory` or the kind of a generic resource.
     pub(crate) resource: &'a str,
     /// The requested amount.

@@ -17,7 +17,7 @@ use types::naming::task_name;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
 use crate::expression::{
-    self, Expression, LabelKeys, Operator, ParseError, Pattern, Strength, Vocabulary,
+    self, Expression, ExpressionKey, LabelKeys, Operator, ParseError, Pattern, Strength,
 };
 use crate::images;
 use crate::index::occupied;
@@ -57,11 +57,11 @@ pub enum Key {
 /// # Errors
 /// If it is not an expression or its key is unknown.
 pub fn parse(text: &str) -> Result<Affinity, ParseError> {
-    expression::read(text, |_: &Key, value| Pattern::read(value))
+    expression::parse(text, |_: &Key, value| Pattern::parse(value))
 }
 
-impl Vocabulary for Key {
-    const WHAT: &'static str = "affinity";
+impl ExpressionKey for Key {
+    const KIND: &'static str = "affinity";
     /// `container` is classic Swarm's word.
     const FIXED: &'static [(&'static str, Self)] = &[
         ("service", Self::Service),
@@ -95,16 +95,19 @@ impl Affinity {
     }
 
     /// Whether the value matches `text`.
+    // RENAME: matches
     pub fn names(&self, text: &str) -> bool {
         self.value.matches(text)
     }
 
     /// Whether the value matches an image name, with or without its tag.
+    // RENAME: matches_image
     pub fn names_image(&self, image: &str) -> bool {
         self.names(image) || self.names(images::without_tag(image))
     }
 
     /// Whether the operator is `==`, as opposed to an anti-affinity.
+    // RENAME: is_positive
     pub fn wants(&self) -> bool {
         self.operator == Operator::Equal
     }
@@ -115,7 +118,7 @@ impl Affinity {
     }
 
     /// Whether the key selects individual tasks rather than services.
-    pub(crate) fn asks_for_tasks(&self) -> bool {
+    pub(crate) fn selects_tasks(&self) -> bool {
         matches!(self.key, Key::Task | Key::ContainerLabel(_))
     }
 
@@ -125,12 +128,12 @@ impl Affinity {
     }
 
     /// Whether the node reports a matching image.
-    pub(crate) fn finds_image(&self, node: &Node) -> bool {
+    pub(crate) fn matches_node_images(&self, node: &Node) -> bool {
         images::held(node).any(|image| self.names_image(image))
     }
 
     /// Whether a service matches, by its name, ID, labels or volumes.
-    pub(crate) fn names_service(&self, service: &Service) -> bool {
+    pub(crate) fn matches_service(&self, service: &Service) -> bool {
         let spec = &service.spec;
         match &self.key {
             Key::Service => {
@@ -154,22 +157,22 @@ impl Affinity {
 
     /// Returns the services that an affinity matches.
     pub(crate) fn services(&self, view: &State) -> BTreeSet<ServiceId> {
-        if self.is_static() || self.asks_for_tasks() {
+        if self.is_static() || self.selects_tasks() {
             return BTreeSet::new();
         }
         let all = view.services().iter();
-        all.filter(|s| self.names_service(s))
+        all.filter(|s| self.matches_service(s))
             .map(|s| s.id)
             .collect()
     }
 
     /// Whether a matching task other than `without` is active on the node.
     pub(crate) fn finds_task(&self, view: &State, node: NodeId, without: Option<TaskId>) -> bool {
-        there(view, node, without).any(|t| self.names_task(t))
+        there(view, node, without).any(|t| self.matches_task(t))
     }
 
     /// Whether a task matches, by its name, ID or container labels.
-    pub(crate) fn names_task(&self, task: &Task) -> bool {
+    pub(crate) fn matches_task(&self, task: &Task) -> bool {
         if let Key::ContainerLabel(name) = &self.key {
             let own = |name| task.labels().and_then(|labels| labels.get(name));
             let label = own(name.as_str()).or_else(|| task.spec().container()?.labels.get(name));
@@ -187,14 +190,14 @@ impl Affinity {
     /// Whether the node has a matching object, ignoring the task `without`. Needs no index.
     pub(crate) fn finds(&self, view: &State, node: &Node, without: Option<TaskId>) -> bool {
         match self.key {
-            Key::Image => self.finds_image(node),
+            Key::Image => self.matches_node_images(node),
             Key::Task | Key::ContainerLabel(_) => self.finds_task(view, node.id, without),
             Key::Service | Key::Volume | Key::ServiceLabel(_) => {
                 let there = there(view, node.id, without);
                 let services: BTreeSet<ServiceId> = there.filter_map(|t| t.service_id).collect();
                 let services = services.into_iter();
                 let mut services = services.filter_map(|id| view.services().get(id));
-                services.any(|s: &Arc<Service>| self.names_service(s))
+                services.any(|s: &Arc<Service>| self.matches_service(s))
             }
         }
     }
@@ -221,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expression_prints_as_it_is_understood() {
+    fn display_round_trips() {
         for text in [
             "service==web",
             "service!=~/db.*/",
@@ -253,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_hard_wish_for_the_service_itself_waits_for_itself() {
+    fn only_hard_self_affinity_waits_for_itself() {
         let waits = |text: &str| parse(text).unwrap().waits_for_itself("web");
         assert!(waits("service==web"));
         assert!(!waits("service==~web") && !waits("service!=web") && !waits("service==we*"));

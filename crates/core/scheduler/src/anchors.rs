@@ -18,7 +18,7 @@ pub(crate) struct Review {
 
 /// Waiting tasks with named volumes.
 #[derive(Debug, Default)]
-pub(crate) struct Anchors {
+pub(crate) struct PinnedTasks {
     reviews: BTreeMap<TaskId, Review>,
     by_node: BTreeSet<(NodeId, TaskId)>,
     by_volume: BTreeSet<(String, TaskId)>,
@@ -27,7 +27,7 @@ pub(crate) struct Anchors {
     is_all_stale: bool,
 }
 
-impl Anchors {
+impl PinnedTasks {
     /// Whether no task with named volumes waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.reviews.is_empty() && self.stale.is_empty()

@@ -18,15 +18,15 @@ use types::{Entropy, GenericResource, NodeId, TaskId};
 use crate::classes::Class;
 use crate::failures::{Tally, penalty};
 use crate::filter;
-use crate::index::{NodeIndex, Place};
+use crate::index::{NodeIndex, NodePos};
 use crate::queue::GroupKey;
-use crate::ranking::{Filed, LeafId, Ranking};
+use crate::ranking::{LeafId, RankEntry, Ranking};
 use crate::ranking_cache::RankingCache;
 use crate::requirements::Load;
 use crate::spread::{Candidate, Leaf, Order, Rank, Tree, order};
 
 /// Visiting a node through the ranking costs about four times as much as in a sequential scan.
-const ORDERED_LOOK_COST: usize = 4;
+const RANKED_VISIT_COST: usize = 4;
 
 /// Nodes that have the image are treated as exceptions up to this number, plus one per task. If
 /// more nodes have it, the ranking soon reaches some of them.
@@ -52,14 +52,14 @@ pub(crate) struct Search<'a> {
     /// The seed of the `random` strategy.
     pub(crate) seed: u64,
     /// The nodes that report the image, if any.
-    pub(crate) holders: Option<Arc<BTreeSet<Place>>>,
+    pub(crate) holders: Option<Arc<BTreeSet<NodePos>>>,
 }
 
 impl Search<'_> {
     /// Nodes for `tasks` tasks, by preference and rank.
     pub(crate) fn tree(&mut self, index: &mut NodeIndex, tasks: usize) -> Tree {
         let found = self.first_ranked(index, tasks);
-        if !self.class.asked.spread.is_empty() {
+        if !self.class.reqs.spread.is_empty() {
             let found = found.unwrap_or_else(|| self.all(index));
             return self.by_preference(index, found);
         }
@@ -71,37 +71,37 @@ impl Search<'_> {
     pub(crate) fn place(
         &self,
         index: &mut NodeIndex,
-        (before, place): Candidate,
+        (before, pos): Candidate,
     ) -> Option<(Rank, Load)> {
-        let (asked, service) = (&self.class.asked, self.key.service);
-        if !self.has_room(index, place) || !self.is_below_most(index, place) {
+        let (reqs, service) = (&self.class.reqs, self.key.service);
+        if !self.has_capacity(index, pos) || !self.is_below_max_replicas(index, pos) {
             return None;
         }
         let load = Load {
-            nano_cpus: asked.nano_cpus,
-            memory_bytes: asked.memory_bytes,
-            ports: asked.ports.clone(),
-            generic: self.claim(index, place),
+            nano_cpus: reqs.nano_cpus,
+            memory_bytes: reqs.memory_bytes,
+            ports: reqs.ports.clone(),
+            generic: self.claim(index, pos),
             active: true,
-            promised: false,
-            displaceable: service.map(|_| self.key.urgency.0),
+            nominated: false,
+            preemptible: service.map(|_| self.key.priority.0),
         };
-        let service_tasks = index.charge(place, service, &load);
-        Some((self.rank(index, place, service_tasks, before.order.0), load))
+        let service_tasks = index.charge(pos, service, &load);
+        Some((self.rank(index, pos, service_tasks, before.order.0), load))
     }
 
     /// Ranks a node, if it has capacity.
-    fn candidate(&self, index: &NodeIndex, place: Place) -> Option<Candidate> {
-        let service_tasks = index.service_tasks(self.key.service, place);
-        self.counted(index, place, service_tasks)
+    fn candidate(&self, index: &NodeIndex, pos: NodePos) -> Option<Candidate> {
+        let service_tasks = index.service_tasks(self.key.service, pos);
+        self.counted(index, pos, service_tasks)
     }
 
     /// Like [`Self::candidate`], given the number of the service's active tasks on the node.
-    fn counted(&self, index: &NodeIndex, place: Place, service_tasks: u32) -> Option<Candidate> {
-        let most = self.class.asked.max_replicas;
-        let below = most == 0 || u64::from(service_tasks) < most;
-        let room = below && self.has_room(index, place);
-        room.then(|| (self.rank(index, place, service_tasks, 0), place))
+    fn counted(&self, index: &NodeIndex, pos: NodePos, service_tasks: u32) -> Option<Candidate> {
+        let limit = self.class.reqs.max_replicas;
+        let below = limit == 0 || u64::from(service_tasks) < limit;
+        let fits = below && self.has_capacity(index, pos);
+        fits.then(|| (self.rank(index, pos, service_tasks, 0), pos))
     }
 
     /// Scans all feasible nodes. The service's task counts are also sorted by position, so one
@@ -110,75 +110,76 @@ impl Search<'_> {
         let counts = index.service(self.key.service);
         let mut counts = counts.into_iter().flatten().peekable();
         let mut found = Vec::with_capacity(self.class.fitting().len());
-        for place in self.class.fitting() {
-            while counts.next_if(|(at, _)| *at < place).is_some() {}
-            let here = counts.next_if(|(at, _)| *at == place);
+        for pos in self.class.fitting() {
+            while counts.next_if(|(at, _)| *at < pos).is_some() {}
+            let here = counts.next_if(|(at, _)| *at == pos);
             let service_tasks = here.map_or(0, |(_, count)| *count);
-            found.extend(self.counted(index, *place, service_tasks));
+            found.extend(self.counted(index, *pos, service_tasks));
         }
         found
     }
 
-    fn has_room(&self, index: &NodeIndex, place: Place) -> bool {
-        let entry = index.entry(place);
-        let room = |node| filter::check_room(&self.class.asked, node, &entry.account).is_none();
-        entry.node.as_deref().is_some_and(room)
-            && self.class.affinities.hold(index, self.view, place)
+    fn has_capacity(&self, index: &NodeIndex, pos: NodePos) -> bool {
+        let entry = index.entry(pos);
+        let fits = |node| filter::check_capacity(&self.class.reqs, node, &entry.usage).is_none();
+        entry.node.as_deref().is_some_and(fits) && self.class.affinities.hold(index, self.view, pos)
     }
 
-    fn is_below_most(&self, index: &NodeIndex, place: Place) -> bool {
-        let most = self.class.asked.max_replicas;
-        most == 0 || u64::from(index.service_tasks(self.key.service, place)) < most
+    fn is_below_max_replicas(&self, index: &NodeIndex, pos: NodePos) -> bool {
+        let limit = self.class.reqs.max_replicas;
+        limit == 0 || u64::from(index.service_tasks(self.key.service, pos)) < limit
     }
 
-    fn rank(&self, index: &NodeIndex, place: Place, service_tasks: u32, rang: u32) -> Rank {
-        let entry = index.entry(place);
+    fn rank(&self, index: &NodeIndex, pos: NodePos, service_tasks: u32, last_draw: u32) -> Rank {
+        let entry = index.entry(pos);
         let weight = || {
             let node = entry.node.as_ref();
-            node.map_or(0, |n| entry.account.weight(&self.class.asked, n))
+            node.map_or(0, |n| entry.usage.weight(&self.class.reqs, n))
         };
-        let tasks = entry.account.active;
+        let tasks = entry.usage.active;
         Rank {
             failures: penalty(self.failed, entry.id),
-            misses: self.class.misses(place, index, self.view),
+            misses: self.class.misses(pos, index, self.view),
             order: order(self.strategy, (service_tasks, tasks), weight, || {
-                draw(self.seed, entry.id, rang)
+                draw(self.seed, entry.id, last_draw)
             }),
-            pulls: self.pulls(place),
+            pulls: self.pulls(pos),
         }
     }
 
-    fn pulls(&self, place: Place) -> bool {
+    fn pulls(&self, pos: NodePos) -> bool {
         let holders = self.holders.as_ref();
-        holders.is_some_and(|places| !places.contains(&place))
+        holders.is_some_and(|positions| !positions.contains(&pos))
     }
 
-    fn claim(&self, index: &NodeIndex, place: Place) -> Vec<GenericResource> {
-        let entry = index.entry(place);
+    fn claim(&self, index: &NodeIndex, pos: NodePos) -> Vec<GenericResource> {
+        let entry = index.entry(pos);
         let node = entry.node.as_ref();
-        node.map_or_else(Vec::new, |n| entry.account.claim(&self.class.asked, n))
+        node.map_or_else(Vec::new, |n| entry.usage.claim(&self.class.reqs, n))
     }
 
     /// Returns the exceptions and the best `tasks` nodes of each branch; no other node can win.
     /// Nodes with a failure penalty do not count toward that number. Returns `None` if a full scan
     /// is cheaper.
     fn first_ranked(&mut self, index: &mut NodeIndex, tasks: usize) -> Option<Vec<Candidate>> {
-        let looks = tasks.saturating_mul(self.class.leaf_count() as usize);
-        let left = (self.class.fitting().len() / ORDERED_LOOK_COST).checked_sub(looks + 1)?;
-        match self.apart(index, tasks, left) {
-            Some(apart) if self.class.affinities.bind() => Some(self.looked_at(index, &apart)),
-            Some(apart) => {
+        let visits = tasks.saturating_mul(self.class.leaf_count() as usize);
+        let left = (self.class.fitting().len() / RANKED_VISIT_COST).checked_sub(visits + 1)?;
+        match self.exceptions(index, tasks, left) {
+            Some(exceptions) if self.class.affinities.requires_match() => {
+                Some(self.rank_exceptions(index, &exceptions))
+            }
+            Some(exceptions) => {
                 self.class.rank(self.strategy, index);
-                self.by_ranking(index, self.class.ranking()?, tasks, &apart)
+                self.by_ranking(index, self.class.ranking()?, tasks, &exceptions)
             }
             None => {
                 let mut ranking = self.ranking_cache.take(self.key, index, left)?;
-                Ranking::follow(&mut ranking, self.strategy, index, |place, index| {
-                    self.file(index, place)
+                Ranking::refresh(&mut ranking, self.strategy, index, |pos, index| {
+                    self.rank_entry(index, pos)
                 });
                 let ranking = ranking?;
-                let apart = self.few_holders(tasks).cloned().unwrap_or_default();
-                let found = self.by_ranking(index, &ranking, tasks, &apart);
+                let exceptions = self.few_holders(tasks).cloned().unwrap_or_default();
+                let found = self.by_ranking(index, &ranking, tasks, &exceptions);
                 self.ranking_cache.put(self.key, ranking, index);
                 found
             }
@@ -187,46 +188,51 @@ impl Search<'_> {
 
     /// Returns the nodes that rank differently for the group than for its class, or `None` if they
     /// are unknown or exceed `limit`.
-    fn apart(&self, index: &NodeIndex, tasks: usize, most: usize) -> Option<BTreeSet<Place>> {
-        let own = self.strategy == Strategy::Spread || self.class.asked.max_replicas > 0;
+    fn exceptions(
+        &self,
+        index: &NodeIndex,
+        tasks: usize,
+        limit: usize,
+    ) -> Option<BTreeSet<NodePos>> {
+        let own = self.strategy == Strategy::Spread || self.class.reqs.max_replicas > 0;
         let own = own.then_some(self.key.service);
         let named = self.class.affinities.services()?.map(Some);
-        let mut left = most;
-        let mut apart = BTreeSet::new();
+        let mut left = limit;
+        let mut exceptions = BTreeSet::new();
         for service in own.into_iter().chain(named) {
-            let places = index.service(service);
-            left = left.checked_sub(places.map_or(0, BTreeMap::len))?;
-            apart.extend(places.into_iter().flat_map(BTreeMap::keys));
+            let positions = index.service(service);
+            left = left.checked_sub(positions.map_or(0, BTreeMap::len))?;
+            exceptions.extend(positions.into_iter().flat_map(BTreeMap::keys));
         }
         if let Some(holders) = self.few_holders(tasks) {
-            apart.extend(holders.iter());
+            exceptions.extend(holders.iter());
         }
-        Some(apart)
+        Some(exceptions)
     }
 
     /// Returns a node's entry in the group's own ranking, if the node can take a task.
-    fn file(&self, index: &NodeIndex, place: Place) -> Option<Filed> {
-        if !self.class.fits(place) {
+    fn rank_entry(&self, index: &NodeIndex, pos: NodePos) -> Option<RankEntry> {
+        if !self.class.fits(pos) {
             return None;
         }
-        let (rank, _) = self.candidate(index, place)?;
+        let (rank, _) = self.candidate(index, pos)?;
         let order = match self.strategy {
             Strategy::Random => (0, 0),
             Strategy::Spread | Strategy::Binpack => rank.order,
         };
-        Some(Filed {
-            leaf: self.class.leaf(place)?,
+        Some(RankEntry {
+            leaf: self.class.leaf(pos)?,
             misses: u8::try_from(rank.misses).unwrap_or(u8::MAX),
             order,
-            place,
+            pos,
         })
     }
 
     /// Ranks the exceptions that can take a task.
-    fn looked_at(&self, index: &NodeIndex, apart: &BTreeSet<Place>) -> Vec<Candidate> {
-        let fitting = apart.iter().filter(|place| self.class.fits(**place));
+    fn rank_exceptions(&self, index: &NodeIndex, exceptions: &BTreeSet<NodePos>) -> Vec<Candidate> {
+        let fitting = exceptions.iter().filter(|pos| self.class.fits(**pos));
         fitting
-            .filter_map(|place| self.candidate(index, *place))
+            .filter_map(|pos| self.candidate(index, *pos))
             .collect()
     }
 
@@ -237,19 +243,19 @@ impl Search<'_> {
         index: &NodeIndex,
         ranking: &Ranking,
         tasks: usize,
-        apart: &BTreeSet<Place>,
+        exceptions: &BTreeSet<NodePos>,
     ) -> Option<Vec<Candidate>> {
-        let mut found = self.looked_at(index, apart);
+        let mut found = self.rank_exceptions(index, exceptions);
         let by_image = self.holders.is_some() && self.few_holders(tasks).is_none();
         let mut entropy = SeededEntropy::new(self.seed);
         for leaf in 0..self.class.leaf_count() {
             let more = match self.strategy {
                 Strategy::Random => {
-                    self.drawn(index, ranking.lists(leaf), tasks, apart, &mut entropy)?
+                    self.drawn(index, ranking.lists(leaf), tasks, exceptions, &mut entropy)?
                 }
                 Strategy::Spread | Strategy::Binpack => {
-                    let enough = Enough::new(tasks, by_image);
-                    self.sorted(index, ranking.sorted(leaf), enough, apart)
+                    let stop = StopCondition::new(tasks, by_image);
+                    self.sorted(index, ranking.sorted(leaf), stop, exceptions)
                 }
             };
             found.extend(more);
@@ -258,7 +264,7 @@ impl Search<'_> {
     }
 
     /// Nodes that hold the image, if they are few.
-    fn few_holders(&self, tasks: usize) -> Option<&BTreeSet<Place>> {
+    fn few_holders(&self, tasks: usize) -> Option<&BTreeSet<NodePos>> {
         let holders = self.holders.as_deref();
         holders.filter(|h| h.len() <= tasks + HOLDERS_FEW)
     }
@@ -267,21 +273,21 @@ impl Search<'_> {
     fn sorted<'f>(
         &self,
         index: &NodeIndex,
-        ranking: impl Iterator<Item = &'f Filed>,
-        mut enough: Enough,
-        apart: &BTreeSet<Place>,
+        ranking: impl Iterator<Item = &'f RankEntry>,
+        mut stop: StopCondition,
+        exceptions: &BTreeSet<NodePos>,
     ) -> Vec<Candidate> {
         let mut found = Vec::new();
-        for filed in ranking {
-            let level = (filed.misses, filed.order);
-            if enough.is_reached(level) {
+        for entry in ranking {
+            let level = (entry.misses, entry.order);
+            if stop.is_reached(level) {
                 break;
             }
-            if apart.contains(&filed.place) {
+            if exceptions.contains(&entry.pos) {
                 continue;
             }
-            if let Some(candidate) = self.candidate(index, filed.place) {
-                enough.count(level, candidate.0);
+            if let Some(candidate) = self.candidate(index, entry.pos) {
+                stop.count(level, candidate.0);
                 found.push(candidate);
             }
         }
@@ -293,26 +299,26 @@ impl Search<'_> {
     fn drawn<'f>(
         &self,
         index: &NodeIndex,
-        lists: impl Iterator<Item = &'f [Place]>,
+        lists: impl Iterator<Item = &'f [NodePos]>,
         tasks: usize,
-        apart: &BTreeSet<Place>,
+        exceptions: &BTreeSet<NodePos>,
         entropy: &mut SeededEntropy,
     ) -> Option<Vec<Candidate>> {
         let mut found = Vec::new();
         let mut good = 0;
-        let mut look = |place: Place, found: &mut Vec<Candidate>| {
-            let open = !apart.contains(&place);
-            if let Some(candidate) = open.then(|| self.candidate(index, place)).flatten() {
+        let mut visit = |pos: NodePos, found: &mut Vec<Candidate>| {
+            let open = !exceptions.contains(&pos);
+            if let Some(candidate) = open.then(|| self.candidate(index, pos)).flatten() {
                 good += usize::from(candidate.0.failures == 0);
                 found.push(candidate);
             }
             good >= tasks
         };
-        for places in lists {
-            if places.len() <= tasks.saturating_mul(DRAWS_PER_TASK_MAX) {
-                if places
+        for positions in lists {
+            if positions.len() <= tasks.saturating_mul(DRAWS_PER_TASK_MAX) {
+                if positions
                     .iter()
-                    .fold(false, |_, place| look(*place, &mut found))
+                    .fold(false, |_, pos| visit(*pos, &mut found))
                 {
                     break;
                 }
@@ -321,8 +327,8 @@ impl Search<'_> {
             let mut seen = BTreeSet::new();
             let mut draws = tasks * DRAWS_PER_TASK_MAX;
             loop {
-                let at = usize::try_from(entropy.below(places.len() as u64)).ok()?;
-                if seen.insert(at) && look(places[at], &mut found) {
+                let at = usize::try_from(entropy.below(positions.len() as u64)).ok()?;
+                if seen.insert(at) && visit(positions[at], &mut found) {
                     return Some(found);
                 }
                 draws = draws.checked_sub(1)?;
@@ -339,14 +345,14 @@ impl Search<'_> {
                 leaves.entry(leaf).or_default().candidates.push(candidate);
             }
         }
-        for (place, tasks) in index.service(self.key.service).into_iter().flatten() {
-            if let Some(leaf) = self.class.leaf(*place) {
+        for (pos, tasks) in index.service(self.key.service).into_iter().flatten() {
+            if let Some(leaf) = self.class.leaf(*pos) {
                 leaves.entry(leaf).or_default().tasks += u64::from(*tasks);
             }
         }
         let paths = self.class.paths().iter();
         let leaves = paths.filter_map(|(path, id)| Some((path.clone(), leaves.remove(id)?)));
-        Tree::new(leaves.collect(), self.class.asked.spread.len())
+        Tree::new(leaves.collect(), self.class.reqs.spread.len())
     }
 }
 
@@ -354,7 +360,7 @@ impl Search<'_> {
 type Level = (u8, Order);
 
 /// Decides when a walk through the ranking can stop.
-struct Enough {
+struct StopCondition {
     tasks: usize,
     /// Whether the image breaks ties. If so, the walk continues through a level until enough of its
     /// nodes have the image.
@@ -368,7 +374,7 @@ struct Enough {
     last: Option<Level>,
 }
 
-impl Enough {
+impl StopCondition {
     fn new(tasks: usize, by_image: bool) -> Self {
         Self {
             tasks,

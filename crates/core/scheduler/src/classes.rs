@@ -11,11 +11,11 @@ use types::service::Endpoint;
 use types::{Service, ServiceId, ServiceSpec, Task, Timestamp};
 
 use crate::filter::{self, Constraints, Counts, Filter};
-use crate::index::{Entry, NodeIndex, Place};
+use crate::index::{Entry, NodeIndex, NodePos};
 use crate::queue::GroupKey;
 #[cfg(test)]
 use crate::ranking::Content;
-use crate::ranking::{Filed, LeafId, Ranking};
+use crate::ranking::{LeafId, RankEntry, Ranking};
 use crate::requirements::Requirements;
 use crate::resolved_affinities::ResolvedAffinities;
 use crate::spread::{order, path};
@@ -48,7 +48,7 @@ pub(crate) enum Verdict {
 #[derive(Debug)]
 pub(crate) struct Class {
     /// Their requirements.
-    pub(crate) asked: Requirements,
+    pub(crate) reqs: Requirements,
     constraints: Constraints,
     /// Affinities to what runs on a node.
     pub(crate) affinities: ResolvedAffinities,
@@ -56,7 +56,7 @@ pub(crate) struct Class {
     misses: Vec<u8>,
     tasks: usize,
     verdicts: Vec<Verdict>,
-    fitting: Vec<Place>,
+    fitting: Vec<NodePos>,
     /// The branch of each node, if there are placement preferences.
     leaves: Vec<LeafId>,
     /// The branches that have or once had a node.
@@ -64,18 +64,18 @@ pub(crate) struct Class {
     ranking: Option<Ranking>,
     known: bool,
     /// The unschedulable groups, if any.
-    pub(crate) waiting: Option<Waiting>,
+    pub(crate) waiting: Option<Unschedulable>,
 }
 
 /// The groups of a class that fit on no node.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct Unschedulable {
     /// The groups.
     pub(crate) groups: BTreeSet<GroupKey>,
     /// The latest verdict of all filters, per position.
     pub(crate) verdicts: Vec<Verdict>,
     /// When the pending reason was last computed.
-    pub(crate) told_at: Timestamp,
+    pub(crate) reported_at: Timestamp,
     /// Whether the reason has changed since.
     pub(crate) stale: bool,
 }
@@ -104,13 +104,13 @@ struct Recent {
 }
 
 impl Class {
-    fn new(asked: Requirements) -> Self {
-        let constraints = filter::read_constraints(&asked);
+    fn new(reqs: Requirements) -> Self {
+        let constraints = filter::parse_constraints(&reqs);
         Self {
             affinities: ResolvedAffinities::of(constraints.affinities.as_ref()),
             constraints,
             misses: Vec::new(),
-            asked,
+            reqs,
             tasks: 0,
             verdicts: Vec::new(),
             fitting: Vec::new(),
@@ -123,24 +123,24 @@ impl Class {
     }
 
     /// Returns the sorted positions of the nodes that pass the node filters.
-    pub(crate) fn fitting(&self) -> &[Place] {
+    pub(crate) fn fitting(&self) -> &[NodePos] {
         &self.fitting
     }
 
     /// Whether a node passes the node filters.
-    pub(crate) fn fits(&self, place: Place) -> bool {
-        self.verdicts.get(place as usize) == Some(&Verdict::Fits)
+    pub(crate) fn fits(&self, pos: NodePos) -> bool {
+        self.verdicts.get(pos as usize) == Some(&Verdict::Fits)
     }
 
     /// Returns the verdict on a node, including the filters that depend on its tasks.
-    pub(crate) fn verdict(&self, place: Place, index: &NodeIndex, view: &State) -> Verdict {
-        let entry = index.entry(place);
-        match (self.verdicts.get(place as usize), &entry.node) {
-            (Some(Verdict::Fits), Some(_)) if !self.affinities.hold(index, view, place) => {
+    pub(crate) fn verdict(&self, pos: NodePos, index: &NodeIndex, view: &State) -> Verdict {
+        let entry = index.entry(pos);
+        match (self.verdicts.get(pos as usize), &entry.node) {
+            (Some(Verdict::Fits), Some(_)) if !self.affinities.hold(index, view, pos) => {
                 Verdict::Fails(Filter::Affinity)
             }
             (Some(Verdict::Fits), Some(node)) => {
-                match filter::check_room(&self.asked, node, &entry.account) {
+                match filter::check_capacity(&self.reqs, node, &entry.usage) {
                     None => Verdict::Fits,
                     Some(failed) => Verdict::Fails(failed),
                 }
@@ -154,18 +154,14 @@ impl Class {
     pub(crate) fn verdicts(&self, index: &NodeIndex, view: &State) -> Vec<Verdict> {
         index
             .entries()
-            .map(|(place, _)| self.verdict(place, index, view))
+            .map(|(pos, _)| self.verdict(pos, index, view))
             .collect()
     }
 
     /// Counts the soft expressions that a node does not satisfy.
-    pub(crate) fn misses(&self, place: Place, index: &NodeIndex, view: &State) -> u32 {
-        let of_node = self
-            .misses
-            .get(place as usize)
-            .copied()
-            .map_or(0, u32::from);
-        of_node + self.affinities.misses(index, view, place)
+    pub(crate) fn misses(&self, pos: NodePos, index: &NodeIndex, view: &State) -> u32 {
+        let of_node = self.misses.get(pos as usize).copied().map_or(0, u32::from);
+        of_node + self.affinities.misses(index, view, pos)
     }
 
     /// Returns the branches of the placement preferences that have or once had a node.
@@ -180,19 +176,19 @@ impl Class {
     }
 
     /// Returns the branch of a node, or `None` for a vacant position.
-    pub(crate) fn leaf(&self, place: Place) -> Option<LeafId> {
-        if self.asked.spread.is_empty() {
+    pub(crate) fn leaf(&self, pos: NodePos) -> Option<LeafId> {
+        if self.reqs.spread.is_empty() {
             return Some(0);
         }
-        let leaf = self.leaves.get(place as usize).copied();
+        let leaf = self.leaves.get(pos as usize).copied();
         leaf.filter(|leaf| *leaf != NO_LEAF)
     }
 
     /// Brings the ranking up to date.
     pub(crate) fn rank(&mut self, strategy: Strategy, index: &mut NodeIndex) {
         let mut ranking = self.ranking.take();
-        Ranking::follow(&mut ranking, strategy, index, |place, index| {
-            self.file(place, strategy, index)
+        Ranking::refresh(&mut ranking, strategy, index, |pos, index| {
+            self.rank_entry(pos, strategy, index)
         });
         self.ranking = ranking;
     }
@@ -219,21 +215,21 @@ impl Class {
     }
 
     /// Returns a node's entry in the ranking, if the node has capacity.
-    fn file(&self, place: Place, strategy: Strategy, index: &NodeIndex) -> Option<Filed> {
-        if !self.fits(place) {
+    fn rank_entry(&self, pos: NodePos, strategy: Strategy, index: &NodeIndex) -> Option<RankEntry> {
+        if !self.fits(pos) {
             return None;
         }
-        let entry = index.entry(place);
+        let entry = index.entry(pos);
         let node = entry.node.as_deref()?;
-        if filter::check_room(&self.asked, node, &entry.account).is_some() {
+        if filter::check_capacity(&self.reqs, node, &entry.usage).is_some() {
             return None;
         }
-        let weight = || entry.account.weight(&self.asked, node);
-        Some(Filed {
-            leaf: self.leaf(place)?,
-            misses: self.misses.get(place as usize).copied().unwrap_or(0),
-            order: order(strategy, (0, entry.account.active), weight, || 0),
-            place,
+        let weight = || entry.usage.weight(&self.reqs, node);
+        Some(RankEntry {
+            leaf: self.leaf(pos)?,
+            misses: self.misses.get(pos as usize).copied().unwrap_or(0),
+            order: order(strategy, (0, entry.usage.active), weight, || 0),
+            pos,
         })
     }
 
@@ -241,13 +237,13 @@ impl Class {
         let Some(node) = &entry.node else {
             return Verdict::Absent;
         };
-        match filter::check_node(&self.asked, &self.constraints, node) {
+        match filter::check_node(&self.reqs, &self.constraints, node) {
             None => Verdict::Fits,
             Some(failed) => Verdict::Fails(failed),
         }
     }
 
-    fn learn_all(&mut self, index: &NodeIndex) {
+    fn filter_all(&mut self, index: &NodeIndex) {
         self.verdicts = index
             .entries()
             .map(|(_, entry)| self.check(entry))
@@ -255,7 +251,7 @@ impl Class {
         self.fitting = (0..)
             .zip(&self.verdicts)
             .filter(|(_, v)| **v == Verdict::Fits)
-            .map(|(place, _)| place)
+            .map(|(pos, _)| pos)
             .collect();
         if self.constraints.ranks() {
             let missed = |entry: &Entry| {
@@ -264,7 +260,7 @@ impl Class {
             };
             self.misses = index.entries().map(|(_, entry)| missed(entry)).collect();
         }
-        if !self.asked.spread.is_empty() {
+        if !self.reqs.spread.is_empty() {
             self.leaves = index
                 .entries()
                 .map(|(_, entry)| self.leaf_of(entry))
@@ -279,13 +275,13 @@ impl Class {
             return NO_LEAF;
         };
         let next = LeafId::try_from(self.paths.len()).unwrap_or(NO_LEAF);
-        let path = path(&self.asked.spread, node);
+        let path = path(&self.reqs.spread, node);
         *self.paths.entry(path).or_insert(next)
     }
 
-    fn learn(&mut self, place: Place, entry: &Entry) {
+    fn filter_node(&mut self, pos: NodePos, entry: &Entry) {
         let verdict = self.check(entry);
-        let at = place as usize;
+        let at = pos as usize;
         if self.verdicts.len() <= at {
             self.verdicts.resize(at + 1, Verdict::Absent);
         }
@@ -296,13 +292,13 @@ impl Class {
             let node = entry.node.as_ref();
             self.misses[at] = node.map_or(0, |n| self.constraints.misses(n));
         }
-        if !self.asked.spread.is_empty() {
+        if !self.reqs.spread.is_empty() {
             let leaf = self.leaf_of(entry);
             self.leaves.resize(self.verdicts.len(), NO_LEAF);
             self.leaves[at] = leaf;
         }
-        match (verdict == Verdict::Fits, self.fitting.binary_search(&place)) {
-            (true, Err(before)) => self.fitting.insert(before, place),
+        match (verdict == Verdict::Fits, self.fitting.binary_search(&pos)) {
+            (true, Err(before)) => self.fitting.insert(before, pos),
             (false, Ok(here)) => {
                 self.fitting.remove(here);
             }
@@ -311,10 +307,10 @@ impl Class {
     }
 }
 
-impl Waiting {
+impl Unschedulable {
     /// Records the verdict on a node, and returns whether it changed.
-    pub(crate) fn note(&mut self, place: Place, verdict: Verdict) -> bool {
-        let at = place as usize;
+    pub(crate) fn note(&mut self, pos: NodePos, verdict: Verdict) -> bool {
+        let at = pos as usize;
         if self.verdicts.len() <= at {
             self.verdicts.resize(at + 1, Verdict::Absent);
         }
@@ -368,7 +364,7 @@ impl Classes {
             let oldest = self.idle.remove(0);
             self.bound.remove(&oldest);
             if let Some(class) = self.classes.remove(&oldest) {
-                self.ids.remove(&class.asked);
+                self.ids.remove(&class.reqs);
             }
             self.last = None;
         }
@@ -380,10 +376,10 @@ impl Classes {
         if let Some(recent) = self.last.as_ref().filter(|r| shared && r.is_like(task)) {
             return recent.id;
         }
-        let asked = Requirements::of(task);
-        let id = match self.ids.get(&asked) {
+        let reqs = Requirements::of(task);
+        let id = match self.ids.get(&reqs) {
             Some(id) => *id,
-            None => self.add(asked),
+            None => self.add(reqs),
         };
         if shared {
             self.last = Some(Recent {
@@ -405,8 +401,8 @@ impl Classes {
     ) -> Option<&mut Class> {
         let class = self.classes.get_mut(&id)?;
         if !class.known {
-            class.learn_all(index);
-            class.affinities.learn(view);
+            class.filter_all(index);
+            class.affinities.resolve(view);
         }
         debug_assert!(
             class.verdicts.len() <= index.entries().len(),
@@ -427,9 +423,9 @@ impl Classes {
     }
 
     /// Filters a changed node again for every class.
-    pub(crate) fn node_changed(&mut self, place: Place, entry: &Entry) {
+    pub(crate) fn node_changed(&mut self, pos: NodePos, entry: &Entry) {
         for class in self.classes.values_mut().filter(|c| c.known) {
-            class.learn(place, entry);
+            class.filter_node(pos, entry);
         }
     }
 
@@ -447,22 +443,22 @@ impl Classes {
     }
 
     /// Returns the classes with hard affinities to individual tasks.
-    pub(crate) fn careful(&self) -> BTreeSet<ClassId> {
+    pub(crate) fn serial(&self) -> BTreeSet<ClassId> {
         let bound = self.bound.iter().copied();
         bound
             .filter(|id| {
                 self.classes
                     .get(id)
-                    .is_some_and(|c| c.affinities.is_careful())
+                    .is_some_and(|c| c.affinities.is_serial())
             })
             .collect()
     }
 
-    fn add(&mut self, asked: Requirements) -> ClassId {
+    fn add(&mut self, reqs: Requirements) -> ClassId {
         let id = self.next;
         self.next += 1;
-        self.ids.insert(Arc::new(asked.clone()), id);
-        let class = Class::new(asked);
+        self.ids.insert(Arc::new(reqs.clone()), id);
+        let class = Class::new(reqs);
         if !class.affinities.is_empty() {
             self.bound.insert(id);
         }

@@ -9,7 +9,7 @@ use std::fmt;
 
 use types::{Node, Subnet};
 
-use crate::expression::{self, Expression, LabelKeys, Pattern, Problem, Vocabulary};
+use crate::expression::{self, Expression, ExpressionKey, LabelKeys, Pattern, Problem};
 pub use crate::expression::{Operator, ParseError, Strength};
 
 /// The prefixes of keys that name a label.
@@ -60,13 +60,13 @@ pub enum Value {
 /// # Errors
 /// If it is not an expression, its key is unknown or its value can never match.
 pub fn parse(text: &str) -> Result<Constraint, ParseError> {
-    expression::read(text, |key: &Key, value| match (key, parse_subnet(value)) {
+    expression::parse(text, |key: &Key, value| match (key, parse_subnet(value)) {
         (Key::Ip, Some(subnet)) => Ok(Value::Subnet(subnet)),
-        (Key::Ip, None) => match Pattern::read(value)? {
+        (Key::Ip, None) => match Pattern::parse(value)? {
             Pattern::Exact(_) => Err(Problem::Address),
             pattern => Ok(Value::Text(pattern)),
         },
-        _ => Pattern::read(value).map(Value::Text),
+        _ => Pattern::parse(value).map(Value::Text),
     })
 }
 
@@ -90,8 +90,8 @@ pub fn check_all(texts: &[String], node: &Node) -> bool {
     })
 }
 
-impl Vocabulary for Key {
-    const WHAT: &'static str = "constraint";
+impl ExpressionKey for Key {
+    const KIND: &'static str = "constraint";
     const FIXED: &'static [(&'static str, Self)] = &[
         ("node.id", Self::Id),
         ("node.hostname", Self::Hostname),
@@ -122,7 +122,7 @@ impl Vocabulary for Key {
 impl Constraint {
     /// Returns the node label and value that satisfy the constraint, if it has the form
     /// `node.labels.NAME==VALUE` with an exact value.
-    pub fn label_wanted(&self) -> Option<(&str, &str)> {
+    pub fn required_label(&self) -> Option<(&str, &str)> {
         match (&self.key, self.operator, &self.value) {
             (Key::NodeLabel(name), Operator::Equal, Value::Text(Pattern::Exact(value))) => {
                 Some((name, value))

@@ -12,7 +12,7 @@ use types::node::NETWORK_PLUGIN;
 use types::options::Strategy;
 use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 
-use crate::account::Account;
+use crate::account::NodeUsage;
 use crate::affinity;
 use crate::candidates::{draw, seed_of};
 use crate::constraint;
@@ -51,7 +51,8 @@ pub struct Explanation {
     /// The rejected node that passes the most filters and has the smallest shortage.
     pub nearest: Option<Nearest>,
     /// The preemptions in progress for this task.
-    pub coming: Vec<Coming>,
+    // RENAME: preemptions
+    pub coming: Vec<PendingPreemption>,
     /// How nodes are ranked for it.
     pub strategy: Strategy,
     /// Priority of its service.
@@ -62,7 +63,7 @@ pub struct Explanation {
 
 /// A node on which preempted tasks are stopping.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Coming {
+pub struct PendingPreemption {
     /// Node.
     pub node: NodeId,
     /// Its host name.
@@ -176,30 +177,34 @@ impl Explanation {
 /// Explains a task, or returns `None` if it does not exist.
 pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
     let task = view.tasks().get(id)?;
-    let mut look = Look::new(view, task, now);
-    let made_for = task
+    let mut explainer = Explainer::new(view, task, now);
+    let preassigned = task
         .node_id
         .filter(|_| task.status.state < TaskState::Assigned);
-    match made_for {
-        Some(node) => view.nodes().get(node).into_iter().for_each(|n| look.at(n)),
-        None => view.nodes().iter().for_each(|n| look.at(n)),
+    match preassigned {
+        Some(node) => view
+            .nodes()
+            .get(node)
+            .into_iter()
+            .for_each(|n| explainer.evaluate(n)),
+        None => view.nodes().iter().for_each(|n| explainer.evaluate(n)),
     }
-    Some(look.finish())
+    Some(explainer.finish())
 }
 
 /// Why a node could not run a task even if it had the task's volumes.
-pub fn misfit(view: &State, task: &Task, node: &Node) -> Option<String> {
-    let mut look = Look::new(view, task, Timestamp::ZERO);
-    look.binding = Ok(volumes::Binding::default());
-    look.at(node);
-    look.nearest.map(|(_, nearest)| nearest.example.detail)
+pub fn rejection_reason(view: &State, task: &Task, node: &Node) -> Option<String> {
+    let mut explainer = Explainer::new(view, task, Timestamp::ZERO);
+    explainer.binding = Ok(volumes::Binding::default());
+    explainer.evaluate(node);
+    explainer.nearest.map(|(_, nearest)| nearest.example.detail)
 }
 
 /// Collects the explanation of one task, node by node.
-struct Look<'a> {
+struct Explainer<'a> {
     view: &'a State,
     task: &'a Task,
-    asked: Requirements,
+    reqs: Requirements,
     constraints: Constraints,
     binding: Result<volumes::Binding, volumes::Conflict>,
     failures: Failures,
@@ -207,7 +212,7 @@ struct Look<'a> {
     filtered: BTreeMap<Filter, Filtered>,
     exhausted: BTreeMap<String, Exhausted>,
     nearest: Option<(Closeness, Nearest)>,
-    coming: Vec<Coming>,
+    coming: Vec<PendingPreemption>,
     strategy: Strategy,
     image: Option<String>,
     /// Active tasks of the service in each branch of the preferences, without this one.
@@ -221,12 +226,12 @@ type Closeness = (Filter, i64);
 /// The sort key of a node: the tasks in its branches, then its rank.
 type Score = (Vec<u64>, Rank, NodeId);
 
-impl<'a> Look<'a> {
+impl<'a> Explainer<'a> {
     fn new(view: &'a State, task: &'a Task, now: Timestamp) -> Self {
-        let asked = Requirements::of(task);
+        let reqs = Requirements::of(task);
         let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);
-        let strategy = asked.strategy.or_else(of_cluster).unwrap_or_default();
-        let branches = branches(view, task, &asked);
+        let strategy = reqs.strategy.or_else(of_cluster).unwrap_or_default();
+        let branches = branches(view, task, &reqs);
         let image = image(view, task);
         let mut failures = Failures::default();
         if let Some(service) = task.service_id {
@@ -236,11 +241,11 @@ impl<'a> Look<'a> {
             failures.expire(now);
         }
         Self {
-            constraints: filter::read_constraints(&asked),
+            constraints: filter::parse_constraints(&reqs),
             binding: pinning::binding(view, task),
             view,
             task,
-            asked,
+            reqs,
             failures,
             evaluated: 0,
             filtered: BTreeMap::new(),
@@ -254,43 +259,43 @@ impl<'a> Look<'a> {
         }
     }
 
-    fn at(&mut self, node: &Node) {
+    fn evaluate(&mut self, node: &Node) {
         self.evaluated += 1;
         if let Some(detail) = self.missing_volume(node) {
-            return self.fails(Filter::Pinning, node, detail);
+            return self.reject(Filter::Pinning, node, detail);
         }
-        if let Some(failed) = filter::check_node(&self.asked, &self.constraints, node) {
+        if let Some(failed) = filter::check_node(&self.reqs, &self.constraints, node) {
             let detail = self.detail_of_node(failed, node);
-            return self.fails(failed, node, detail);
+            return self.reject(failed, node, detail);
         }
         if let Some(detail) = self.unmet_affinity(node) {
-            return self.fails(Filter::Affinity, node, detail);
+            return self.reject(Filter::Affinity, node, detail);
         }
-        let (account, service_tasks) = self.count(node);
-        if let Some(lack) = account.lacks(&self.asked, node) {
+        let (usage, service_tasks) = self.count(node);
+        if let Some(lack) = usage.shortage(&self.reqs, node) {
             let shortage = Exhausted {
                 resource: lack.resource.to_owned(),
                 nodes: 1,
                 wanted: lack.wanted,
                 free_max: lack.free,
             };
-            return self.is_short(shortage, node);
+            return self.reject_for_shortage(shortage, node);
         }
-        if let Some(port) = self.asked.ports.iter().find(|p| account.uses(p)) {
+        if let Some(port) = self.reqs.ports.iter().find(|p| usage.uses(p)) {
             let detail = format!("port {}/{} is taken", port.0, port.1.name());
-            return self.fails(Filter::HostPorts, node, detail);
+            return self.reject(Filter::HostPorts, node, detail);
         }
-        let most = self.asked.max_replicas;
-        if most > 0 && u64::from(service_tasks) >= most {
-            let detail = format!("{service_tasks} of at most {most} tasks of the service");
-            return self.fails(Filter::MaxReplicas, node, detail);
+        let limit = self.reqs.max_replicas;
+        if limit > 0 && u64::from(service_tasks) >= limit {
+            let detail = format!("{service_tasks} of at most {limit} tasks of the service");
+            return self.reject(Filter::MaxReplicas, node, detail);
         }
-        let found = self.rank(node, &account, service_tasks);
+        let found = self.rank(node, &usage, service_tasks);
         self.suitable.push(found);
     }
 
-    fn rank(&self, node: &Node, account: &Account, service_tasks: u32) -> (Score, Ranked) {
-        let path = path(&self.asked.spread, node);
+    fn rank(&self, node: &Node, usage: &NodeUsage, service_tasks: u32) -> (Score, Ranked) {
+        let path = path(&self.reqs.spread, node);
         let in_branch = |depth| self.branches.get(&path[..depth]).copied().unwrap_or(0);
         let counts: Vec<u64> = (1..=path.len()).map(in_branch).collect();
         let held = self.image.as_ref();
@@ -300,12 +305,12 @@ impl<'a> Look<'a> {
             branches: path.into_iter().zip(counts.iter().copied()).collect(),
             failures: penalty(self.failures.of(spec_key(self.task)), node.id),
             missed: self.missed(node),
-            weight: account.weight(&self.asked, node),
+            weight: usage.weight(&self.reqs, node),
             holds_image: held.map(|image| images::held(node).any(|i| i == image)),
             service_tasks,
-            tasks: account.active,
+            tasks: usage.active,
         };
-        let tasks = (service_tasks, account.active);
+        let tasks = (service_tasks, usage.active);
         let rank = Rank {
             failures: ranked.failures,
             misses: u32::try_from(ranked.missed.len()).unwrap_or(u32::MAX),
@@ -368,7 +373,7 @@ impl<'a> Look<'a> {
     /// Describes the first hard affinity that a node does not satisfy.
     fn unmet_affinity(&self, node: &Node) -> Option<String> {
         if self.constraints.affinities.is_none() {
-            let errors = self.asked.affinities.iter().map(|a| affinity::parse(a));
+            let errors = self.reqs.affinities.iter().map(|a| affinity::parse(a));
             return errors.filter_map(Result::err).next().map(|e| e.to_string());
         }
         let unmet = self.first_unmet_affinity(node)?;
@@ -391,9 +396,9 @@ impl<'a> Look<'a> {
 
     /// Returns the usage of a node by other tasks and their nominations, and the number of those
     /// tasks that belong to the same service.
-    fn count(&mut self, node: &Node) -> (Account, u32) {
+    fn count(&mut self, node: &Node) -> (NodeUsage, u32) {
         let view = self.view;
-        let mut account = Account::default();
+        let mut usage = NodeUsage::default();
         let mut service_tasks = 0;
         let mut urgent: BTreeMap<TaskId, &Task> = BTreeMap::new();
         let mut ending = Vec::new();
@@ -403,33 +408,33 @@ impl<'a> Look<'a> {
             }
             let load = Load::of(task);
             service_tasks += u32::from(load.active && task.service_id == self.task.service_id);
-            account.add(&load);
-            match preempt::makes_room_for(view, task) {
+            usage.add(&load);
+            match preempt::preemptor_of(view, task) {
                 Some(other) if other.id == self.task.id => ending.push(task.id),
                 Some(other) => _ = urgent.insert(other.id, other),
                 None => {}
             }
         }
         for other in urgent.values() {
-            let asked = Requirements::of(other);
-            account.add(&preempt::promised_load(&asked, &account, node));
+            let reqs = Requirements::of(other);
+            usage.add(&preempt::nominated_load(&reqs, &usage, node));
         }
         if !ending.is_empty() {
-            self.coming.push(Coming {
+            self.coming.push(PendingPreemption {
                 node: node.id,
                 hostname: node.hostname().to_owned(),
                 ending,
             });
         }
-        (account, service_tasks)
+        (usage, service_tasks)
     }
 
-    fn fails(&mut self, filter: Filter, node: &Node, detail: String) {
-        self.fails_by(filter, 0, node, detail);
+    fn reject(&mut self, filter: Filter, node: &Node, detail: String) {
+        self.reject_with_share(filter, 0, node, detail);
     }
 
     /// Records a rejection. `share` is the available part of the missing resource, in thousandths.
-    fn fails_by(&mut self, filter: Filter, share: i64, node: &Node, detail: String) {
+    fn reject_with_share(&mut self, filter: Filter, share: i64, node: &Node, detail: String) {
         let example = Example {
             node: node.id,
             hostname: node.hostname().to_owned(),
@@ -457,7 +462,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    fn is_short(&mut self, shortage: Exhausted, node: &Node) {
+    fn reject_for_shortage(&mut self, shortage: Exhausted, node: &Node) {
         let detail = format!(
             "{}: {} wanted, {} free",
             shortage.resource,
@@ -466,7 +471,7 @@ impl<'a> Look<'a> {
         );
         let share = i128::from(shortage.free_max) * 1000 / i128::from(shortage.wanted.max(1));
         let share = i64::try_from(share.clamp(0, 1000)).unwrap_or(0);
-        self.fails_by(Filter::Resources, share, node, detail);
+        self.reject_with_share(Filter::Resources, share, node, detail);
         match self.exhausted.get_mut(&shortage.resource) {
             Some(known) => {
                 known.nodes += 1;
@@ -494,7 +499,7 @@ impl<'a> Look<'a> {
             Filter::Plugins => self.missing_plugins(node),
             Filter::Constraints => self.unmet_constraint(node),
             Filter::RunOptions | Filter::Consent => {
-                let failed = filter::check_run_options(&self.asked, node);
+                let failed = filter::check_run_options(&self.reqs, node);
                 failed.map(|(_, why)| why).unwrap_or_default()
             }
             Filter::Affinity => self.unmet_affinity(node).unwrap_or_default(),
@@ -503,16 +508,16 @@ impl<'a> Look<'a> {
     }
 
     fn missing_plugins(&self, node: &Node) -> String {
-        if node.carries_networks() && filter::lacks_encryption(&self.asked, node) {
+        if node.carries_networks() && filter::lacks_encryption(&self.reqs, node) {
             let needs = types::data_path::REQUIREMENTS;
             return format!("cannot encrypt traffic, which needs {needs}");
         }
-        if self.asked.is_in_mesh && node.blocks_mesh() {
+        if self.reqs.is_in_mesh && node.blocks_mesh() {
             let why = network_status::trouble(node).unwrap_or_default();
             return format!("cannot serve published ports: {why}");
         }
         let missing: Vec<String> = self
-            .asked
+            .reqs
             .plugins
             .iter()
             .filter(|p| node.description.as_ref().is_some_and(|d| !has_plugin(d, p)))
@@ -557,7 +562,7 @@ impl<'a> Look<'a> {
 
     fn unmet_constraint(&self, node: &Node) -> String {
         if self.constraints.constraints.is_none() {
-            let errors = self.asked.constraints.iter().map(|c| constraint::parse(c));
+            let errors = self.reqs.constraints.iter().map(|c| constraint::parse(c));
             let error = errors.filter_map(Result::err).next();
             return error.map(|e| e.to_string()).unwrap_or_default();
         }
@@ -585,15 +590,15 @@ impl<'a> Look<'a> {
         match nearest.filter {
             Filter::Constraints => {
                 let unmet = self.first_unmet_constraint(node);
-                let mut written = self.asked.constraints.iter();
+                let mut written = self.reqs.constraints.iter();
                 let found = written.find(|text| constraint::parse(text).ok().as_ref() == unmet);
                 nearest.expression = found.cloned();
-                let label = unmet.and_then(constraint::Constraint::label_wanted);
+                let label = unmet.and_then(constraint::Constraint::required_label);
                 nearest.label = label.map(|(name, value)| (name.to_owned(), value.to_owned()));
             }
             Filter::Affinity => {
                 let unmet = self.first_unmet_affinity(node);
-                let mut written = self.asked.affinities.iter();
+                let mut written = self.reqs.affinities.iter();
                 let found = written.find(|text| affinity::parse(text).ok().as_ref() == unmet);
                 nearest.expression = found.cloned();
             }
@@ -642,16 +647,16 @@ fn image(view: &State, task: &Task) -> Option<String> {
 }
 
 /// Active tasks of the service, without this one, in each branch of its preferences.
-fn branches(view: &State, task: &Task, asked: &Requirements) -> BTreeMap<Vec<String>, u64> {
+fn branches(view: &State, task: &Task, reqs: &Requirements) -> BTreeMap<Vec<String>, u64> {
     let mut branches = BTreeMap::new();
-    let Some(service) = task.service_id.filter(|_| !asked.spread.is_empty()) else {
+    let Some(service) = task.service_id.filter(|_| !reqs.spread.is_empty()) else {
         return branches;
     };
     for other in view.tasks().of_service(service).filter(|t| t.id != task.id) {
         let counts = other.desired_state <= TaskState::Complete;
         let node = occupied(other).filter(|_| counts);
         if let Some(node) = node.and_then(|id| view.nodes().get(id)) {
-            let path = path(&asked.spread, node);
+            let path = path(&reqs.spread, node);
             for depth in 1..=path.len() {
                 *branches.entry(path[..depth].to_vec()).or_default() += 1;
             }

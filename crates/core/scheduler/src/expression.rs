@@ -66,9 +66,9 @@ pub struct Expression<K, V> {
 pub(crate) type LabelKeys<K> = &'static [(&'static str, fn(String) -> K)];
 
 /// The key type of one kind of expression.
-pub(crate) trait Vocabulary: Clone + PartialEq + 'static {
+pub(crate) trait ExpressionKey: Clone + PartialEq + 'static {
     /// The name of this kind of expression in error messages.
-    const WHAT: &'static str;
+    const KIND: &'static str;
     /// The keys without a parameter. If a key has several names, the first is displayed.
     const FIXED: &'static [(&'static str, Self)];
     /// Keys of labels.
@@ -173,11 +173,11 @@ impl<K: fmt::Display, V: fmt::Display> fmt::Display for Expression<K, V> {
 }
 
 /// Parses an expression. The closure `value` parses its value, given the key.
-pub(crate) fn read<K: Vocabulary, V>(
+pub(crate) fn parse<K: ExpressionKey, V>(
     text: &str,
     value: impl FnOnce(&K, &str) -> Result<V, Problem>,
 ) -> Result<Expression<K, V>, ParseError> {
-    let read = || {
+    let parse = || {
         let parts = split(text)?;
         let key = known_key(parts.key)?;
         Ok(Expression {
@@ -187,15 +187,15 @@ pub(crate) fn read<K: Vocabulary, V>(
             strength: parts.strength,
         })
     };
-    read().map_err(|problem| ParseError {
-        what: K::WHAT,
+    parse().map_err(|problem| ParseError {
+        what: K::KIND,
         text: text.to_owned(),
         problem,
     })
 }
 
 /// Writes the canonical name of a key.
-pub(crate) fn show_key<K: Vocabulary>(key: &K, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+pub(crate) fn show_key<K: ExpressionKey>(key: &K, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if let Some((prefix, name)) = key.label() {
         return write!(f, "{prefix}{name}");
     }
@@ -204,7 +204,7 @@ pub(crate) fn show_key<K: Vocabulary>(key: &K, f: &mut fmt::Formatter<'_>) -> fm
 }
 
 /// Parses a label key. The prefix is case-insensitive, and the name may be empty.
-pub(crate) fn label_key<K: Vocabulary>(text: &str) -> Option<K> {
+pub(crate) fn label_key<K: ExpressionKey>(text: &str) -> Option<K> {
     K::LABELS.iter().find_map(|(prefix, key)| {
         let (head, name) = text.split_at_checked(prefix.len())?;
         let is_label = head.eq_ignore_ascii_case(prefix);
@@ -212,7 +212,7 @@ pub(crate) fn label_key<K: Vocabulary>(text: &str) -> Option<K> {
     })
 }
 
-fn known_key<K: Vocabulary>(text: &str) -> Result<K, Problem> {
+fn known_key<K: ExpressionKey>(text: &str) -> Result<K, Problem> {
     let fixed = K::FIXED
         .iter()
         .find(|(name, _)| text.eq_ignore_ascii_case(name));
@@ -230,12 +230,12 @@ fn known_key<K: Vocabulary>(text: &str) -> Result<K, Problem> {
 }
 
 /// Returns the known key with the smallest edit distance, preserving any label name.
-fn nearest_key<K: Vocabulary>(key: &str) -> String {
+fn nearest_key<K: ExpressionKey>(key: &str) -> String {
     let lower = key.to_ascii_lowercase();
     // The last part of a key alone, such as `hostname`, is as good as the key.
     let distance = |known: &str| match known.rsplit('.').next() {
         Some(last) if last == lower => 0,
-        _ => edits(&lower, known),
+        _ => edit_distance(&lower, known),
     };
     let fixed = K::FIXED
         .iter()
@@ -247,7 +247,7 @@ fn nearest_key<K: Vocabulary>(key: &str) -> String {
     };
     let labels = K::LABELS
         .iter()
-        .map(|(prefix, _)| (edits(head, prefix), format!("{prefix}{name}")));
+        .map(|(prefix, _)| (edit_distance(head, prefix), format!("{prefix}{name}")));
     let nearest = fixed.chain(labels).min_by_key(|(distance, _)| *distance);
     nearest.map(|(_, known)| known).unwrap_or_default()
 }
@@ -275,10 +275,10 @@ fn split(text: &str) -> Result<Parts<'_>, Problem> {
 
 fn check_key(key: &str) -> Result<(), Problem> {
     let begins = key.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    let goes_on = key
+    let has_valid_chars = key
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
-    if begins && goes_on && key.len() >= 2 {
+    if begins && has_valid_chars && key.len() >= 2 {
         return Ok(());
     }
     Err(Problem::Key(key.to_owned()))
@@ -307,7 +307,7 @@ fn regex_of(value: &str) -> Option<&str> {
 }
 
 /// Levenshtein distance in bytes; both are ASCII here.
-fn edits(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {
         let mut diagonal = row[0];
@@ -328,7 +328,7 @@ impl Pattern {
     ///
     /// # Errors
     /// If it is a regular expression that is too long, malformed or too costly.
-    pub(crate) fn read(value: &str) -> Result<Self, Problem> {
+    pub(crate) fn parse(value: &str) -> Result<Self, Problem> {
         let Some(regex) = regex_of(value) else {
             return Ok(if value.contains('*') {
                 Self::Glob(value.to_owned())
@@ -453,7 +453,7 @@ mod tests {
     use super::*;
 
     fn matches(value: &str, text: &str) -> bool {
-        Pattern::read(value).expect(value).matches(text)
+        Pattern::parse(value).expect(value).matches(text)
     }
 
     #[test]
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_between_slashes_is_found_anywhere_with_its_case_as_written() {
+    fn regex_is_unanchored_and_case_sensitive() {
         assert!(matches("/^rack-[0-9]+$/", "rack-12"));
         assert!(matches("/ack/", "rack-12"));
         assert!(!matches("/RACK/", "rack-12"));
@@ -490,8 +490,8 @@ mod tests {
     }
 
     #[test]
-    fn a_costly_or_malformed_regular_expression_is_refused_with_words() {
-        let refused = |value: &str| Pattern::read(value).expect_err(value).to_string();
+    fn rejects_costly_or_malformed_regex() {
+        let refused = |value: &str| Pattern::parse(value).expect_err(value).to_string();
         assert!(refused("/((a{100}){100}){100}/").contains("cannot be used"));
         assert!(refused("/(/").contains("cannot be used"));
         assert!(refused(&format!("/{}/", "(".repeat(60))).contains("cannot be used"));
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_match_takes_no_time_that_people_notice_however_nasty_the_text() {
+    fn regex_matching_does_not_backtrack() {
         // A backtracking engine would need 2^4000 steps here.
         let text = "a".repeat(REGEX_TEXT_LEN_MAX);
         assert!(!matches("/^(a+)+$b/", &text));

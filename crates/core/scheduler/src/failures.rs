@@ -87,8 +87,10 @@ impl Failures {
         let spec = spec_key(task);
         self.recorded += 1;
         let is_rejection = task.status.reason() == Some(TaskReason::Rejected);
-        self.log
-            .insert((moment(task), self.recorded), (spec, node, is_rejection));
+        self.log.insert(
+            (failure_time(task), self.recorded),
+            (spec, node, is_rejection),
+        );
         let nodes = self.counts.entry(spec).or_default();
         let tally = nodes.entry(node).or_default();
         tally.failures += 1;
@@ -116,7 +118,7 @@ impl Failures {
     }
 
     /// Returns when the first penalty for a spec expires, or `None` if no node is penalized.
-    pub(crate) fn forgiven_at(&self, spec: SpecKey) -> Option<Timestamp> {
+    pub(crate) fn penalty_expiry(&self, spec: SpecKey) -> Option<Timestamp> {
         let mut held = self.of(spec)?.clone();
         held.retain(|_, tally| tally.counts());
         if held.is_empty() {
@@ -172,7 +174,7 @@ pub(crate) fn spec_key(task: &Task) -> SpecKey {
 }
 
 /// Returns the time of a failure, preferring the manager's clock to the agent's.
-fn moment(task: &Task) -> Timestamp {
+fn failure_time(task: &Task) -> Timestamp {
     if task.status.applied_at.is_set() {
         task.status.applied_at
     } else {

@@ -6,7 +6,7 @@
 use types::node::NodeDescription;
 use types::{Availability, Node, NodeState};
 
-use crate::account::Account;
+use crate::account::NodeUsage;
 use crate::affinity::{self, Affinity};
 use crate::constraint::{self, Constraint};
 use crate::requirements::{Plugin, Requirements, normal_arch};
@@ -160,7 +160,7 @@ impl Constraints {
         let missed = constraints.filter(|c| c.is_soft() && !constraint::matches(c, node));
         let images = self.affinities.iter().flatten();
         let without = images
-            .filter(|a| a.is_soft() && a.is_static() && !a.holds(a.finds_image(node)))
+            .filter(|a| a.is_soft() && a.is_static() && !a.holds(a.matches_node_images(node)))
             .count();
         u8::try_from(missed.count() + without).unwrap_or(u8::MAX)
     }
@@ -175,21 +175,21 @@ impl Constraints {
 }
 
 /// Parses the constraints and affinities of a task.
-pub(crate) fn read_constraints(asked: &Requirements) -> Constraints {
-    let affinities = asked.affinities.iter().map(|text| affinity::parse(text));
+pub(crate) fn parse_constraints(reqs: &Requirements) -> Constraints {
+    let affinities = reqs.affinities.iter().map(|text| affinity::parse(text));
     Constraints {
-        constraints: constraint::parse_all(&asked.constraints).ok(),
+        constraints: constraint::parse_all(&reqs.constraints).ok(),
         affinities: affinities.collect::<Result<_, _>>().ok(),
     }
 }
 
 /// Returns the first node filter that rejects a node.
 pub(crate) fn check_node(
-    asked: &Requirements,
+    reqs: &Requirements,
     constraints: &Constraints,
     node: &Node,
 ) -> Option<Filter> {
-    if asked.cluster_volumes {
+    if reqs.cluster_volumes {
         return Some(Filter::Volumes);
     }
     if node.status.state != NodeState::Ready {
@@ -199,13 +199,13 @@ pub(crate) fn check_node(
         return Some(Filter::Availability);
     }
     let described = node.description.as_deref();
-    if !asked.platforms.is_empty() && !described.is_some_and(|d| on_platform(asked, d)) {
+    if !reqs.platforms.is_empty() && !described.is_some_and(|d| on_platform(reqs, d)) {
         return Some(Filter::Platform);
     }
-    if described.is_some_and(|d| asked.plugins.iter().any(|p| !has_plugin(d, p))) {
+    if described.is_some_and(|d| reqs.plugins.iter().any(|p| !has_plugin(d, p))) {
         return Some(Filter::Plugins);
     }
-    if lacks_encryption(asked, node) || (asked.is_in_mesh && node.blocks_mesh()) {
+    if lacks_encryption(reqs, node) || (reqs.is_in_mesh && node.blocks_mesh()) {
         return Some(Filter::Plugins);
     }
     let hold = |all: &Vec<Constraint>| {
@@ -215,27 +215,27 @@ pub(crate) fn check_node(
     if !constraints.constraints.as_ref().is_some_and(hold) {
         return Some(Filter::Constraints);
     }
-    if let Some((filter, _)) = check_run_options(asked, node) {
+    if let Some((filter, _)) = check_run_options(reqs, node) {
         return Some(filter);
     }
     let hold = |all: &Vec<Affinity>| {
         let mut hard = all.iter().filter(|a| !a.is_soft() && a.is_static());
-        hard.all(|a| a.holds(a.finds_image(node)))
+        hard.all(|a| a.holds(a.matches_node_images(node)))
     };
     let satisfied = constraints.affinities.as_ref().is_some_and(hold);
     (!satisfied).then_some(Filter::Affinity)
 }
 
 /// Whether a task's traffic must be encrypted, and the node cannot do that.
-pub(crate) fn lacks_encryption(asked: &Requirements, node: &Node) -> bool {
-    let asks = |name: &str| asked.plugins.iter().any(|plugin| plugin.name == name);
+pub(crate) fn lacks_encryption(reqs: &Requirements, node: &Node) -> bool {
+    let asks = |name: &str| reqs.plugins.iter().any(|plugin| plugin.name == name);
     let is_covered = node.data_path.must_encrypt && asks(types::node::NETWORK_PLUGIN);
     (is_covered || asks(types::data_path::PLUGIN)) && !node.can_encrypt()
 }
 
 /// Returns the run-option filter that rejects a node, and the reason as a sentence fragment.
-pub(crate) fn check_run_options(asked: &Requirements, node: &Node) -> Option<(Filter, String)> {
-    let needs = asked.run.as_ref()?;
+pub(crate) fn check_run_options(reqs: &Requirements, node: &Node) -> Option<(Filter, String)> {
+    let needs = reqs.run.as_ref()?;
     let silent = NodeDescription::default();
     let described = node.description.as_deref().unwrap_or(&silent);
     let lacking = needs
@@ -246,18 +246,22 @@ pub(crate) fn check_run_options(asked: &Requirements, node: &Node) -> Option<(Fi
 
 /// Checks resources and host ports. The caller checks [`Filter::Affinity`] and
 /// [`Filter::MaxReplicas`], which need task counts per service.
-pub(crate) fn check_room(asked: &Requirements, node: &Node, account: &Account) -> Option<Filter> {
-    if account.lacks(asked, node).is_some() {
+pub(crate) fn check_capacity(
+    reqs: &Requirements,
+    node: &Node,
+    usage: &NodeUsage,
+) -> Option<Filter> {
+    if usage.shortage(reqs, node).is_some() {
         return Some(Filter::Resources);
     }
-    let clash = asked.ports.iter().any(|port| account.uses(port));
+    let clash = reqs.ports.iter().any(|port| usage.uses(port));
     clash.then_some(Filter::HostPorts)
 }
 
-fn on_platform(asked: &Requirements, described: &NodeDescription) -> bool {
+fn on_platform(reqs: &Requirements, described: &NodeDescription) -> bool {
     let os = described.platform.os.to_lowercase();
     let arch = normal_arch(&described.platform.architecture);
-    asked.platforms.iter().any(|(wanted_os, wanted_arch)| {
+    reqs.platforms.iter().any(|(wanted_os, wanted_arch)| {
         (wanted_os.is_empty() || *wanted_os == os)
             && (wanted_arch.is_empty() || *wanted_arch == arch)
     })
@@ -268,12 +272,12 @@ fn on_platform(asked: &Requirements, described: &NodeDescription) -> bool {
 /// other plugins must be listed.
 pub(crate) fn has_plugin(described: &NodeDescription, wanted: &Plugin) -> bool {
     let engine = &described.engine;
-    let says_nothing = engine.version.is_empty()
+    let lists_nothing = engine.version.is_empty()
         && engine
             .plugins
             .iter()
             .all(|p| p.kind == types::ingress::PLUGIN_KIND);
-    if says_nothing && matches!(wanted.kind, "Volume" | "Log") {
+    if lists_nothing && matches!(wanted.kind, "Volume" | "Log") {
         return true;
     }
     let mut of_kind = engine

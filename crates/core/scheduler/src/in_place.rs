@@ -9,11 +9,11 @@ pub fn keeps_node(had: &ServiceSpec, has: &ServiceSpec) -> bool {
         let placement = spec.task.placement.as_ref();
         placement.map(|p| p.preferences.clone()).unwrap_or_default()
     };
-    let wishes_hold = had.options.affinities == has.options.affinities
+    let same_preferences = had.options.affinities == has.options.affinities
         && had.options.strategy == has.options.strategy
         && preferences(had) == preferences(has);
     let mounts = |spec: &ServiceSpec| volumes::named_volumes(spec).cloned().collect::<Vec<_>>();
-    wishes_hold && !volumes::has_claims(has) && mounts(had) == mounts(has)
+    same_preferences && !volumes::has_claims(has) && mounts(had) == mounts(has)
 }
 
 /// Whether a task of one spec is replaced by a standby of the other, at this feature level.

@@ -36,5 +36,5 @@ mod tests;
 
 pub use failures::Failures;
 pub use filter::{FILTERS, Filter};
-pub use scheduler::{STEPS_MAX, Scheduler, TEXT_INTERVAL};
+pub use scheduler::{REASON_INTERVAL, STEPS_MAX, Scheduler};
 pub use simulate::{SimulatedTask, Simulation, simulate};

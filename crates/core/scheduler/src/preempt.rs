@@ -16,30 +16,30 @@ use store::{Action, Guard, State, Step};
 use types::task::{DISPLACED, Eviction};
 use types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
-use crate::account::{Account, Share};
+use crate::account::{NodeUsage, Share};
 use crate::failures::{Tally, penalty};
 use crate::filter;
-use crate::index::{NodeIndex, Place, occupied};
+use crate::index::{NodeIndex, NodePos, occupied};
 use crate::queue::GroupKey;
-use crate::requirements::{Load, Requirements, displaceable};
+use crate::requirements::{Load, Requirements, preemptible};
 use crate::resolved_affinities::ResolvedAffinities;
 
 /// The maximum number of viable nodes that one search compares.
 const CHOICES_MAX: usize = 64;
 
 /// The maximum number of preemption searches in one plan.
-pub(crate) const ROOMS_PER_PLAN_MAX: usize = 64;
+pub(crate) const PREEMPTIONS_MAX: usize = 64;
 
 /// The pending reason of a nominated task.
-pub(crate) const WAITS: &str = "waiting for other tasks to end and make room";
+pub(crate) const AWAITING_VICTIMS: &str = "waiting for other tasks to end and make room";
 
 /// Capacity that is reserved for a task until its victims have ended.
 #[derive(Debug, Clone)]
-pub(crate) struct Promise {
+pub(crate) struct Nomination {
     /// The task's group, or `None` if the task is preassigned.
     pub(crate) group: Option<GroupKey>,
     /// The position of the nominated node.
-    pub(crate) place: Place,
+    pub(crate) pos: NodePos,
     /// The nominated node.
     pub(crate) node: NodeId,
     /// The reserved capacity.
@@ -55,7 +55,7 @@ pub(crate) struct Preemption<'a> {
     pub(crate) view: &'a State,
     pub(crate) index: &'a NodeIndex,
     /// The task's requirements.
-    pub(crate) asked: &'a Requirements,
+    pub(crate) reqs: &'a Requirements,
     pub(crate) affinities: &'a ResolvedAffinities,
     pub(crate) priority: u8,
     pub(crate) service: Option<ServiceId>,
@@ -64,7 +64,7 @@ pub(crate) struct Preemption<'a> {
     /// Recent failures of its spec, by node.
     pub(crate) failed: Option<&'a BTreeMap<NodeId, Tally>>,
     /// The tasks that this plan already preempts.
-    pub(crate) leaving: &'a BTreeSet<TaskId>,
+    pub(crate) stopping: &'a BTreeSet<TaskId>,
 }
 
 /// The number of victims, their highest priority, the sum of their priorities, and the age of the
@@ -73,46 +73,46 @@ type Cost = (usize, u8, u32, Reverse<Timestamp>);
 
 impl Preemption<'_> {
     /// Returns the cheapest nomination among nodes that pass the node filters.
-    pub(crate) fn room(&self, places: &[Place]) -> Option<Promise> {
+    pub(crate) fn find_best(&self, positions: &[NodePos]) -> Option<Nomination> {
         // Prefer any node that needs no new victims.
-        let coming = places.iter().filter(|place| self.is_enough(**place));
-        let mut coming = coming.filter_map(|place| self.room_at(*place));
-        if let Some((_, promise)) = coming.find(|(cost, _)| cost.0 == 0) {
-            return Some(promise);
+        let freeing = positions.iter().filter(|pos| self.frees_enough(**pos));
+        let mut freeing = freeing.filter_map(|pos| self.evaluate(*pos));
+        if let Some((_, nomination)) = freeing.find(|(cost, _)| cost.0 == 0) {
+            return Some(nomination);
         }
-        let mut best: Option<(Cost, Promise)> = None;
+        let mut best: Option<(Cost, Nomination)> = None;
         let mut choices = 0;
-        for place in places {
-            let Some((cost, promise)) = self.room_at(*place) else {
+        for pos in positions {
+            let Some((cost, nomination)) = self.evaluate(*pos) else {
                 continue;
             };
             choices += 1;
             let done = cost.0 == 0 || choices == CHOICES_MAX;
             if best.as_ref().is_none_or(|(b, _)| cost < *b) {
-                best = Some((cost, promise));
+                best = Some((cost, nomination));
             }
             if done {
                 break;
             }
         }
-        best.map(|(_, promise)| promise)
+        best.map(|(_, nomination)| nomination)
     }
 
     /// Whether the tasks that are already stopping will free enough CPU and memory.
-    fn is_enough(&self, place: Place) -> bool {
-        let entry = self.index.entry(place);
-        let leaving = entry.account.leaving();
-        let node = entry.node.as_ref().filter(|_| leaving.tasks > 0);
-        node.is_some_and(|node| self.suffices(node, &entry.account, leaving))
+    fn frees_enough(&self, pos: NodePos) -> bool {
+        let entry = self.index.entry(pos);
+        let stopping = entry.usage.stopping();
+        let node = entry.node.as_ref().filter(|_| stopping.tasks > 0);
+        node.is_some_and(|node| self.suffices(node, &entry.usage, stopping))
     }
 
-    fn room_at(&self, place: Place) -> Option<(Cost, Promise)> {
-        let entry = self.index.entry(place);
+    fn evaluate(&self, pos: NodePos) -> Option<(Cost, Nomination)> {
+        let entry = self.index.entry(pos);
         let node = entry.node.as_ref()?;
-        if !self.may_help(node, &entry.account) || !self.is_open(place, entry.id) {
+        if !self.may_help(node, &entry.usage) || !self.is_eligible(pos, entry.id) {
             return None;
         }
-        let mut account = entry.account.clone();
+        let mut usage = entry.usage.clone();
         let mut lower: Vec<&Arc<Task>> = Vec::new();
         let mut relied_on = Vec::new();
         for task in self.view.tasks().on_node(entry.id) {
@@ -120,66 +120,66 @@ impl Preemption<'_> {
                 continue;
             }
             if task.desired_state > TaskState::Complete {
-                account.remove(&Load::of(task));
-            } else if self.leaving.contains(&task.id) {
-                account.remove(&Load::of(task));
+                usage.remove(&Load::of(task));
+            } else if self.stopping.contains(&task.id) {
+                usage.remove(&Load::of(task));
                 relied_on.push(task.id);
-            } else if self.may_displace(task) {
+            } else if self.may_preempt(task) {
                 lower.push(task);
             }
         }
         let priority = |t: &Task| priority(self.view, t);
         lower.sort_by_key(|t| (priority(t), Reverse(t.meta.created_at), Reverse(t.id)));
-        let victims = self.victims(node, &mut account, &lower)?;
+        let victims = self.victims(node, &mut usage, &lower)?;
         debug_assert!(
             victims.iter().all(|t| priority(t) < Some(self.priority)),
             "only tasks of lower priority give way"
         );
-        let promise = Promise {
+        let nomination = Nomination {
             group: self.group,
-            place,
+            pos,
             node: entry.id,
-            load: promised_load(self.asked, &account, node),
+            load: nominated_load(self.reqs, &usage, node),
             victims: victims.iter().map(|t| t.id).collect(),
             relied_on,
         };
-        Some((cost(self.view, &victims), promise))
+        Some((cost(self.view, &victims), nomination))
     }
 
     /// Whether preempting all eligible tasks would free enough CPU and memory.
-    fn may_help(&self, node: &Node, account: &Account) -> bool {
-        let below = account.below(self.priority);
-        below.tasks > 0 && self.suffices(node, account, below)
+    fn may_help(&self, node: &Node, usage: &NodeUsage) -> bool {
+        let below = usage.below(self.priority);
+        below.tasks > 0 && self.suffices(node, usage, below)
     }
 
     /// Whether there is enough CPU and memory once a share of them is free.
-    fn suffices(&self, node: &Node, account: &Account, freed: Share) -> bool {
+    fn suffices(&self, node: &Node, usage: &NodeUsage, freed: Share) -> bool {
         let Some(described) = &node.description else {
             return true;
         };
-        let (asked, has) = (self.asked, &described.resources);
-        let fits = |asked: i64, left: i64| asked <= 0 || asked <= left;
+        let (reqs, has) = (self.reqs, &described.resources);
+        let fits = |reqs: i64, left: i64| reqs <= 0 || reqs <= left;
         fits(
-            asked.nano_cpus,
-            has.nano_cpus - account.nano_cpus + freed.nano_cpus,
+            reqs.nano_cpus,
+            has.nano_cpus - usage.nano_cpus + freed.nano_cpus,
         ) && fits(
-            asked.memory_bytes,
-            has.memory_bytes - account.memory_bytes + freed.memory_bytes,
+            reqs.memory_bytes,
+            has.memory_bytes - usage.memory_bytes + freed.memory_bytes,
         )
     }
 
     /// Checks the replica limit, the failure penalty and affinities, which preemption cannot fix.
-    fn is_open(&self, place: Place, node: NodeId) -> bool {
-        let most = self.asked.max_replicas;
-        let here = u64::from(self.index.service_tasks(self.service, place));
-        (most == 0 || here < most)
+    fn is_eligible(&self, pos: NodePos, node: NodeId) -> bool {
+        let limit = self.reqs.max_replicas;
+        let here = u64::from(self.index.service_tasks(self.service, pos));
+        (limit == 0 || here < limit)
             && penalty(self.failed, node) == 0
-            && self.affinities.hold(self.index, self.view, place)
+            && self.affinities.hold(self.index, self.view, pos)
     }
 
-    fn may_displace(&self, task: &Task) -> bool {
+    fn may_preempt(&self, task: &Task) -> bool {
         priority(self.view, task).is_some_and(|priority| priority < self.priority)
-            && !self.affinities.need(task)
+            && !self.affinities.attracts(task)
     }
 
     /// Selects a minimal set of victims and removes them from `usage`. Returns `None` if even all
@@ -187,43 +187,43 @@ impl Preemption<'_> {
     fn victims<'t>(
         &self,
         node: &Node,
-        account: &mut Account,
+        usage: &mut NodeUsage,
         lower: &[&'t Arc<Task>],
     ) -> Option<Vec<&'t Arc<Task>>> {
-        let fits = |account: &Account| filter::check_room(self.asked, node, account).is_none();
-        if fits(account) {
+        let fits = |usage: &NodeUsage| filter::check_capacity(self.reqs, node, usage).is_none();
+        if fits(usage) {
             return Some(Vec::new());
         }
         for task in lower {
             let load = Load::of(task);
-            account.remove(&load);
-            if fits(account) {
+            usage.remove(&load);
+            if fits(usage) {
                 return Some(vec![task]);
             }
-            account.add(&load);
+            usage.add(&load);
         }
         let mut taken = Vec::new();
         for task in lower {
-            account.remove(&Load::of(task));
+            usage.remove(&Load::of(task));
             taken.push(*task);
-            if fits(account) {
+            if fits(usage) {
                 break;
             }
         }
-        if !fits(account) {
+        if !fits(usage) {
             return None;
         }
         // Spare the victims that turn out to be unnecessary, highest priority first.
         for at in (0..taken.len()).rev() {
             let load = Load::of(taken[at]);
-            account.add(&load);
-            if fits(account) {
+            usage.add(&load);
+            if fits(usage) {
                 taken.remove(at);
             } else {
-                account.remove(&load);
+                usage.remove(&load);
             }
         }
-        debug_assert!(fits(account), "those that are spared were not needed");
+        debug_assert!(fits(usage), "those that are spared were not needed");
         Some(taken)
     }
 }
@@ -233,7 +233,7 @@ impl Preemption<'_> {
 fn priority(view: &State, task: &Task) -> Option<u8> {
     let service = task.service_id.and_then(|id| view.services().get(id));
     let present = service.map_or(0, |s| s.spec.options.priority);
-    displaceable(task).map(|own| own.max(present))
+    preemptible(task).map(|own| own.max(present))
 }
 
 fn cost(view: &State, victims: &[&Arc<Task>]) -> Cost {
@@ -247,7 +247,7 @@ fn cost(view: &State, victims: &[&Arc<Task>]) -> Cost {
     )
 }
 
-impl Promise {
+impl Nomination {
     /// Whether a pending task can still use the nominated node.
     pub(crate) fn is_for(&self, task: &Task) -> bool {
         task.node_id.is_none_or(|node| node == self.node)
@@ -261,10 +261,10 @@ impl Promise {
     }
 
     /// Returns the step that stops all victims atomically, or `None` if there are no victims.
-    pub(crate) fn step(&self, view: &State, urgent: &Task, now: Timestamp) -> Option<Step> {
+    pub(crate) fn step(&self, view: &State, preemptor: &Task, now: Timestamp) -> Option<Step> {
         let victims = self.victims.iter().filter_map(|id| view.tasks().get(*id));
         let mut step = Step::default();
-        step.guards.push(Guard::task(urgent));
+        step.guards.push(Guard::task(preemptor));
         let node = view.nodes().get(self.node).map(|n| Guard::node(n));
         // Stopping the victims is pointless if the node becomes unavailable first.
         step.guards.extend(node);
@@ -277,7 +277,7 @@ impl Promise {
             step.guards.extend(service);
             let status = TaskStatus {
                 timestamp: now,
-                err: reason(view, victim, urgent).into(),
+                err: reason(view, victim, preemptor).into(),
                 ..victim.status.clone()
             };
             step.actions.push(Action::Report {
@@ -286,7 +286,7 @@ impl Promise {
             });
             step.actions.push(Action::Evict {
                 task: victim.id,
-                cause: Eviction::PreemptedBy(urgent.id),
+                cause: Eviction::PreemptedBy(preemptor.id),
             });
             step.actions.push(Action::Desire {
                 task: victim.id,
@@ -298,36 +298,36 @@ impl Promise {
 }
 
 /// Returns the pending task that is waiting for `victim` to end.
-pub(crate) fn makes_room_for<'s>(view: &'s State, victim: &Task) -> Option<&'s Arc<Task>> {
-    let Eviction::PreemptedBy(urgent) = view.eviction(victim)? else {
+pub(crate) fn preemptor_of<'s>(view: &'s State, victim: &Task) -> Option<&'s Arc<Task>> {
+    let Eviction::PreemptedBy(preemptor) = view.eviction(victim)? else {
         return None;
     };
-    let urgent = view.tasks().get(urgent)?;
-    let there = urgent.node_id.is_none() || urgent.node_id == victim.node_id;
-    let waits = urgent.status.state == TaskState::Pending && there;
+    let preemptor = view.tasks().get(preemptor)?;
+    let there = preemptor.node_id.is_none() || preemptor.node_id == victim.node_id;
+    let waits = preemptor.status.state == TaskState::Pending && there;
     let ends = occupied(victim).is_some() && victim.desired_state > TaskState::Complete;
-    (waits && ends).then_some(urgent)
+    (waits && ends).then_some(preemptor)
 }
 
 /// Returns the load to reserve for a nominated task.
-pub(crate) fn promised_load(asked: &Requirements, account: &Account, node: &Node) -> Load {
+pub(crate) fn nominated_load(reqs: &Requirements, usage: &NodeUsage, node: &Node) -> Load {
     Load {
-        nano_cpus: asked.nano_cpus,
-        memory_bytes: asked.memory_bytes,
-        generic: account.claim(asked, node),
-        ports: asked.ports.clone(),
+        nano_cpus: reqs.nano_cpus,
+        memory_bytes: reqs.memory_bytes,
+        generic: usage.claim(reqs, node),
+        ports: reqs.ports.clone(),
         active: false,
-        promised: true,
-        displaceable: None,
+        nominated: true,
+        preemptible: None,
     }
 }
 
 /// Formats the status message of a victim.
-fn reason(view: &State, victim: &Task, urgent: &Task) -> String {
-    let high = &urgent.service_spec;
+fn reason(view: &State, victim: &Task, preemptor: &Task) -> String {
+    let high = &preemptor.service_spec;
     format!(
         "{DISPLACED}task {} of service {} (priority {} over {})",
-        urgent.id,
+        preemptor.id,
         high.annotations.name,
         high.options.priority,
         priority(view, victim).unwrap_or_default()

@@ -11,12 +11,12 @@ use crate::classes::{ClassId, Classes};
 use crate::failures::SpecKey;
 
 /// The priority of a service; the highest comes first.
-pub(crate) type Urgency = Reverse<u8>;
+pub(crate) type Priority = Reverse<u8>;
 
 /// Identifies tasks that are scheduled together: same service, spec version and requirements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
-    pub(crate) urgency: Urgency,
+    pub(crate) priority: Priority,
     pub(crate) service: Option<ServiceId>,
     pub(crate) spec_version: Option<u64>,
     pub(crate) class: ClassId,
@@ -33,18 +33,18 @@ impl GroupKey {
         self.service == task.service_id && self.spec_version == task.spec_version
     }
 
-    fn first(urgency: Urgency) -> Self {
+    fn first(priority: Priority) -> Self {
         Self {
-            urgency,
+            priority,
             service: None,
             spec_version: None,
             class: 0,
         }
     }
 
-    fn last(urgency: Urgency) -> Self {
+    fn last(priority: Priority) -> Self {
         Self {
-            urgency,
+            priority,
             service: Some(ServiceId::MAX),
             spec_version: Some(u64::MAX),
             class: ClassId::MAX,
@@ -58,7 +58,7 @@ pub(crate) struct Group {
     /// The tasks.
     pub(crate) tasks: BTreeSet<TaskId>,
     /// The pending reason, if it was written to all of the tasks.
-    pub(crate) told: Option<Arc<str>>,
+    pub(crate) reason: Option<Arc<str>>,
 }
 
 /// What a task waits for.
@@ -76,7 +76,7 @@ enum Wait {
 
 /// The restriction that volumes put on a task, which then bypasses its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Anchor {
+pub(crate) enum VolumePin {
     /// It runs on this node or waits.
     Node(NodeId),
     /// No node can run it.
@@ -89,11 +89,11 @@ pub(crate) struct Queue {
     groups: BTreeMap<GroupKey, Group>,
     /// The groups to try. The others are known to be unschedulable.
     ready: BTreeSet<GroupKey>,
-    made_for: BTreeMap<NodeId, BTreeSet<TaskId>>,
+    preassigned: BTreeMap<NodeId, BTreeSet<TaskId>>,
     /// Nodes whose tasks are to be checked.
     unchecked: BTreeSet<NodeId>,
-    unwanted: BTreeSet<TaskId>,
-    anchors: BTreeMap<TaskId, Anchor>,
+    cancelled: BTreeSet<TaskId>,
+    pins: BTreeMap<TaskId, VolumePin>,
     /// The group of the last removed task. Tasks of a group are usually removed together, and a
     /// lookup is cheaper than computing their requirements again.
     left: Option<GroupKey>,
@@ -107,27 +107,22 @@ impl Queue {
         Some(match task.node_id {
             _ if task.desired_state >= TaskState::Shutdown => Wait::End,
             Some(node) => Wait::Check(node),
-            None => match self.anchors.get(&task.id) {
-                Some(Anchor::Node(node)) => Wait::Check(*node),
-                Some(Anchor::Blocked) => Wait::Operator,
+            None => match self.pins.get(&task.id) {
+                Some(VolumePin::Node(node)) => Wait::Check(*node),
+                Some(VolumePin::Blocked) => Wait::Operator,
                 None => Wait::Node,
             },
         })
     }
 
     /// Changes the pin of a pending task, and queues the task again.
-    pub(crate) fn set_anchor(
-        &mut self,
-        task: &Task,
-        anchor: Option<Anchor>,
-        classes: &mut Classes,
-    ) {
+    pub(crate) fn set_pin(&mut self, task: &Task, pin: Option<VolumePin>, classes: &mut Classes) {
         if let Some(wait) = self.wait_of(task) {
             self.remove(task, wait, classes);
         }
-        match anchor {
-            Some(anchor) => self.anchors.insert(task.id, anchor),
-            None => self.anchors.remove(&task.id),
+        match pin {
+            Some(pin) => self.pins.insert(task.id, pin),
+            None => self.pins.remove(&task.id),
         };
         if let Some(wait) = self.wait_of(task) {
             self.insert(task, wait, classes);
@@ -143,7 +138,7 @@ impl Queue {
         }
         if let (Some(old), Some(new)) = (old, new)
             && was == is
-            && asks_alike(old, new)
+            && is_same_group(old, new)
         {
             // The scheduler's own status message needs no retry. Any other change does, because it
             // invalidates steps that guard the previous version.
@@ -155,7 +150,7 @@ impl Queue {
         if let (Some(task), Some(wait)) = (old, was) {
             self.remove(task, wait, classes);
             if is.is_none() {
-                self.anchors.remove(&task.id);
+                self.pins.remove(&task.id);
             }
         }
         if let (Some(task), Some(wait)) = (new, is) {
@@ -174,9 +169,13 @@ impl Queue {
     }
 
     /// Returns the first ready group of a priority that follows `after`.
-    pub(crate) fn next_ready(&self, urgency: Urgency, after: Option<GroupKey>) -> Option<GroupKey> {
-        let from = after.map_or(Included(GroupKey::first(urgency)), Excluded);
-        let until = Included(GroupKey::last(urgency));
+    pub(crate) fn next_ready(
+        &self,
+        priority: Priority,
+        after: Option<GroupKey>,
+    ) -> Option<GroupKey> {
+        let from = after.map_or(Included(GroupKey::first(priority)), Excluded);
+        let until = Included(GroupKey::last(priority));
         self.ready.range((from, until)).next().copied()
     }
 
@@ -195,19 +194,19 @@ impl Queue {
     }
 
     /// Returns the highest priority below `after` that has a ready group.
-    pub(crate) fn next_urgency(&self, after: Option<Urgency>) -> Option<Urgency> {
+    pub(crate) fn next_priority(&self, after: Option<Priority>) -> Option<Priority> {
         debug_assert!(
             self.ready.len() <= self.groups.len(),
             "only groups with tasks are tried"
         );
         let first = match after {
             None => self.ready.first(),
-            Some(urgency) => {
-                let rest = Excluded(GroupKey::last(urgency));
+            Some(priority) => {
+                let rest = Excluded(GroupKey::last(priority));
                 self.ready.range((rest, std::ops::Bound::Unbounded)).next()
             }
         };
-        first.map(|key| key.urgency)
+        first.map(|key| key.priority)
     }
 
     /// Returns the first ready group that belongs to one of `classes`.
@@ -234,20 +233,20 @@ impl Queue {
     }
 
     /// Returns the pending tasks that are preassigned or pinned to a node.
-    pub(crate) fn made_for(&self, node: NodeId) -> impl Iterator<Item = TaskId> {
-        self.made_for.get(&node).into_iter().flatten().copied()
+    pub(crate) fn preassigned(&self, node: NodeId) -> impl Iterator<Item = TaskId> {
+        self.preassigned.get(&node).into_iter().flatten().copied()
     }
 
     /// Marks the preassigned tasks of a node for a retry.
     pub(crate) fn set_unchecked(&mut self, node: NodeId) {
-        if self.made_for.contains_key(&node) {
+        if self.preassigned.contains_key(&node) {
             self.unchecked.insert(node);
         }
     }
 
     /// Marks all preassigned tasks for a retry.
     pub(crate) fn set_all_unchecked(&mut self) {
-        self.unchecked.extend(self.made_for.keys());
+        self.unchecked.extend(self.preassigned.keys());
     }
 
     /// Marks all tasks of a spec for a retry.
@@ -263,19 +262,19 @@ impl Queue {
     }
 
     /// Returns the tasks that were cancelled before they were assigned.
-    pub(crate) fn unwanted(&self) -> impl Iterator<Item = TaskId> {
-        self.unwanted.iter().copied()
+    pub(crate) fn cancelled(&self) -> impl Iterator<Item = TaskId> {
+        self.cancelled.iter().copied()
     }
 
     /// Returns all queued tasks.
     #[cfg(test)]
     pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
         let grouped = self.groups.values().flat_map(|g| &g.tasks);
-        let made_for = self.made_for.values().flatten();
+        let preassigned = self.preassigned.values().flatten();
         grouped
-            .chain(made_for)
-            .chain(&self.unwanted)
-            .chain(self.anchors.keys())
+            .chain(preassigned)
+            .chain(&self.cancelled)
+            .chain(self.pins.keys())
             .copied()
             .collect()
     }
@@ -285,7 +284,7 @@ impl Queue {
             Some(Wait::Node) => {
                 let key = key_of(task, classes.id_of(task));
                 if let Some(group) = self.groups.get_mut(&key) {
-                    group.told = None;
+                    group.reason = None;
                     self.ready.insert(key);
                 }
             }
@@ -298,10 +297,10 @@ impl Queue {
         match wait {
             Wait::Operator => {}
             Wait::End => {
-                self.unwanted.insert(task.id);
+                self.cancelled.insert(task.id);
             }
             Wait::Check(node) => {
-                self.made_for.entry(node).or_default().insert(task.id);
+                self.preassigned.entry(node).or_default().insert(task.id);
                 self.unchecked.insert(node);
             }
             Wait::Node => {
@@ -309,7 +308,7 @@ impl Queue {
                 let group = self.groups.entry(key).or_default();
                 let is_new = group.tasks.insert(task.id);
                 debug_assert!(is_new, "a task is queued once");
-                group.told = None;
+                group.reason = None;
                 self.ready.insert(key);
             }
         }
@@ -319,10 +318,10 @@ impl Queue {
         match wait {
             Wait::Operator => {}
             Wait::End => {
-                let was_queued = self.unwanted.remove(&task.id);
+                let was_queued = self.cancelled.remove(&task.id);
                 debug_assert!(was_queued, "an unwanted task waits for its end");
             }
-            Wait::Check(node) => self.remove_made_for(node, task.id),
+            Wait::Check(node) => self.remove_preassigned(node, task.id),
             Wait::Node => {
                 if let Some(key) = self.left.filter(|key| key.is_of(task))
                     && self.remove_from_group(key, task.id, classes)
@@ -337,19 +336,19 @@ impl Queue {
         }
     }
 
-    fn remove_made_for(&mut self, node: NodeId, task: TaskId) {
+    fn remove_preassigned(&mut self, node: NodeId, task: TaskId) {
         debug_assert!(
-            self.made_for
+            self.preassigned
                 .get(&node)
                 .is_some_and(|all| all.contains(&task)),
             "a task waits for the node that it was made for"
         );
-        let Some(tasks) = self.made_for.get_mut(&node) else {
+        let Some(tasks) = self.preassigned.get_mut(&node) else {
             return;
         };
         tasks.remove(&task);
         if tasks.is_empty() {
-            self.made_for.remove(&node);
+            self.preassigned.remove(&node);
             self.unchecked.remove(&node);
         }
     }
@@ -376,7 +375,7 @@ impl Queue {
 
 fn key_of(task: &Task, class: ClassId) -> GroupKey {
     GroupKey {
-        urgency: Reverse(task.service_spec.options.priority),
+        priority: Reverse(task.service_spec.options.priority),
         service: task.service_id,
         spec_version: task.spec_version,
         class,
@@ -384,7 +383,7 @@ fn key_of(task: &Task, class: ClassId) -> GroupKey {
 }
 
 /// Whether two versions of a task belong to the same group.
-fn asks_alike(old: &Task, new: &Task) -> bool {
+fn is_same_group(old: &Task, new: &Task) -> bool {
     Arc::ptr_eq(&old.service_spec, &new.service_spec)
         && old.spec_version == new.spec_version
         && old.endpoint == new.endpoint

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::options::Strategy;
 
-use crate::index::{NodeIndex, Place};
+use crate::index::{NodeIndex, NodePos};
 use crate::spread::Order;
 
 /// Names a branch of the placement preferences within a class.
@@ -15,7 +15,7 @@ pub(crate) type LeafId = u32;
 
 /// The sort key of a node. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Filed {
+pub(crate) struct RankEntry {
     /// Its branch.
     pub(crate) leaf: LeafId,
     /// The number of unsatisfied soft expressions.
@@ -24,145 +24,145 @@ pub(crate) struct Filed {
     /// in its list.
     pub(crate) order: Order,
     /// The node.
-    pub(crate) place: Place,
+    pub(crate) pos: NodePos,
 }
 
 /// The nodes that have capacity for a class.
 #[derive(Debug)]
 pub(crate) struct Ranking {
     strategy: Strategy,
-    filed: Vec<Option<Filed>>,
-    sorted: BTreeSet<Filed>,
+    entries: Vec<Option<RankEntry>>,
+    sorted: BTreeSet<RankEntry>,
     /// For `random`: unordered nodes, by branch and number of unsatisfied soft expressions.
-    lists: BTreeMap<(LeafId, u8), Vec<Place>>,
+    lists: BTreeMap<(LeafId, u8), Vec<NodePos>>,
     /// The offset up to which the change log was applied.
     read: u64,
 }
 
 /// The content of a ranking, independent of its history.
 #[cfg(test)]
-pub(crate) type Content = (Vec<Filed>, BTreeMap<(LeafId, u8), BTreeSet<Place>>);
+pub(crate) type Content = (Vec<RankEntry>, BTreeMap<(LeafId, u8), BTreeSet<NodePos>>);
 
 impl Ranking {
     /// Builds or updates a ranking. `rank_entry` returns a node's sort key, or `None` if it is
     /// full.
-    pub(crate) fn follow(
+    pub(crate) fn refresh(
         ranking: &mut Option<Self>,
         strategy: Strategy,
         index: &mut NodeIndex,
-        file: impl Fn(Place, &NodeIndex) -> Option<Filed>,
+        rank_entry: impl Fn(NodePos, &NodeIndex) -> Option<RankEntry>,
     ) {
         let known = ranking.as_mut().filter(|r| r.strategy == strategy);
         let changed = known.and_then(|r| Some((index.changed_since(r.read)?, r)));
         match changed {
             Some((changed, ranking)) => {
-                for place in changed {
-                    ranking.put(place, file(place, index));
+                for pos in changed {
+                    ranking.put(pos, rank_entry(pos, index));
                 }
                 ranking.read = index.read_changes();
             }
             None => {
                 let found = (0..)
                     .zip(index.entries())
-                    .map(|(place, _)| file(place, index))
+                    .map(|(pos, _)| rank_entry(pos, index))
                     .collect();
                 *ranking = Some(Self::new(strategy, found, index.read_changes()));
             }
         }
     }
 
-    fn new(strategy: Strategy, filed: Vec<Option<Filed>>, read: u64) -> Self {
+    fn new(strategy: Strategy, entries: Vec<Option<RankEntry>>, read: u64) -> Self {
         let mut ranking = Self {
             strategy,
-            filed: Vec::new(),
+            entries: Vec::new(),
             sorted: BTreeSet::new(),
             lists: BTreeMap::new(),
             read,
         };
         if ranking.draws() {
-            for (place, filed) in (0..).zip(filed) {
-                ranking.put(place, filed);
+            for (pos, entry) in (0..).zip(entries) {
+                ranking.put(pos, entry);
             }
         } else {
-            ranking.sorted = filed.iter().flatten().copied().collect();
-            ranking.filed = filed;
+            ranking.sorted = entries.iter().flatten().copied().collect();
+            ranking.entries = entries;
         }
         ranking
     }
 
     /// Nodes of a branch in order.
-    pub(crate) fn sorted(&self, leaf: LeafId) -> impl Iterator<Item = &Filed> {
-        let first = Filed {
+    pub(crate) fn sorted(&self, leaf: LeafId) -> impl Iterator<Item = &RankEntry> {
+        let first = RankEntry {
             leaf,
             misses: 0,
             order: (0, 0),
-            place: 0,
+            pos: 0,
         };
         self.sorted
             .range(first..)
-            .take_while(move |filed| filed.leaf == leaf)
+            .take_while(move |entry| entry.leaf == leaf)
     }
 
     /// Returns the lists that `random` draws from in a branch, best first.
-    pub(crate) fn lists(&self, leaf: LeafId) -> impl Iterator<Item = &[Place]> {
+    pub(crate) fn lists(&self, leaf: LeafId) -> impl Iterator<Item = &[NodePos]> {
         let lists = self.lists.range((leaf, 0)..=(leaf, u8::MAX));
-        lists.map(|(_, places)| places.as_slice())
+        lists.map(|(_, positions)| positions.as_slice())
     }
 
     fn draws(&self) -> bool {
         self.strategy == Strategy::Random
     }
 
-    fn put(&mut self, place: Place, filed: Option<Filed>) {
+    fn put(&mut self, pos: NodePos, entry: Option<RankEntry>) {
         debug_assert!(
-            filed.is_none_or(|filed| filed.place == place),
+            entry.is_none_or(|entry| entry.pos == pos),
             "a node is filed under its own place"
         );
-        let at = place as usize;
-        if self.filed.len() <= at {
-            self.filed.resize(at + 1, None);
+        let at = pos as usize;
+        if self.entries.len() <= at {
+            self.entries.resize(at + 1, None);
         }
         if self.draws() {
-            return self.put_in_list(place, filed);
+            return self.put_in_list(pos, entry);
         }
-        if self.filed[at] == filed {
+        if self.entries[at] == entry {
             return;
         }
-        if let Some(old) = std::mem::replace(&mut self.filed[at], filed) {
+        if let Some(old) = std::mem::replace(&mut self.entries[at], entry) {
             let was_sorted = self.sorted.remove(&old);
             debug_assert!(was_sorted, "what is filed is in the order");
         }
-        self.sorted.extend(filed);
+        self.sorted.extend(entry);
     }
 
-    fn put_in_list(&mut self, place: Place, filed: Option<Filed>) {
-        let list_of = |filed: Filed| (filed.leaf, filed.misses);
-        let old = self.filed[place as usize];
-        if old.map(list_of) == filed.map(list_of) {
+    fn put_in_list(&mut self, pos: NodePos, entry: Option<RankEntry>) {
+        let list_of = |entry: RankEntry| (entry.leaf, entry.misses);
+        let old = self.entries[pos as usize];
+        if old.map(list_of) == entry.map(list_of) {
             return;
         }
         if let Some(list) = old.map(list_of)
-            && let Some(places) = self.lists.get_mut(&list)
+            && let Some(positions) = self.lists.get_mut(&list)
         {
             let at = old.map_or(0, |o| o.order.0);
-            let listed = places.swap_remove(at as usize);
-            debug_assert_eq!(listed, place, "a node knows its position in its list");
-            match places.get(at as usize) {
+            let listed = positions.swap_remove(at as usize);
+            debug_assert_eq!(listed, pos, "a node knows its position in its list");
+            match positions.get(at as usize) {
                 // `swap_remove` moved the last node to this index.
                 Some(moved) => {
-                    if let Some(moved) = &mut self.filed[*moved as usize] {
+                    if let Some(moved) = &mut self.entries[*moved as usize] {
                         moved.order.0 = at;
                     }
                 }
-                None if places.is_empty() => _ = self.lists.remove(&list),
+                None if positions.is_empty() => _ = self.lists.remove(&list),
                 None => {}
             }
         }
-        self.filed[place as usize] = filed.map(|mut filed| {
-            let places = self.lists.entry(list_of(filed)).or_default();
-            filed.order.0 = u32::try_from(places.len()).expect("places are 32 bits wide");
-            places.push(place);
-            filed
+        self.entries[pos as usize] = entry.map(|mut entry| {
+            let positions = self.lists.entry(list_of(entry)).or_default();
+            entry.order.0 = u32::try_from(positions.len()).expect("places are 32 bits wide");
+            positions.push(pos);
+            entry
         });
     }
 
@@ -170,7 +170,7 @@ impl Ranking {
     #[cfg(test)]
     pub(crate) fn content(&self) -> Content {
         let lists = self.lists.iter();
-        let lists = lists.map(|(list, places)| (*list, places.iter().copied().collect()));
+        let lists = lists.map(|(list, positions)| (*list, positions.iter().copied().collect()));
         (self.sorted.iter().copied().collect(), lists.collect())
     }
 

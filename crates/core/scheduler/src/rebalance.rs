@@ -16,7 +16,7 @@ use store::State;
 use types::options::Strategy;
 use types::{Node, NodeId, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp};
 
-use crate::account::Account;
+use crate::account::NodeUsage;
 use crate::affinity;
 use crate::failures::{Failures, Tally, penalty};
 use crate::filter;
@@ -70,7 +70,7 @@ impl Move {
                 let m = none_or(*m);
                 format!("{from} runs {n} of {all} tasks of {service}, {to}{joined} runs {m}")
             }
-            Cause::Wishes { from: n, to: m } => format!(
+            Cause::SoftExpressions { from: n, to: m } => format!(
                 "{n} soft expressions of {service} do not hold on {from}, {m} on {to}{joined}"
             ),
             Cause::Nodes { from: n, to: m } => {
@@ -110,6 +110,7 @@ fn recent(span: Duration) -> Option<String> {
 
 /// The imbalance that a move reduces, with the counts before the move.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: MoveCause
 pub enum Cause {
     /// A preference to spread over the values of a label.
     Branch {
@@ -119,7 +120,7 @@ pub enum Cause {
         to: (String, u64),
     },
     /// The number of unsatisfied soft expressions on the two nodes.
-    Wishes {
+    SoftExpressions {
         /// On the node it leaves.
         from: u64,
         /// On the node it goes to.
@@ -145,6 +146,7 @@ pub enum Cause {
 
 /// The reason why a service is not rebalanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+// RENAME: SkipReason
 pub enum Skip {
     /// It is a global service or a job.
     Mode,
@@ -161,6 +163,7 @@ pub enum Skip {
 
 /// The result of planning a rebalance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+// RENAME: RebalancePlan
 pub struct Outlook {
     /// Moves, in the order in which they are made.
     pub moves: Vec<Move>,
@@ -177,8 +180,9 @@ pub fn plan(view: &State, scope: &Scope, now: Timestamp) -> Outlook {
 
 /// Plans moves with the same failure history as the scheduler, which includes deleted tasks.
 /// Without it, the scheduler could put a moved task back on its old node indefinitely.
+// RENAME: plan_with_failures
 pub fn plan_knowing(view: &State, scope: &Scope, failures: &Failures) -> Outlook {
-    let mut outlook = Outlook::default();
+    let mut result = Outlook::default();
     let mut services = Vec::new();
     let in_scope = |s: &Service| {
         scope
@@ -192,20 +196,20 @@ pub fn plan_knowing(view: &State, scope: &Scope, failures: &Failures) -> Outlook
             .contains(&service.id)
             .then_some(Skip::Affinity);
         match skip(view, service).or(resolved) {
-            Some(skip) => outlook.skipped.push((service.id, skip)),
+            Some(skip) => result.skipped.push((service.id, skip)),
             None => services.push(service),
         }
     }
     if services.is_empty() {
-        return outlook;
+        return result;
     }
     let mut node_loads = NodeLoads::new(view, failures);
-    services.iter().for_each(|s| node_loads.settle(s));
+    services.iter().for_each(|s| node_loads.project(s));
     let mut moves = Moves::default();
-    outlook.more = node_loads.level_all(&services, scope, &mut moves);
+    result.more = node_loads.balance_all(&services, scope, &mut moves);
     moves.list.retain(|m| m.from != m.to);
-    outlook.moves = moves.list;
-    outlook
+    result.moves = moves.list;
+    result
 }
 
 fn skip(view: &State, service: &Service) -> Option<Skip> {
@@ -235,8 +239,8 @@ fn with_affinity(view: &State) -> BTreeSet<ServiceId> {
         for affinity in own.filter(|a| !a.is_static()) {
             with_affinity.insert(service.id);
             with_affinity.extend(affinity.services(view));
-            if affinity.asks_for_tasks() {
-                let named = view.tasks().iter().filter(|t| affinity.names_task(t));
+            if affinity.selects_tasks() {
+                let named = view.tasks().iter().filter(|t| affinity.matches_task(t));
                 with_affinity.extend(named.filter_map(|t| t.service_id));
             }
         }
@@ -245,32 +249,32 @@ fn with_affinity(view: &State) -> BTreeSet<ServiceId> {
 }
 
 /// Position of a node among all.
-type At = usize;
+type NodePos = usize;
 
 /// The projected usage of all nodes.
 struct NodeLoads<'a> {
     view: &'a State,
     failures: &'a Failures,
-    nodes: Vec<(&'a Arc<Node>, Account)>,
-    places: BTreeMap<NodeId, At>,
+    nodes: Vec<(&'a Arc<Node>, NodeUsage)>,
+    positions: BTreeMap<NodeId, NodePos>,
     /// Tasks of each service on each node.
-    here: BTreeMap<ServiceId, BTreeMap<At, u64>>,
+    here: BTreeMap<ServiceId, BTreeMap<NodePos, u64>>,
     /// The new node and load of each moved task.
-    moved: BTreeMap<TaskId, (At, Load)>,
+    moved: BTreeMap<TaskId, (NodePos, Load)>,
 }
 
 /// The tasks of one service, and where they could be.
 struct ServiceTasks<'a> {
     service: ServiceId,
-    asked: Requirements,
+    reqs: Requirements,
     /// The nodes that pass the node filters and have no failure penalty.
-    fitting: Vec<At>,
+    fitting: Vec<NodePos>,
     /// The branch of each node.
     paths: Vec<Vec<String>>,
     /// Soft expressions that do not hold on each node.
     misses: Vec<u64>,
     /// Tasks that may move, by node.
-    movable: BTreeMap<At, Vec<&'a Arc<Task>>>,
+    movable: BTreeMap<NodePos, Vec<&'a Arc<Task>>>,
     /// Tasks that wait for a node.
     waiting: Vec<&'a Arc<Task>>,
 }
@@ -286,20 +290,20 @@ enum Depth {
 
 /// A move under consideration.
 #[derive(Debug, Clone, Copy)]
-struct Found {
+struct CandidateMove {
     /// The first level at which the two nodes differ; branches come first.
     level: usize,
     /// The target node's advantage at that level.
     gain: Reverse<u64>,
-    from: At,
-    to: At,
+    from: NodePos,
+    to: NodePos,
 }
 
 /// The moves so far. A task that moves twice keeps its first cause and its last target.
 #[derive(Default)]
 struct Moves {
     list: Vec<Move>,
-    places: BTreeMap<TaskId, usize>,
+    positions: BTreeMap<TaskId, usize>,
     made: usize,
 }
 
@@ -311,10 +315,10 @@ type Branches<'c> = BTreeMap<&'c [String], u64>;
 impl Moves {
     fn add(&mut self, done: Move) {
         self.made += 1;
-        match self.places.get(&done.task) {
+        match self.positions.get(&done.task) {
             Some(at) => self.list[*at].to = done.to,
             None => {
-                self.places.insert(done.task, self.list.len());
+                self.positions.insert(done.task, self.list.len());
                 self.list.push(done);
             }
         }
@@ -325,12 +329,12 @@ impl Moves {
 
 impl<'a> NodeLoads<'a> {
     fn new(view: &'a State, failures: &'a Failures) -> Self {
-        let nodes = view.nodes().iter().map(|n| (n, Account::default()));
-        let mut nodes: Vec<(&Arc<Node>, Account)> = nodes.collect();
+        let nodes = view.nodes().iter().map(|n| (n, NodeUsage::default()));
+        let mut nodes: Vec<(&Arc<Node>, NodeUsage)> = nodes.collect();
         let ids = nodes.iter().enumerate();
-        let places: BTreeMap<NodeId, At> = ids.map(|(at, (n, _))| (n.id, at)).collect();
+        let positions: BTreeMap<NodeId, NodePos> = ids.map(|(at, (n, _))| (n.id, at)).collect();
         for task in view.tasks().iter() {
-            if let Some(at) = occupied(task).and_then(|id| places.get(&id)) {
+            if let Some(at) = occupied(task).and_then(|id| positions.get(&id)) {
                 nodes[*at].1.add(&Load::of(task));
             }
         }
@@ -338,17 +342,17 @@ impl<'a> NodeLoads<'a> {
             view,
             failures,
             nodes,
-            places,
+            positions,
             here: BTreeMap::new(),
             moved: BTreeMap::new(),
         }
     }
 
-    fn total(&self, at: At) -> u64 {
+    fn total(&self, at: NodePos) -> u64 {
         u64::from(self.nodes[at].1.active)
     }
 
-    fn here(&self, service: ServiceId, at: At) -> u64 {
+    fn here(&self, service: ServiceId, at: NodePos) -> u64 {
         let counts = self.here.get(&service);
         counts.and_then(|c| c.get(&at)).copied().unwrap_or(0)
     }
@@ -367,16 +371,16 @@ impl<'a> NodeLoads<'a> {
 
     /// Projects a service's task counts: tasks that are being replaced are left out, and pending
     /// tasks count on the node that the scheduler will pick.
-    fn settle(&mut self, service: &'a Arc<Service>) {
-        let mut here: BTreeMap<At, u64> = BTreeMap::new();
+    fn project(&mut self, service: &'a Arc<Service>) {
+        let mut here: BTreeMap<NodePos, u64> = BTreeMap::new();
         for tasks in self.slots(service.id).values() {
-            let Some((newest, leaving)) = tasks.split_last() else {
+            let Some((newest, stopping)) = tasks.split_last() else {
                 continue;
             };
-            for old in leaving {
+            for old in stopping {
                 self.retire(old);
             }
-            if let Some(at) = occupied(newest).and_then(|n| self.places.get(&n)) {
+            if let Some(at) = occupied(newest).and_then(|n| self.positions.get(&n)) {
                 *here.entry(*at).or_default() += 1;
             }
         }
@@ -394,11 +398,11 @@ impl<'a> NodeLoads<'a> {
     /// Removes a task from the active count, but keeps its reservations.
     fn retire(&mut self, task: &Task) {
         let load = Load::of(task);
-        let at = occupied(task).and_then(|n| self.places.get(&n)).copied();
+        let at = occupied(task).and_then(|n| self.positions.get(&n)).copied();
         if let Some(at) = at.filter(|_| load.active) {
-            let account = &mut self.nodes[at].1;
-            account.remove(&load);
-            account.add(&Load {
+            let usage = &mut self.nodes[at].1;
+            usage.remove(&load);
+            usage.add(&Load {
                 active: false,
                 ..load
             });
@@ -420,13 +424,13 @@ impl<'a> NodeLoads<'a> {
         };
         let version = Some(service.spec_version);
         let failed = self.failures.of((Some(service.id), version));
-        let asked = Requirements::of(&next);
-        Some(ServiceTasks::new(service.id, asked, tasks, failed, self))
+        let reqs = Requirements::of(&next);
+        Some(ServiceTasks::new(service.id, reqs, tasks, failed, self))
     }
 
     /// Balances the services in turn until nothing moves, since one move may enable another.
     /// Returns whether the limit cut the moves short.
-    fn level_all(
+    fn balance_all(
         &mut self,
         services: &[&'a Arc<Service>],
         scope: &Scope,
@@ -435,9 +439,9 @@ impl<'a> NodeLoads<'a> {
         loop {
             let before = moves.made;
             for depth in [Depth::Service, Depth::Nodes] {
-                let asked = depth == Depth::Service || scope.overall;
-                for service in services.iter().filter(|_| asked) {
-                    if self.level(service, depth, scope.moves_max, moves) {
+                let reqs = depth == Depth::Service || scope.overall;
+                for service in services.iter().filter(|_| reqs) {
+                    if self.balance(service, depth, scope.moves_max, moves) {
                         return true;
                     }
                 }
@@ -449,7 +453,7 @@ impl<'a> NodeLoads<'a> {
     }
 
     /// Balances one service. Returns whether the limit cut the moves short.
-    fn level(
+    fn balance(
         &mut self,
         service: &'a Arc<Service>,
         depth: Depth,
@@ -470,10 +474,14 @@ impl<'a> NodeLoads<'a> {
         false
     }
 
-    fn carry_out(&mut self, service_tasks: &mut ServiceTasks<'a>, found: Found) -> Option<Move> {
+    fn carry_out(
+        &mut self,
+        service_tasks: &mut ServiceTasks<'a>,
+        found: CandidateMove,
+    ) -> Option<Move> {
         debug_assert_ne!(found.from, found.to, "a move leads elsewhere");
         debug_assert!(
-            service_tasks.has_room(found.to, self),
+            service_tasks.has_capacity(found.to, self),
             "a move leads to room"
         );
         let cause = service_tasks.cause(found, self);
@@ -504,14 +512,14 @@ impl<'a> NodeLoads<'a> {
         })
     }
 
-    fn charge(&mut self, service_tasks: &ServiceTasks<'_>, task: &Task, at: At) -> Load {
-        let (node, account) = &mut self.nodes[at];
+    fn charge(&mut self, service_tasks: &ServiceTasks<'_>, task: &Task, at: NodePos) -> Load {
+        let (node, usage) = &mut self.nodes[at];
         let load = Load {
-            generic: account.claim(&service_tasks.asked, node),
+            generic: usage.claim(&service_tasks.reqs, node),
             active: true,
             ..Load::of(task)
         };
-        account.add(&load);
+        usage.add(&load);
         let here = self.here.entry(service_tasks.service).or_default();
         *here.entry(at).or_default() += 1;
         load
@@ -523,15 +531,15 @@ impl<'a> NodeLoads<'a> {
 impl<'a> ServiceTasks<'a> {
     fn new(
         service: ServiceId,
-        asked: Requirements,
+        reqs: Requirements,
         tasks: Vec<&'a Arc<Task>>,
         failed: Option<&BTreeMap<NodeId, Tally>>,
         node_loads: &NodeLoads<'_>,
     ) -> Self {
-        let constraints = filter::read_constraints(&asked);
+        let constraints = filter::parse_constraints(&reqs);
         let fits = |node: &Node| {
             let failed = penalty(failed, node.id);
-            failed == 0 && filter::check_node(&asked, &constraints, node).is_none()
+            failed == 0 && filter::check_node(&reqs, &constraints, node).is_none()
         };
         let nodes = || node_loads.nodes.iter().enumerate();
         let misses = nodes().map(|(_, (n, _))| u64::from(constraints.misses(n)));
@@ -539,26 +547,26 @@ impl<'a> ServiceTasks<'a> {
         let mut service_tasks = Self {
             service,
             fitting: fitting.collect(),
-            paths: nodes().map(|(_, (n, _))| path(&asked.spread, n)).collect(),
+            paths: nodes().map(|(_, (n, _))| path(&reqs.spread, n)).collect(),
             misses: misses.collect(),
-            asked,
+            reqs,
             movable: BTreeMap::new(),
             waiting: Vec::new(),
         };
         tasks
             .into_iter()
-            .for_each(|t| service_tasks.take_in(t, node_loads));
+            .for_each(|t| service_tasks.add_task(t, node_loads));
         service_tasks
     }
 
-    fn take_in(&mut self, task: &'a Arc<Task>, node_loads: &NodeLoads<'_>) {
+    fn add_task(&mut self, task: &'a Arc<Task>, node_loads: &NodeLoads<'_>) {
         let Some(id) = task.node_id else {
             return self.waiting.push(task);
         };
         let settled =
             task.status.state == TaskState::Running && task.desired_state == TaskState::Running;
-        let present = node_loads.places.get(&id).copied().filter(|_| settled);
-        let serves = |at: &At| node_loads.nodes[*at].0.accepts_tasks();
+        let present = node_loads.positions.get(&id).copied().filter(|_| settled);
+        let serves = |at: &NodePos| node_loads.nodes[*at].0.accepts_tasks();
         if let Some(at) = present.filter(serves) {
             let at = node_loads.moved.get(&task.id).map_or(at, |(at, _)| *at);
             self.movable.entry(at).or_default().push(task);
@@ -567,7 +575,7 @@ impl<'a> ServiceTasks<'a> {
 
     fn branches(&self, node_loads: &NodeLoads<'_>) -> Branches<'_> {
         let mut branches = Branches::new();
-        if self.asked.spread.is_empty() {
+        if self.reqs.spread.is_empty() {
             return branches;
         }
         for (at, tasks) in node_loads.here.get(&self.service).into_iter().flatten() {
@@ -580,39 +588,39 @@ impl<'a> ServiceTasks<'a> {
     }
 
     /// Tasks of the service in the branches around a node, widest first.
-    fn levels(&self, branches: &Branches<'_>, at: At) -> Vec<u64> {
+    fn levels(&self, branches: &Branches<'_>, at: NodePos) -> Vec<u64> {
         let path = &self.paths[at];
         let tasks = |depth| branches.get(&path[..depth]).copied().unwrap_or(0);
         (1..=path.len()).map(tasks).collect()
     }
 
-    fn has_room(&self, at: At, node_loads: &NodeLoads<'_>) -> bool {
-        let (node, account) = &node_loads.nodes[at];
-        let most = self.asked.max_replicas;
-        (most == 0 || node_loads.here(self.service, at) < most)
-            && filter::check_room(&self.asked, node, account).is_none()
+    fn has_capacity(&self, at: NodePos, node_loads: &NodeLoads<'_>) -> bool {
+        let (node, usage) = &node_loads.nodes[at];
+        let limit = self.reqs.max_replicas;
+        (limit == 0 || node_loads.here(self.service, at) < limit)
+            && filter::check_capacity(&self.reqs, node, usage).is_none()
     }
 
     /// Where the scheduler would put a task now.
-    fn best_place(&self, node_loads: &NodeLoads<'_>) -> Option<At> {
+    fn best_place(&self, node_loads: &NodeLoads<'_>) -> Option<NodePos> {
         let branches = self.branches(node_loads);
-        let room = self
+        let available = self
             .fitting
             .iter()
-            .filter(|at| self.has_room(**at, node_loads));
-        let rank = |at: &&At| (self.levels(&branches, **at), self.count(**at, node_loads));
-        room.min_by_key(rank).copied()
+            .filter(|at| self.has_capacity(**at, node_loads));
+        let rank = |at: &&NodePos| (self.levels(&branches, **at), self.count(**at, node_loads));
+        available.min_by_key(rank).copied()
     }
 
     /// Returns the sort key of a node within its branch.
-    fn count(&self, at: At, node_loads: &NodeLoads<'_>) -> (u64, u64, u64, At) {
+    fn count(&self, at: NodePos, node_loads: &NodeLoads<'_>) -> (u64, u64, u64, NodePos) {
         let here = node_loads.here(self.service, at);
         (self.misses[at], here, node_loads.total(at), at)
     }
 
     /// Returns the move that reduces the imbalance most, if any.
-    fn best_move(&self, depth: Depth, node_loads: &NodeLoads<'_>) -> Option<Found> {
-        let mut sources: BTreeMap<&[String], At> = BTreeMap::new();
+    fn best_move(&self, depth: Depth, node_loads: &NodeLoads<'_>) -> Option<CandidateMove> {
+        let mut sources: BTreeMap<&[String], NodePos> = BTreeMap::new();
         for at in self.movable.keys() {
             let worst = sources.entry(&self.paths[*at]).or_insert(*at);
             *worst = std::cmp::max_by_key(*worst, *at, |at| self.count(*at, node_loads));
@@ -620,11 +628,11 @@ impl<'a> ServiceTasks<'a> {
         if sources.is_empty() {
             return None;
         }
-        let mut targets: BTreeMap<&[String], At> = BTreeMap::new();
+        let mut targets: BTreeMap<&[String], NodePos> = BTreeMap::new();
         for at in self
             .fitting
             .iter()
-            .filter(|at| self.has_room(**at, node_loads))
+            .filter(|at| self.has_capacity(**at, node_loads))
         {
             let best = targets.entry(&self.paths[*at]).or_insert(*at);
             *best = std::cmp::min_by_key(*best, *at, |at| self.count(*at, node_loads));
@@ -632,7 +640,7 @@ impl<'a> ServiceTasks<'a> {
         let branches = self.branches(node_loads);
         let found = sources.into_values().filter_map(|from| {
             let to = targets.values();
-            let to = to.min_by_key(|to| self.turn(from, **to, &branches))?;
+            let to = to.min_by_key(|to| self.branch_order(from, **to, &branches))?;
             self.compare(from, *to, depth, &branches, node_loads)
         });
         found.min_by_key(|f| (f.level, f.gain, f.from))
@@ -640,7 +648,12 @@ impl<'a> ServiceTasks<'a> {
 
     /// Returns the key by which the scheduler would sort the branch of `to` when it replaces a task
     /// on `from`: at each level the number of tasks, then the name.
-    fn turn(&self, from: At, to: At, branches: &Branches<'_>) -> Vec<(u64, &str)> {
+    fn branch_order(
+        &self,
+        from: NodePos,
+        to: NodePos,
+        branches: &Branches<'_>,
+    ) -> Vec<(u64, &str)> {
         let (from, path) = (&self.paths[from], &self.paths[to]);
         let shared = from.iter().zip(path).take_while(|(a, b)| a == b).count();
         let tasks = self.levels(branches, to).into_iter().enumerate();
@@ -651,12 +664,12 @@ impl<'a> ServiceTasks<'a> {
     /// Returns the move from `from` to `to`, if it is an improvement.
     fn compare(
         &self,
-        from: At,
-        to: At,
+        from: NodePos,
+        to: NodePos,
         depth: Depth,
         branches: &Branches<'_>,
         node_loads: &NodeLoads<'_>,
-    ) -> Option<Found> {
+    ) -> Option<CandidateMove> {
         if from == to {
             return None;
         }
@@ -679,7 +692,7 @@ impl<'a> ServiceTasks<'a> {
             if there != without {
                 let gain = Reverse(without.checked_sub(there)?);
                 let level = shared + at;
-                return Some(Found {
+                return Some(CandidateMove {
                     level,
                     gain,
                     from,
@@ -693,14 +706,14 @@ impl<'a> ServiceTasks<'a> {
         None
     }
 
-    fn cause(&self, found: Found, node_loads: &NodeLoads<'_>) -> Cause {
-        let Found {
+    fn cause(&self, found: CandidateMove, node_loads: &NodeLoads<'_>) -> Cause {
+        let CandidateMove {
             level, from, to, ..
         } = found;
-        let depth = self.asked.spread.len();
+        let depth = self.reqs.spread.len();
         if level < depth {
             let branches = self.branches(node_loads);
-            let side = |at: At| {
+            let side = |at: NodePos| {
                 (
                     self.paths[at][level].clone(),
                     self.levels(&branches, at)[level],
@@ -711,7 +724,7 @@ impl<'a> ServiceTasks<'a> {
                 to: side(to),
             }
         } else if level == depth {
-            Cause::Wishes {
+            Cause::SoftExpressions {
                 from: self.misses[from],
                 to: self.misses[to],
             }

@@ -142,9 +142,9 @@ pub(crate) struct Load {
     /// Whether it counts as active for ranking: it is not meant to stop.
     pub(crate) active: bool,
     /// Whether the load is only reserved by a nomination.
-    pub(crate) promised: bool,
+    pub(crate) nominated: bool,
     /// The priority that a preemptor must exceed, or `None` if the task is not preemptible.
-    pub(crate) displaceable: Option<u8>,
+    pub(crate) preemptible: Option<u8>,
 }
 
 impl Load {
@@ -157,8 +157,8 @@ impl Load {
             generic: task.assigned_generic_resources.clone(),
             ports: host_ports(task),
             active: task.desired_state <= TaskState::Complete,
-            promised: false,
-            displaceable: displaceable(task),
+            nominated: false,
+            preemptible: preemptible(task),
         }
     }
 }
@@ -166,7 +166,7 @@ impl Load {
 /// Returns the priority of a task, if it can be preempted. Only tasks that would restart on another
 /// node can be. That excludes tasks without a service, global tasks, tasks with volume claims or
 /// the restart condition `none`, and scheduled jobs that allow concurrent runs.
-pub(crate) fn displaceable(task: &Task) -> Option<u8> {
+pub(crate) fn preemptible(task: &Task) -> Option<u8> {
     let spec = &task.service_spec;
     let policy = spec.task.restart.as_ref();
     let schedule = spec.options.schedule.as_ref();

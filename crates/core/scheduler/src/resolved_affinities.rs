@@ -9,7 +9,7 @@ use store::State;
 use types::{Service, ServiceId, Task};
 
 use crate::affinity::Affinity;
-use crate::index::{NodeIndex, Place};
+use crate::index::{NodeIndex, NodePos};
 
 /// Affinities to what runs on a node.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl ResolvedAffinities {
     }
 
     /// Looks up the matching services.
-    pub(crate) fn learn(&mut self, view: &State) {
+    pub(crate) fn resolve(&mut self, view: &State) {
         for resolved in &mut self.all {
             resolved.services = resolved.affinity.services(view);
         }
@@ -48,7 +48,7 @@ impl ResolvedAffinities {
     pub(crate) fn follow(&mut self, id: ServiceId, new: Option<&Service>) -> bool {
         let mut moved = false;
         for resolved in &mut self.all {
-            moved |= match new.filter(|s| resolved.affinity.names_service(s)) {
+            moved |= match new.filter(|s| resolved.affinity.matches_service(s)) {
                 Some(_) => resolved.services.insert(id),
                 None => resolved.services.remove(&id),
             };
@@ -64,55 +64,55 @@ impl ResolvedAffinities {
     /// Returns the matching services, or `None` if an affinity selects individual tasks. Nodes that
     /// run none of these services all evaluate the same.
     pub(crate) fn services(&self) -> Option<impl Iterator<Item = ServiceId>> {
-        let single = self.all.iter().any(|b| b.affinity.asks_for_tasks());
+        let single = self.all.iter().any(|b| b.affinity.selects_tasks());
         let services = self.all.iter().flat_map(|b| b.services.iter().copied());
         (!single).then_some(services)
     }
 
     /// Whether a hard `==` affinity excludes all nodes without a match.
-    pub(crate) fn bind(&self) -> bool {
+    pub(crate) fn requires_match(&self) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
         hard.any(|b| b.affinity.wants())
     }
 
     /// Whether a hard affinity selects individual tasks. It cannot see the current plan's
     /// assignments, so such tasks are scheduled one per plan.
-    pub(crate) fn is_careful(&self) -> bool {
+    pub(crate) fn is_serial(&self) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
-        hard.any(|b| b.affinity.asks_for_tasks())
+        hard.any(|b| b.affinity.selects_tasks())
     }
 
     /// Whether `task` is the target of an `==` affinity.
-    pub(crate) fn need(&self, task: &Task) -> bool {
+    pub(crate) fn attracts(&self, task: &Task) -> bool {
         let service = |resolved: &ResolvedAffinity| {
             task.service_id
                 .is_some_and(|s| resolved.services.contains(&s))
         };
         let mut wanted = self.all.iter().filter(|b| b.affinity.wants());
-        wanted.any(|b| service(b) || (b.affinity.asks_for_tasks() && b.affinity.names_task(task)))
+        wanted.any(|b| service(b) || (b.affinity.selects_tasks() && b.affinity.matches_task(task)))
     }
 
     /// Whether a node satisfies all hard affinities.
-    pub(crate) fn hold(&self, index: &NodeIndex, view: &State, place: Place) -> bool {
+    pub(crate) fn hold(&self, index: &NodeIndex, view: &State, pos: NodePos) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
-        hard.all(|b| b.holds(index, view, place))
+        hard.all(|b| b.holds(index, view, pos))
     }
 
     /// Counts the soft affinities that a node does not satisfy.
-    pub(crate) fn misses(&self, index: &NodeIndex, view: &State, place: Place) -> u32 {
+    pub(crate) fn misses(&self, index: &NodeIndex, view: &State, pos: NodePos) -> u32 {
         let soft = self.all.iter().filter(|b| b.affinity.is_soft());
-        let missed = soft.filter(|b| !b.holds(index, view, place));
+        let missed = soft.filter(|b| !b.holds(index, view, pos));
         u32::try_from(missed.count()).unwrap_or(u32::MAX)
     }
 }
 
 impl ResolvedAffinity {
-    fn holds(&self, index: &NodeIndex, view: &State, place: Place) -> bool {
-        let found = if self.affinity.asks_for_tasks() {
-            self.affinity.finds_task(view, index.entry(place).id, None)
+    fn holds(&self, index: &NodeIndex, view: &State, pos: NodePos) -> bool {
+        let found = if self.affinity.selects_tasks() {
+            self.affinity.finds_task(view, index.entry(pos).id, None)
         } else {
             let mut services = self.services.iter();
-            services.any(|id| index.service_tasks(Some(*id), place) > 0)
+            services.any(|id| index.service_tasks(Some(*id), pos) > 0)
         };
         self.affinity.holds(found)
     }

@@ -19,14 +19,14 @@ use types::{
     Timestamp,
 };
 
-use crate::anchors::Anchors;
+use crate::anchors::PinnedTasks;
 use crate::candidates::{Search, seed_of};
 use crate::classes::{ClassId, Classes, Verdict};
 use crate::failures::{Failures, SpecKey};
 use crate::images;
-use crate::index::{NodeIndex, Place, ServiceKey, occupied};
-use crate::preempt::{Preemption, Promise, ROOMS_PER_PLAN_MAX, WAITS};
-use crate::queue::{GroupKey, Queue, Urgency};
+use crate::index::{NodeIndex, NodePos, ServiceKey, occupied};
+use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
+use crate::queue::{GroupKey, Priority, Queue};
 use crate::ranking_cache::RankingCache;
 use crate::requirements::Load;
 
@@ -36,7 +36,7 @@ pub const STEPS_MAX: usize = 10_000;
 
 /// The minimum time between updates of a pending reason. Without it, a flapping node would rewrite
 /// every pending task each time.
-pub const TEXT_INTERVAL: Duration = Duration::from_secs(2);
+pub const REASON_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Assigns tasks to nodes.
 #[derive(Debug)]
@@ -45,23 +45,23 @@ pub struct Scheduler {
     classes: Classes,
     ranking_cache: RankingCache,
     queue: Queue,
-    anchors: Anchors,
+    pins: PinnedTasks,
     failures: Failures,
     /// Classes in which groups wait because nothing fits.
     waiting: BTreeSet<ClassId>,
     /// The nominations, by preemptor.
-    promises: BTreeMap<TaskId, Promise>,
+    nominations: BTreeMap<TaskId, Nomination>,
     /// Whether pending tasks have already tried to preempt: preemption was enabled during the last
     /// plan, and no priority was lowered since.
     preempts: bool,
     /// When to retry each spec whose preemption a failure penalty may have prevented.
-    barred: BTreeMap<SpecKey, Timestamp>,
+    penalized: BTreeMap<SpecKey, Timestamp>,
     /// The last group tried. The next plan resumes after it, so that no group starves.
     cursor: Option<GroupKey>,
 }
 
 /// The state of one call to [`Scheduler::plan`].
-struct Run<'a> {
+struct Cycle<'a> {
     view: &'a State,
     now: Timestamp,
     plan: Plan,
@@ -70,17 +70,17 @@ struct Run<'a> {
     /// Whether work remains for the next plan.
     full: bool,
     /// The loads that this plan has charged, which are reverted at its end.
-    placed: Vec<(Place, ServiceKey, Load)>,
+    placed: Vec<(NodePos, ServiceKey, Load)>,
     /// The classes that fit on no node, with their pending reason.
     exhausted: BTreeMap<ClassId, Arc<str>>,
     /// Classes whose groups are placed one task at a time.
-    careful: BTreeSet<ClassId>,
+    serial: BTreeSet<ClassId>,
     /// Groups that had their turn.
     tried: BTreeSet<GroupKey>,
     /// The cluster's settings.
     options: ClusterOptions,
     /// The tasks that this plan preempts.
-    displaced: BTreeSet<TaskId>,
+    preempted: BTreeSet<TaskId>,
     /// The number of preemption searches so far.
     preemptions: usize,
     /// Volumes and slots whose claims this plan changes.
@@ -96,12 +96,12 @@ impl Scheduler {
             classes: Classes::default(),
             ranking_cache: RankingCache::default(),
             queue: Queue::default(),
-            anchors: Anchors::default(),
+            pins: PinnedTasks::default(),
             failures: Failures::default(),
             waiting: BTreeSet::new(),
-            promises: BTreeMap::new(),
+            nominations: BTreeMap::new(),
             preempts: false,
-            barred: BTreeMap::new(),
+            penalized: BTreeMap::new(),
             cursor: None,
         };
         for node in view.nodes().iter() {
@@ -120,7 +120,7 @@ impl Scheduler {
         if let Change::Task(diff) = change {
             return self.task_changed(diff.old.as_deref(), diff.new.as_deref());
         }
-        self.anchors.observe(change);
+        self.pins.observe(change);
         match change {
             Change::Node(diff) => self.node_changed(diff),
             Change::Service(diff) => {
@@ -150,7 +150,7 @@ impl Scheduler {
     /// `entropy` only generates claim IDs; the `random` strategy is seeded from task IDs.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.failures.expire(now);
-        let mut run = Run {
+        let mut cycle = Cycle {
             view,
             now,
             plan: Plan::default(),
@@ -158,34 +158,34 @@ impl Scheduler {
             full: false,
             placed: Vec::new(),
             exhausted: BTreeMap::new(),
-            careful: BTreeSet::new(),
+            serial: BTreeSet::new(),
             tried: BTreeSet::new(),
             options: view.cluster().map(|c| c.spec.options).unwrap_or_default(),
-            displaced: BTreeSet::new(),
+            preempted: BTreeSet::new(),
             preemptions: 0,
             claimed: BTreeSet::new(),
             entropy,
         };
-        self.forgive(now);
-        self.set_promises_aside(&mut run);
-        self.wake(&mut run);
-        self.review_anchors(&mut run);
-        self.end_unwanted(&mut run);
-        self.place_careful(&mut run);
-        self.check_made_for(&mut run);
-        self.place_groups(&mut run);
-        debug_assert!(run.plan.steps.len() <= STEPS_MAX, "plans are bounded");
-        for (place, service, load) in &run.placed {
-            self.index.discharge(*place, *service, load);
+        self.retry_penalized(now);
+        self.reserve_nominations(&mut cycle);
+        self.wake(&mut cycle);
+        self.review_pins(&mut cycle);
+        self.end_cancelled(&mut cycle);
+        self.place_serial(&mut cycle);
+        self.place_preassigned(&mut cycle);
+        self.place_groups(&mut cycle);
+        debug_assert!(cycle.plan.steps.len() <= STEPS_MAX, "plans are bounded");
+        for (pos, service, load) in &cycle.placed {
+            self.index.discharge(*pos, *service, load);
         }
-        for promise in self.promises.values() {
-            self.index.take_back(promise.place, &promise.load);
+        for nomination in self.nominations.values() {
+            self.index.unreserve(nomination.pos, &nomination.load);
         }
-        if run.full {
-            run.plan.wake(now);
+        if cycle.full {
+            cycle.plan.wake(now);
         }
-        self.barred.values().for_each(|at| run.plan.wake(*at));
-        run.plan
+        self.penalized.values().for_each(|at| cycle.plan.wake(*at));
+        cycle.plan
     }
 
     #[cfg(test)]
@@ -206,7 +206,7 @@ impl Scheduler {
     }
 
     fn task_changed(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        if !takes_alike(old, new) {
+        if !has_same_load(old, new) {
             if let Some(old) = old {
                 self.index.remove_task(old);
             }
@@ -215,132 +215,132 @@ impl Scheduler {
             }
         }
         self.failures.follow(old, new);
-        self.anchors.follow(old, new);
+        self.pins.follow(old, new);
         self.queue.follow(old, new, &mut self.classes);
     }
 
     fn node_changed(&mut self, diff: &Diff<Node>) {
-        let place = match &diff.new {
+        let pos = match &diff.new {
             Some(node) => Some(self.index.set_node(node)),
             None => {
                 // Another node may reuse its position before the next plan.
                 self.queue.set_unchecked(diff.latest().id);
-                self.anchors.node_changed(diff.latest().id);
+                self.pins.node_changed(diff.latest().id);
                 self.index.remove_node(diff.latest().id)
             }
         };
-        if let Some(place) = place {
-            self.classes.node_changed(place, self.index.entry(place));
+        if let Some(pos) = pos {
+            self.classes.node_changed(pos, self.index.entry(pos));
         }
     }
 
     /// Marks the tasks that changed nodes may affect for a retry.
-    fn wake(&mut self, run: &mut Run) {
+    fn wake(&mut self, cycle: &mut Cycle) {
         let dirty = self.index.take_dirty();
-        for place in &dirty {
-            let node = self.index.entry(*place).id;
+        for pos in &dirty {
+            let node = self.index.entry(*pos).id;
             self.queue.set_unchecked(node);
-            self.anchors.node_changed(node);
+            self.pins.node_changed(node);
         }
         for id in self.waiting.clone() {
-            if !self.wake_class(id, &dirty, run) {
+            if !self.wake_class(id, &dirty, cycle) {
                 self.waiting.remove(&id);
             }
         }
     }
 
     /// Like [`Self::wake`], for one class. Returns whether it has unschedulable groups.
-    fn wake_class(&mut self, id: ClassId, dirty: &[Place], run: &mut Run) -> bool {
+    fn wake_class(&mut self, id: ClassId, dirty: &[NodePos], cycle: &mut Cycle) -> bool {
         let Some(class) = self.classes.get_mut(id) else {
             return false;
         };
         let Some(mut waiting) = class.waiting.take().filter(|w| !w.groups.is_empty()) else {
             return false;
         };
-        let mut room = Vec::new();
-        for place in dirty {
-            let verdict = class.verdict(*place, &self.index, run.view);
-            waiting.stale |= waiting.note(*place, verdict);
+        let mut fitting = Vec::new();
+        for pos in dirty {
+            let verdict = class.verdict(*pos, &self.index, cycle.view);
+            waiting.stale |= waiting.note(*pos, verdict);
             if verdict == Verdict::Fits {
-                room.push(*place);
+                fitting.push(*pos);
             }
         }
-        let text_at = waiting.told_at.plus(TEXT_INTERVAL);
-        let retell = waiting.stale && text_at <= run.now;
-        if waiting.stale && !retell {
-            run.plan.wake(text_at);
+        let text_at = waiting.reported_at.plus(REASON_INTERVAL);
+        let refresh = waiting.stale && text_at <= cycle.now;
+        if waiting.stale && !refresh {
+            cycle.plan.wake(text_at);
         }
-        let most = class.asked.max_replicas;
+        let limit = class.reqs.max_replicas;
         let may_preempt = |key: &GroupKey| {
-            let urgent = run.options.preemption && key.urgency.0 > 0;
-            urgent && dirty.iter().any(|place| class.fits(*place))
+            let urgent = cycle.options.preemption && key.priority.0 > 0;
+            urgent && dirty.iter().any(|pos| class.fits(*pos))
         };
         for key in &waiting.groups {
-            let below = |place: &Place| {
-                most == 0 || u64::from(self.index.service_tasks(key.service, *place)) < most
+            let below = |pos: &NodePos| {
+                limit == 0 || u64::from(self.index.service_tasks(key.service, *pos)) < limit
             };
-            if retell || room.iter().any(below) || may_preempt(key) {
+            if refresh || fitting.iter().any(below) || may_preempt(key) {
                 self.queue.set_ready(*key);
             }
         }
-        if retell {
+        if refresh {
             waiting.stale = false;
-            waiting.told_at = run.now;
+            waiting.reported_at = cycle.now;
         }
         class.waiting = Some(waiting);
         true
     }
 
     /// Shuts down the tasks that were cancelled before they were assigned.
-    fn end_unwanted(&mut self, run: &mut Run) {
-        for id in self.queue.unwanted() {
-            let Some(task) = run.pending(id) else {
+    fn end_cancelled(&mut self, cycle: &mut Cycle) {
+        for id in self.queue.cancelled() {
+            let Some(task) = cycle.pending(id) else {
                 continue;
             };
-            if !run.take() {
+            if !cycle.take() {
                 return;
             }
             let status = TaskStatus {
-                timestamp: run.now,
+                timestamp: cycle.now,
                 state: TaskState::Shutdown,
                 message: message("shutdown"),
                 ..TaskStatus::default()
             };
-            run.report(task, status);
+            cycle.report(task, status);
         }
     }
 
     /// Places one task that has a hard affinity to individual tasks. It must come first, because
     /// such affinities read the cluster state and cannot see this plan's assignments.
-    fn place_careful(&mut self, run: &mut Run) {
-        let careful = self.classes.careful();
-        if careful.is_empty() {
+    fn place_serial(&mut self, cycle: &mut Cycle) {
+        let serial = self.classes.serial();
+        if serial.is_empty() {
             return;
         }
-        if let Some(key) = self.queue.first_of(&careful) {
-            self.place_group(key, 1, run);
-            run.full |= self.queue.first_of(&careful).is_some();
+        if let Some(key) = self.queue.first_of(&serial) {
+            self.place_group(key, 1, cycle);
+            cycle.full |= self.queue.first_of(&serial).is_some();
         }
-        run.careful = careful;
+        cycle.serial = serial;
     }
 
     /// Places all groups, highest priority first.
-    fn place_groups(&mut self, run: &mut Run) {
-        let mut urgency = self.queue.next_urgency(None);
-        while let Some(level) = urgency {
-            if !self.place_level(level, run) {
-                run.full = true;
+    fn place_groups(&mut self, cycle: &mut Cycle) {
+        let mut priority = self.queue.next_priority(None);
+        while let Some(level) = priority {
+            if !self.place_level(level, cycle) {
+                cycle.full = true;
                 return;
             }
-            urgency = self.queue.next_urgency(Some(level));
+            priority = self.queue.next_priority(Some(level));
         }
         self.cursor = None;
     }
 
     /// Places the groups of one priority, starting after the cursor. Returns whether all were
     /// tried.
-    fn place_level(&mut self, level: Urgency, run: &mut Run) -> bool {
-        let start = self.cursor.filter(|key| key.urgency == level);
+    fn place_level(&mut self, level: Priority, cycle: &mut Cycle) -> bool {
+        let start = self.cursor.filter(|key| key.priority == level);
         self.cursor = start;
         let mut wrapped = start.is_none();
         loop {
@@ -353,59 +353,59 @@ impl Scheduler {
                 self.cursor = None;
                 continue;
             };
-            if run.budget == 0 {
+            if cycle.budget == 0 {
                 return false;
             }
             self.cursor = Some(key);
-            if !run.careful.contains(&key.class) && run.tried.insert(key) {
-                self.place_present(key, run);
-                self.place_group(key, run.budget, run);
+            if !cycle.serial.contains(&key.class) && cycle.tried.insert(key) {
+                self.place_current_spec(key, cycle);
+                self.place_group(key, cycle.budget, cycle);
             }
         }
     }
 
     /// Places the tasks of a service's current spec before its outdated ones, so that the capacity
     /// that an update frees goes to the replacements.
-    fn place_present(&mut self, key: GroupKey, run: &mut Run) {
-        let service = key.service.and_then(|id| run.view.services().get(id));
+    fn place_current_spec(&mut self, key: GroupKey, cycle: &mut Cycle) {
+        let service = key.service.and_then(|id| cycle.view.services().get(id));
         let version = service.map(|s| s.spec_version);
         let Some(version) = version.filter(|version| Some(*version) != key.spec_version) else {
             return;
         };
-        let present = self.queue.ready_at(version, key);
-        if let Some(present) = present.filter(|p| !run.careful.contains(&p.class))
-            && run.tried.insert(present)
+        let current = self.queue.ready_at(version, key);
+        if let Some(current) = current.filter(|p| !cycle.serial.contains(&p.class))
+            && cycle.tried.insert(current)
         {
-            self.place_group(present, run.budget, run);
+            self.place_group(current, cycle.budget, cycle);
         }
     }
 
     /// Places at most `limit` tasks of a group.
-    fn place_group(&mut self, key: GroupKey, most: usize, run: &mut Run) {
+    fn place_group(&mut self, key: GroupKey, limit: usize, cycle: &mut Cycle) {
         let Some(group) = self.queue.group(key) else {
             return;
         };
-        let tasks: Vec<TaskId> = group.tasks.iter().copied().take(most).collect();
+        let tasks: Vec<TaskId> = group.tasks.iter().copied().take(limit).collect();
         let more = group.tasks.len() > tasks.len();
-        let promised = self.take_promises(&tasks);
-        let done = self.place_tasks(key, &tasks, run);
-        let kept = self.keep_promises(key, &tasks[done..], promised, run);
+        let nominated = self.take_nominations(&tasks);
+        let done = self.place_tasks(key, &tasks, cycle);
+        let kept = self.keep_nominations(key, &tasks[done..], nominated, cycle);
         if done == tasks.len() {
-            run.full |= more;
+            cycle.full |= more;
             return;
         }
         if !kept {
             // The capacity may be free now. Let higher-priority groups try first in the next plan.
             return;
         }
-        if self.make_room(key, &tasks[done..], run) {
-            self.defer(key, done, run);
+        if self.try_preempt(key, &tasks[done..], cycle) {
+            self.defer(key, done, cycle);
         }
     }
 
     /// Drops obsolete nominations, and reserves capacity for the others.
-    fn set_promises_aside(&mut self, run: &mut Run) {
-        let preempts = run.options.preemption;
+    fn reserve_nominations(&mut self, cycle: &mut Cycle) {
+        let preempts = cycle.options.preemption;
         if preempts && !self.preempts {
             // Preemption may now help any pending task.
             for id in &self.waiting {
@@ -418,37 +418,37 @@ impl Scheduler {
         }
         self.preempts = preempts;
         let index = &mut self.index;
-        self.promises.retain(|id, promise| {
-            let entry = index.entry(promise.place);
-            let there = entry.id == promise.node && entry.node.is_some();
-            let waits = run.pending(*id).is_some_and(|t| promise.is_for(t));
+        self.nominations.retain(|id, nomination| {
+            let entry = index.entry(nomination.pos);
+            let there = entry.id == nomination.node && entry.node.is_some();
+            let waits = cycle.pending(*id).is_some_and(|t| nomination.is_for(t));
             let holds = preempts && there && waits;
             if there && !holds {
-                index.reopen(promise.place);
+                index.reopen(nomination.pos);
             }
             holds
         });
-        for promise in self.promises.values() {
-            self.index.set_aside(promise.place, &promise.load);
-            if promise.is_broken(run.view) {
-                match promise.group {
+        for nomination in self.nominations.values() {
+            self.index.reserve(nomination.pos, &nomination.load);
+            if nomination.is_broken(cycle.view) {
+                match nomination.group {
                     Some(key) => self.queue.set_ready(key),
-                    None => self.queue.set_unchecked(promise.node),
+                    None => self.queue.set_unchecked(nomination.node),
                 }
             }
         }
     }
 
     /// Removes the nominations of tasks that are about to be retried.
-    fn take_promises(&mut self, tasks: &[TaskId]) -> BTreeMap<TaskId, Promise> {
+    fn take_nominations(&mut self, tasks: &[TaskId]) -> BTreeMap<TaskId, Nomination> {
         let mut taken = BTreeMap::new();
-        if self.promises.is_empty() {
+        if self.nominations.is_empty() {
             return taken;
         }
         for id in tasks {
-            if let Some(promise) = self.promises.remove(id) {
-                self.index.take_back(promise.place, &promise.load);
-                taken.insert(*id, promise);
+            if let Some(nomination) = self.nominations.remove(id) {
+                self.index.unreserve(nomination.pos, &nomination.load);
+                taken.insert(*id, nomination);
             }
         }
         taken
@@ -456,85 +456,85 @@ impl Scheduler {
 
     /// Restores the valid nominations of tasks that are still pending, and releases the others.
     /// Returns whether every pending task kept its nomination.
-    fn keep_promises(
+    fn keep_nominations(
         &mut self,
         key: GroupKey,
         tasks: &[TaskId],
-        promised: BTreeMap<TaskId, Promise>,
-        run: &mut Run,
+        nominated: BTreeMap<TaskId, Nomination>,
+        cycle: &mut Cycle,
     ) -> bool {
         debug_assert!(tasks.is_sorted(), "they are searched by halves");
         let mut kept = true;
         // The search was skipped if another group of this class found no node.
-        let untried = run.exhausted.contains_key(&key.class);
-        for (id, promise) in promised {
-            let place = promise.place;
+        let untried = cycle.exhausted.contains_key(&key.class);
+        for (id, nomination) in nominated {
+            let pos = nomination.pos;
             let class = self.classes.get_mut(key.class);
             let fits = class.is_some_and(|c| {
-                let is_there = || c.verdict(place, &self.index, run.view) == Verdict::Fits;
-                c.fits(place) && !(untried && is_there())
+                let is_there = || c.verdict(pos, &self.index, cycle.view) == Verdict::Fits;
+                c.fits(pos) && !(untried && is_there())
             });
-            let holds = fits && self.is_coming(&promise, run);
+            let holds = fits && self.is_freeing(&nomination, cycle);
             let waits = tasks.binary_search(&id).is_ok();
             if holds && waits {
-                self.promise(id, promise);
+                self.nominate(id, nomination);
             } else {
-                self.index.reopen(promise.place);
+                self.index.reopen(nomination.pos);
                 kept &= !waits;
             }
         }
-        run.full |= !kept;
+        cycle.full |= !kept;
         kept
     }
 
     /// Whether a nomination is still waiting for tasks to stop.
-    fn is_coming(&self, promise: &Promise, run: &Run) -> bool {
-        let account = &self.index.entry(promise.place).account;
-        account.leaving().tasks > 0 && !promise.is_broken(run.view)
+    fn is_freeing(&self, nomination: &Nomination, cycle: &Cycle) -> bool {
+        let usage = &self.index.entry(nomination.pos).usage;
+        usage.stopping().tasks > 0 && !nomination.is_broken(cycle.view)
     }
 
-    fn promise(&mut self, task: TaskId, promise: Promise) {
-        self.index.set_aside(promise.place, &promise.load);
-        self.promises.insert(task, promise);
+    fn nominate(&mut self, task: TaskId, nomination: Nomination) {
+        self.index.reserve(nomination.pos, &nomination.load);
+        self.nominations.insert(task, nomination);
     }
 
     /// Tries to preempt for each of the unschedulable `tasks`. Returns `false` if the plan is full.
-    fn make_room(&mut self, key: GroupKey, tasks: &[TaskId], run: &mut Run) -> bool {
-        if !run.options.preemption || key.urgency.0 == 0 || key.service.is_none() {
+    fn try_preempt(&mut self, key: GroupKey, tasks: &[TaskId], cycle: &mut Cycle) -> bool {
+        if !cycle.options.preemption || key.priority.0 == 0 || key.service.is_none() {
             return true;
         }
         for id in tasks {
-            if self.promises.contains_key(id) {
+            if self.nominations.contains_key(id) {
                 continue;
             }
-            let Some(task) = run.pending(*id) else {
+            let Some(task) = cycle.pending(*id) else {
                 continue;
             };
-            if run.preemptions == ROOMS_PER_PLAN_MAX || run.budget == 0 {
-                run.full = true;
+            if cycle.preemptions == PREEMPTIONS_MAX || cycle.budget == 0 {
+                cycle.full = true;
                 return false;
             }
-            run.preemptions += 1;
-            let Some(promise) = self.preemption(key, run) else {
-                self.look_again_when_forgiven(key.spec());
+            cycle.preemptions += 1;
+            let Some(nomination) = self.preemption(key, cycle) else {
+                self.retry_after_penalty(key.spec());
                 return true;
             };
-            self.displace(task, promise, run);
+            self.preempt(task, nomination, cycle);
         }
         true
     }
 
     /// A failure penalty prevents preemption on a node. Its expiry causes no change event, so the
     /// retry needs a timer.
-    fn look_again_when_forgiven(&mut self, spec: SpecKey) {
-        let at = self.failures.forgiven_at(spec);
-        self.barred.extend(at.map(|at| (spec, at)));
+    fn retry_after_penalty(&mut self, spec: SpecKey) {
+        let at = self.failures.penalty_expiry(spec);
+        self.penalized.extend(at.map(|at| (spec, at)));
     }
 
     /// Retries the specs whose failure penalty has expired.
-    fn forgive(&mut self, now: Timestamp) {
+    fn retry_penalized(&mut self, now: Timestamp) {
         let queue = &mut self.queue;
-        self.barred.retain(|spec, at| {
+        self.penalized.retain(|spec, at| {
             let holds = *at > now;
             if !holds {
                 queue.retry_spec(*spec);
@@ -544,56 +544,59 @@ impl Scheduler {
     }
 
     /// Stops the victims and records the nomination.
-    fn displace(&mut self, task: &Task, promise: Promise, run: &mut Run) {
-        if let Some(step) = promise.step(run.view, task, run.now) {
-            run.budget -= 1;
+    fn preempt(&mut self, task: &Task, nomination: Nomination, cycle: &mut Cycle) {
+        if let Some(step) = nomination.step(cycle.view, task, cycle.now) {
+            cycle.budget -= 1;
             debug_assert!(
-                promise.victims.iter().all(|id| !run.displaced.contains(id)),
+                nomination
+                    .victims
+                    .iter()
+                    .all(|id| !cycle.preempted.contains(id)),
                 "a task makes room for one other"
             );
-            run.displaced.extend(&promise.victims);
-            run.plan.push(step);
+            cycle.preempted.extend(&nomination.victims);
+            cycle.plan.push(step);
         }
-        self.promise(task.id, promise);
+        self.nominate(task.id, nomination);
     }
 
-    fn preemption(&mut self, key: GroupKey, run: &Run) -> Option<Promise> {
-        let class = self.classes.known(key.class, &self.index, run.view)?;
+    fn preemption(&mut self, key: GroupKey, cycle: &Cycle) -> Option<Nomination> {
+        let class = self.classes.known(key.class, &self.index, cycle.view)?;
         let preemption = Preemption {
-            view: run.view,
+            view: cycle.view,
             index: &self.index,
-            asked: &class.asked,
+            reqs: &class.reqs,
             affinities: &class.affinities,
-            priority: key.urgency.0,
+            priority: key.priority.0,
             service: key.service,
             group: Some(key),
             failed: self.failures.of(key.spec()),
-            leaving: &run.displaced,
+            stopping: &cycle.preempted,
         };
-        preemption.room(class.fitting())
+        preemption.find_best(class.fitting())
     }
 
     /// Places the tasks of a group in order until one does not fit. Returns the number placed.
-    fn place_tasks(&mut self, key: GroupKey, tasks: &[TaskId], run: &mut Run) -> usize {
-        if run.exhausted.contains_key(&key.class) {
+    fn place_tasks(&mut self, key: GroupKey, tasks: &[TaskId], cycle: &mut Cycle) -> usize {
+        if cycle.exhausted.contains_key(&key.class) {
             return 0;
         }
-        let Some(class) = self.classes.known(key.class, &self.index, run.view) else {
+        let Some(class) = self.classes.known(key.class, &self.index, cycle.view) else {
             return 0;
         };
         let mut search = Search {
-            view: run.view,
+            view: cycle.view,
             key,
             failed: self.failures.of(key.spec()),
-            strategy: class.asked.strategy.unwrap_or(run.options.strategy),
+            strategy: class.reqs.strategy.unwrap_or(cycle.options.strategy),
             class,
             ranking_cache: &mut self.ranking_cache,
             seed: seed_of(tasks.first()),
-            holders: holders(key, tasks.first(), &self.index, run.view),
+            holders: holders(key, tasks.first(), &self.index, cycle.view),
         };
         let mut tree = search.tree(&mut self.index, tasks.len());
         for (done, id) in tasks.iter().enumerate() {
-            let Some(task) = run.pending(*id) else {
+            let Some(task) = cycle.pending(*id) else {
                 continue;
             };
             let mut taken = None;
@@ -602,52 +605,55 @@ impl Scheduler {
                 taken = Some(load);
                 Some(rank)
             });
-            let (Some(place), Some(load)) = (found, taken) else {
+            let (Some(pos), Some(load)) = (found, taken) else {
                 return done;
             };
-            if let Some(node) = &self.index.entry(place).node {
-                run.assign(task, node, load.generic.clone());
+            if let Some(node) = &self.index.entry(pos).node {
+                cycle.assign(task, node, load.generic.clone());
             }
-            run.budget -= 1;
-            run.placed.push((place, key.service, load));
+            cycle.budget -= 1;
+            cycle.placed.push((pos, key.service, load));
         }
         tasks.len()
     }
 
     /// Writes the pending reason to a group's tasks after the first `done`, and parks the group.
-    fn defer(&mut self, key: GroupKey, done: usize, run: &mut Run) {
-        let text = self.reason(key, run);
+    fn defer(&mut self, key: GroupKey, done: usize, cycle: &mut Cycle) {
+        let text = self.reason(key, cycle);
         let Some(group) = self.queue.group_mut(key) else {
             return;
         };
-        let promises = &self.promises;
+        let nominations = &self.nominations;
         let mut rest = group.tasks.iter().skip(done);
-        let promised = !promises.is_empty() && rest.any(|id| promises.contains_key(id));
-        if promised || group.told.as_ref() != Some(&text) {
+        let nominated = !nominations.is_empty() && rest.any(|id| nominations.contains_key(id));
+        if nominated || group.reason.as_ref() != Some(&text) {
             let mut alike = done == 0;
             for id in group.tasks.iter().skip(done) {
-                let promised = promises.contains_key(id);
-                alike &= !promised;
-                let text = if promised { WAITS } else { &text };
-                if run.pending(*id).is_some_and(|task| !run.tell(task, text)) {
+                let nominated = nominations.contains_key(id);
+                alike &= !nominated;
+                let text = if nominated { AWAITING_VICTIMS } else { &text };
+                if cycle
+                    .pending(*id)
+                    .is_some_and(|task| !cycle.report_pending(task, text))
+                {
                     return;
                 }
             }
-            group.told = alike.then_some(text);
+            group.reason = alike.then_some(text);
         }
         self.queue.set_waiting(key);
     }
 
     /// Registers a group as unschedulable, and returns its pending reason.
-    fn reason(&mut self, key: GroupKey, run: &mut Run) -> Arc<str> {
-        let Some(class) = self.classes.known(key.class, &self.index, run.view) else {
+    fn reason(&mut self, key: GroupKey, cycle: &mut Cycle) -> Arc<str> {
+        let Some(class) = self.classes.known(key.class, &self.index, cycle.view) else {
             return Arc::from("");
         };
-        if let Some(text) = run.exhausted.get(&key.class) {
+        if let Some(text) = cycle.exhausted.get(&key.class) {
             class.waiting.get_or_insert_default().groups.insert(key);
             return text.clone();
         }
-        let verdicts = class.verdicts(&self.index, run.view);
+        let verdicts = class.verdicts(&self.index, cycle.view);
         let waiting = class.waiting.get_or_insert_default();
         waiting.groups.insert(key);
         let before = waiting.counts();
@@ -656,22 +662,23 @@ impl Scheduler {
         // Other groups of the class may still show an older reason.
         waiting.stale = waiting.groups.len() > 1 && (waiting.stale || counts != before);
         if waiting.stale {
-            run.plan
-                .wake(waiting.told_at.plus(TEXT_INTERVAL).max(run.now));
+            cycle
+                .plan
+                .wake(waiting.reported_at.plus(REASON_INTERVAL).max(cycle.now));
         } else {
-            waiting.told_at = run.now;
+            waiting.reported_at = cycle.now;
         }
         let text: Arc<str> = counts.text().into();
         // With a replica limit, another service of this class may still fit.
-        if class.asked.max_replicas == 0 {
-            run.exhausted.insert(key.class, text.clone());
+        if class.reqs.max_replicas == 0 {
+            cycle.exhausted.insert(key.class, text.clone());
         }
         self.waiting.insert(key.class);
         text
     }
 }
 
-impl<'a> Run<'a> {
+impl<'a> Cycle<'a> {
     /// Returns a task if it is still pending.
     fn pending(&self, id: TaskId) -> Option<&'a Arc<Task>> {
         let task = self.view.tasks().get(id)?;
@@ -720,7 +727,7 @@ impl<'a> Run<'a> {
     }
 
     /// Writes a task's pending reason if it changed. Returns `false` if the plan is full.
-    fn tell(&mut self, task: &Task, text: &str) -> bool {
+    fn report_pending(&mut self, task: &Task, text: &str) -> bool {
         if *task.status.err == *text {
             return true;
         }
@@ -754,7 +761,7 @@ fn holders(
     first: Option<&TaskId>,
     index: &NodeIndex,
     view: &State,
-) -> Option<Arc<BTreeSet<Place>>> {
+) -> Option<Arc<BTreeSet<NodePos>>> {
     key.service?;
     let task = view.tasks().get(*first?)?;
     let image = &task.spec().container()?.image;
@@ -770,7 +777,7 @@ fn named_by(service: &Arc<Service>) -> (&Annotations, &[Mount]) {
 }
 
 /// Whether two versions of a task put the same load on the same node.
-fn takes_alike(old: Option<&Task>, new: Option<&Task>) -> bool {
+fn has_same_load(old: Option<&Task>, new: Option<&Task>) -> bool {
     let node = |task: Option<&Task>| task.and_then(occupied);
     if node(old).is_none() && node(new).is_none() {
         return true;

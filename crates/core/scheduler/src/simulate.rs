@@ -43,7 +43,7 @@ pub struct SimulatedTask {
     /// Its slot, or 0 in a global service.
     pub slot: u64,
     /// Its preassigned node, in a global service.
-    pub made_for: Option<NodeId>,
+    pub preassigned: Option<NodeId>,
     /// The task it would replace.
     pub replaces: Option<TaskId>,
     /// The node it would get; `None` if it would wait.
@@ -54,7 +54,7 @@ pub struct SimulatedTask {
 
 /// A task to create.
 #[derive(Debug, Clone, Copy)]
-struct Wanted {
+struct PlannedTask {
     slot: u64,
     node: Option<NodeId>,
     replaces: Option<TaskId>,
@@ -65,11 +65,11 @@ struct Wanted {
 struct Difference {
     kept: usize,
     surplus: Vec<TaskId>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<PlannedTask>,
 }
 
 /// A scheduler with a private copy of the cluster state.
-struct Rehearsal {
+struct DryRun {
     state: State,
     scheduler: Scheduler,
     entropy: SeededEntropy,
@@ -82,14 +82,14 @@ struct Rehearsal {
 /// simulates a rolling update with the spec's order and parallelism. For the `random` strategy, the
 /// result is one possible outcome.
 pub fn simulate(view: &State, spec: &ServiceSpec, now: Timestamp) -> Simulation {
-    let mut rehearsal = Rehearsal::new(view, now);
+    let mut dry_run = DryRun::new(view, now);
     // Tasks that are already pending go first.
-    rehearsal.settle();
+    dry_run.settle();
     let known = view.services().by_name(&spec.annotations.name).next();
-    let service = rehearsal.declare(known, spec);
-    let difference = Difference::of(&rehearsal.state, &service);
-    difference.surplus.iter().for_each(|id| rehearsal.stop(*id));
-    let outcomes = rehearsal.replace(&service, &difference.wanted);
+    let service = dry_run.declare(known, spec);
+    let difference = Difference::of(&dry_run.state, &service);
+    difference.surplus.iter().for_each(|id| dry_run.stop(*id));
+    let outcomes = dry_run.replace(&service, &difference.wanted);
     let mut ended: BTreeSet<TaskId> = difference.surplus.iter().copied().collect();
     ended.extend(difference.wanted.iter().filter_map(|w| w.replaces));
     Simulation {
@@ -97,13 +97,13 @@ pub fn simulate(view: &State, spec: &ServiceSpec, now: Timestamp) -> Simulation 
         kept: difference.kept,
         surplus: difference.surplus.len(),
         outcomes,
-        displaced: rehearsal.displaced(view, &ended),
+        displaced: dry_run.displaced(view, &ended),
     }
 }
 
 // === impl DryRun ===
 
-impl Rehearsal {
+impl DryRun {
     fn new(view: &State, now: Timestamp) -> Self {
         let mut entropy = SeededEntropy::new(0);
         Self {
@@ -148,42 +148,46 @@ impl Rehearsal {
     }
 
     /// Creates the tasks in batches, as a rolling update would.
-    fn replace(&mut self, service: &Service, wanted: &[Wanted]) -> Vec<SimulatedTask> {
-        let (fresh, successors): (Vec<Wanted>, Vec<Wanted>) =
+    fn replace(&mut self, service: &Service, wanted: &[PlannedTask]) -> Vec<SimulatedTask> {
+        let (fresh, successors): (Vec<PlannedTask>, Vec<PlannedTask>) =
             wanted.iter().partition(|w| w.replaces.is_none());
         let policy = service.spec.update.unwrap_or_default();
         let all = successors.len().max(1);
-        let asked = usize::try_from(policy.parallelism).unwrap_or(all);
-        let asked = if asked == 0 { all } else { asked.min(all) };
-        let round = asked.max(all.div_ceil(ROUNDS_MAX));
+        let parallelism = usize::try_from(policy.parallelism).unwrap_or(all);
+        let parallelism = if parallelism == 0 {
+            all
+        } else {
+            parallelism.min(all)
+        };
+        let round = parallelism.max(all.div_ceil(ROUNDS_MAX));
         let first = policy.order == UpdateOrder::StartFirst;
         let mut outcomes = self.round(service, &fresh, first);
         for some in successors.chunks(round) {
             outcomes.extend(self.round(service, some, first));
         }
-        outcomes.sort_by_key(|o| (o.slot, o.made_for));
+        outcomes.sort_by_key(|o| (o.slot, o.preassigned));
         outcomes
     }
 
     fn round(
         &mut self,
         service: &Service,
-        wanted: &[Wanted],
+        wanted: &[PlannedTask],
         start_first: bool,
     ) -> Vec<SimulatedTask> {
         let old: Vec<TaskId> = wanted.iter().filter_map(|w| w.replaces).collect();
-        let home = |w: &Wanted| self.home(service, w.replaces?).filter(|_| !start_first);
+        let home = |w: &PlannedTask| self.home(service, w.replaces?).filter(|_| !start_first);
         let homes: Vec<Option<NodeId>> = wanted.iter().map(home).collect();
         if !start_first {
             old.iter().for_each(|id| self.stop(*id));
         }
-        let make = |(w, home): (&Wanted, _)| self.make_at(service, *w, home);
-        let made: Vec<TaskId> = wanted.iter().zip(homes).map(make).collect();
+        let create = |(w, home): (&PlannedTask, _)| self.create_on(service, *w, home);
+        let created: Vec<TaskId> = wanted.iter().zip(homes).map(create).collect();
         loop {
             self.settle();
             // An old task stops only once its replacement is assigned. That may free the capacity
             // that another replacement needs.
-            let pairs = made.iter().zip(wanted);
+            let pairs = created.iter().zip(wanted);
             let outcomes: Vec<SimulatedTask> = pairs.map(|(id, w)| self.outcome(*id, *w)).collect();
             let placed = outcomes.iter().filter(|o| o.node.is_some());
             let replaced = placed.filter_map(|o| o.replaces);
@@ -205,40 +209,45 @@ impl Rehearsal {
             && in_place::pulls_first(self.state.feature_level(), had, has)
             && in_place::keeps_node(had, has);
         let node = self.state.nodes().get(old.node_id?)?;
-        (stays && takes(node, &has.task)).then_some(node.id)
+        (stays && is_eligible(node, &has.task)).then_some(node.id)
     }
 
     /// Creates a task on `home` if it fits there, and otherwise on any node.
-    fn make_at(&mut self, service: &Service, wanted: Wanted, home: Option<NodeId>) -> TaskId {
+    fn create_on(
+        &mut self,
+        service: &Service,
+        wanted: PlannedTask,
+        home: Option<NodeId>,
+    ) -> TaskId {
         if home.is_some() && wanted.node.is_none() {
-            let there = Wanted {
+            let there = PlannedTask {
                 node: home,
                 ..wanted
             };
-            let task = self.make(service, there);
+            let task = self.create(service, there);
             self.settle();
             if self.outcome(task, there).node.is_some() {
                 return task;
             }
             self.stop(task);
         }
-        self.make(service, wanted)
+        self.create(service, wanted)
     }
 
-    fn outcome(&self, id: TaskId, wanted: Wanted) -> SimulatedTask {
+    fn outcome(&self, id: TaskId, wanted: PlannedTask) -> SimulatedTask {
         let task = self.state.tasks().get(id);
         let placed = task.filter(|t| t.status.state == TaskState::Assigned);
         let err = |t: &Arc<Task>| t.status.err.to_string();
         SimulatedTask {
             slot: wanted.slot,
-            made_for: wanted.node,
+            preassigned: wanted.node,
             replaces: wanted.replaces,
             node: placed.and_then(|t| t.node_id),
             reason: task.map(err).unwrap_or_default(),
         }
     }
 
-    fn make(&mut self, service: &Service, wanted: Wanted) -> TaskId {
+    fn create(&mut self, service: &Service, wanted: PlannedTask) -> TaskId {
         let next = self.last.get().wrapping_add(1);
         let task = TaskId::from_u128(next).unwrap_or(TaskId::MIN);
         self.last = task;
@@ -341,11 +350,13 @@ impl Difference {
         }
         let missing = count.saturating_sub(slots.len());
         let free = (first..).filter(|slot| !slots.contains_key(slot));
-        found.wanted.extend(free.take(missing).map(|slot| Wanted {
-            slot,
-            node: None,
-            replaces: None,
-        }));
+        found
+            .wanted
+            .extend(free.take(missing).map(|slot| PlannedTask {
+                slot,
+                node: None,
+                replaces: None,
+            }));
         found
     }
 
@@ -360,11 +371,11 @@ impl Difference {
         for node in state.nodes().iter() {
             let old = slots.remove(&node.id);
             match old {
-                Some(task) if takes(node, &service.spec.task) => {
+                Some(task) if is_eligible(node, &service.spec.task) => {
                     found.keep_or_replace(state, service, 0, Some(node.id), task);
                 }
                 Some(task) => found.surplus.push(task.id),
-                None if takes(node, &service.spec.task) => found.wanted.push(Wanted {
+                None if is_eligible(node, &service.spec.task) => found.wanted.push(PlannedTask {
                     slot: 0,
                     node: Some(node.id),
                     replaces: None,
@@ -386,7 +397,7 @@ impl Difference {
         if is_current(state, task, &service.spec) {
             self.kept += 1;
         } else {
-            self.wanted.push(Wanted {
+            self.wanted.push(PlannedTask {
                 slot,
                 node,
                 replaces: Some(task.id),
@@ -396,7 +407,7 @@ impl Difference {
 }
 
 /// Whether a global service runs a task on this node.
-fn takes(node: &Node, spec: &TaskSpec) -> bool {
+fn is_eligible(node: &Node, spec: &TaskSpec) -> bool {
     let placement = spec.placement.as_ref();
     node.status.state != NodeState::Down
         && node.spec.availability == Availability::Active
@@ -412,7 +423,7 @@ fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     let same = !new.mode.is_job()
         && endpoint(old) == endpoint(new)
         && old.networks == new.networks
-        && bare(&old.task) == bare(&new.task);
+        && without_placement(&old.task) == without_placement(&new.task);
     let node = task.node_id.and_then(|id| state.nodes().get(id));
     match node {
         Some(node) => {
@@ -428,7 +439,7 @@ fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
 }
 
 /// Clears the fields that can change without replacing a task.
-fn bare(spec: &TaskSpec) -> TaskSpec {
+fn without_placement(spec: &TaskSpec) -> TaskSpec {
     let mut spec = spec.clone();
     spec.placement = None;
     if let Runtime::Container(container) = &mut spec.runtime {

@@ -12,7 +12,7 @@ use types::task::PlacementPreference;
 
 use crate::constraint::Key;
 use crate::expression::label_key;
-use crate::index::Place;
+use crate::index::NodePos;
 
 /// The rank of a node for a task. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,13 +55,13 @@ impl Packed {
     const FAILURES_MAX: u32 = (1 << 15) - 1;
     const MISSES_MAX: u32 = (1 << 16) - 1;
 
-    fn of((rank, place): Candidate) -> Self {
+    fn of((rank, pos): Candidate) -> Self {
         let high =
             (rank.failures.min(Self::FAILURES_MAX) << 16) | rank.misses.min(Self::MISSES_MAX);
         let (first, second) = rank.order;
         let word = (u128::from(high) << 32) | u128::from(first);
         let word = (((word << 32) | u128::from(second)) << 1) | u128::from(rank.pulls);
-        Self((word << 32) | u128::from(place))
+        Self((word << 32) | u128::from(pos))
     }
 
     fn candidate(self) -> Candidate {
@@ -80,7 +80,7 @@ impl Packed {
 }
 
 /// A node that can take a task. The position breaks ties, so plans are deterministic.
-pub(crate) type Candidate = (Rank, Place);
+pub(crate) type Candidate = (Rank, NodePos);
 
 /// The label keys that a placement spreads over. As in SwarmKit, anything but a label of the node
 /// or of its engine is ignored.
@@ -168,22 +168,22 @@ impl Tree {
     /// full.
     pub(crate) fn next(
         &mut self,
-        place: &mut impl FnMut(Candidate) -> Option<Rank>,
-    ) -> Option<Place> {
-        self.descend(self.root, place)
+        assign: &mut impl FnMut(Candidate) -> Option<Rank>,
+    ) -> Option<NodePos> {
+        self.descend(self.root, assign)
     }
 
     fn descend(
         &mut self,
         at: usize,
-        place: &mut impl FnMut(Candidate) -> Option<Rank>,
-    ) -> Option<Place> {
+        assign: &mut impl FnMut(Candidate) -> Option<Rank>,
+    ) -> Option<NodePos> {
         loop {
             let (tasks, child) = match &mut self.branches[at] {
-                Branch::Leaf(heap) => return best(heap, place),
+                Branch::Leaf(heap) => return best(heap, assign),
                 Branch::Fork(children) => children.pop_first()?,
             };
-            if let Some(found) = self.descend(child, place) {
+            if let Some(found) = self.descend(child, assign) {
                 if let Branch::Fork(children) = &mut self.branches[at] {
                     children.insert((tasks + 1, child));
                 }
@@ -205,13 +205,13 @@ fn leaf(candidates: Vec<Candidate>) -> Branch {
 
 fn best(
     heap: &mut BinaryHeap<Reverse<Packed>>,
-    place: &mut impl FnMut(Candidate) -> Option<Rank>,
-) -> Option<Place> {
+    assign: &mut impl FnMut(Candidate) -> Option<Rank>,
+) -> Option<NodePos> {
     loop {
         // Updating the top in place restores the heap once instead of twice.
         let mut top = heap.peek_mut()?;
         let candidate = top.0.candidate();
-        match place(candidate) {
+        match assign(candidate) {
             Some(rank) => {
                 *top = Reverse(Packed::of((rank, candidate.1)));
                 return Some(candidate.1);
@@ -231,7 +231,7 @@ mod tests {
         let edge = || prop_oneof![Just(0u32), 1u32..4, Just(u32::MAX - 1), Just(u32::MAX)];
         let small = (0u32..6, 0u32..6);
         (small, edge(), edge(), any::<bool>(), edge()).prop_map(
-            |((failures, misses), first, second, pulls, place)| {
+            |((failures, misses), first, second, pulls, pos)| {
                 let order = (first, second);
                 let rank = Rank {
                     failures,
@@ -239,14 +239,14 @@ mod tests {
                     order,
                     pulls,
                 };
-                (rank, place)
+                (rank, pos)
             },
         )
     }
 
     proptest! {
         #[test]
-        fn a_packed_candidate_compares_as_it_does_and_is_itself_again(
+        fn packing_preserves_order_and_round_trips(
             a in candidate(),
             b in candidate(),
         ) {

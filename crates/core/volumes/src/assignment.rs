@@ -35,7 +35,7 @@ pub fn claim_step(
             continue;
         };
         step.guards.push(Guard::claim(claim));
-        let next = followed(view, task, one, claim, node);
+        let next = after_assignment(view, task, one, claim, node);
         if next != **claim {
             step.actions.push(Action::Update(next.into()));
         }
@@ -44,7 +44,13 @@ pub fn claim_step(
 }
 
 /// Returns a claim as updated by the assignment of a task that uses it.
-fn followed(view: &State, task: &Task, one: &Use<'_>, claim: &Claim, node: NodeId) -> Claim {
+fn after_assignment(
+    view: &State,
+    task: &Task,
+    one: &Use<'_>,
+    claim: &Claim,
+    node: NodeId,
+) -> Claim {
     let mut next = claim.clone();
     if claim.node == node {
         next.pinned |= one.waits;

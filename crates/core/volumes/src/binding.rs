@@ -18,6 +18,7 @@ pub struct Binding {
 
 /// The nodes that have a volume which a task must not start without.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: RequiredNodes
 pub struct Required {
     /// The volume that restricts the task most.
     pub volume: String,
@@ -27,6 +28,7 @@ pub struct Required {
 
 /// Why no node can run a task until an operator acts.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: VolumeConflict
 pub enum Conflict {
     /// Two of its volumes are on different nodes.
     Split(Required, Required),

@@ -25,7 +25,7 @@ pub struct ClaimKeeper {
     /// Nodes whose inventory may have outlived them.
     nodes: BTreeSet<NodeId>,
     /// Whether all services need reconciliation.
-    is_fresh: bool,
+    is_all_stale: bool,
 }
 
 impl ClaimKeeper {
@@ -33,7 +33,7 @@ impl ClaimKeeper {
     pub fn new(view: &State, _now: Timestamp) -> Self {
         Self {
             nodes: view.inventories().iter().map(|i| i.id).collect(),
-            is_fresh: true,
+            is_all_stale: true,
             ..Self::default()
         }
     }
@@ -51,7 +51,7 @@ impl ClaimKeeper {
             }
             Change::Cluster(diff) => {
                 let level = diff.old.as_ref().map(|old| old.feature_level);
-                self.is_fresh |= level != Some(diff.latest().feature_level);
+                self.is_all_stale |= level != Some(diff.latest().feature_level);
             }
             Change::Node(diff) if diff.new.is_none() => _ = self.nodes.insert(diff.latest().id),
             _ => {}
@@ -92,10 +92,11 @@ impl ClaimKeeper {
     /// Marks the tasks of the marked services.
     fn expand(&mut self, view: &State) {
         let services = std::mem::take(&mut self.services);
-        let tasks: Box<dyn Iterator<Item = &Arc<Task>>> = match std::mem::take(&mut self.is_fresh) {
-            true => Box::new(view.tasks().iter()),
-            false => Box::new(services.iter().flat_map(|id| view.tasks().of_service(*id))),
-        };
+        let tasks: Box<dyn Iterator<Item = &Arc<Task>>> =
+            match std::mem::take(&mut self.is_all_stale) {
+                true => Box::new(view.tasks().iter()),
+                false => Box::new(services.iter().flat_map(|id| view.tasks().of_service(*id))),
+            };
         let tasks = tasks.filter(|task| is_of_interest(task));
         self.tasks.extend(tasks.map(|task| task.id));
     }
@@ -120,8 +121,8 @@ fn step_for(view: &State, task: &Task, one: &Use<'_>, entropy: &mut dyn Entropy)
         });
     };
     // An older record says nothing about a claim that was pinned or moved since.
-    let is_news = task.is_active() || task.meta.version > claim.meta.version;
-    if claim.node != node || !is_news {
+    let is_current = task.is_active() || task.meta.version > claim.meta.version;
+    if claim.node != node || !is_current {
         return None;
     }
     if is_abandoned(view, task, claim) {

@@ -10,6 +10,7 @@ use types::{ServiceMode, ServiceSpec, Task};
 
 /// One named volume of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: VolumeUse
 pub struct Use<'a> {
     /// The mount.
     pub mount: &'a Mount,

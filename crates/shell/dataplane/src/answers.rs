@@ -36,7 +36,7 @@ pub(crate) fn bridge_filter() -> Option<String> {
 
 /// Sets up the return path in the current namespace. The namespace must be new, because open
 /// connections would break. `of_machine` is the host's [`bridge_filter`].
-pub(crate) fn lead_back(
+pub(crate) fn install(
     (gateway, prefix_len): (Ipv4Addr, u8),
     of_machine: Option<&str>,
 ) -> io::Result<()> {
@@ -52,7 +52,7 @@ pub(crate) fn lead_back(
 }
 
 /// Sets up the IPv6 return path of a dual-stack network.
-pub(crate) fn lead_back_ipv6(gateway: Ipv4Addr, subnet: Subnet) -> io::Result<()> {
+pub(crate) fn install_ipv6(gateway: Ipv4Addr, subnet: Subnet) -> io::Result<()> {
     // IPv6 has no sysctl that disables redirects, and clients must keep using the virtual IP.
     let no_redirects = "table ip6 swarmd_redirects { chain sent { \
                         type filter hook output priority 0; icmpv6 type nd-redirect drop; }; }\n";
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kernel_with_one_bridge_setting_for_all_namespaces_will_do() {
+    fn accepts_kernel_with_global_bridge_sysctl() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("setting");
         filter_bridges(&file, Some("1\n")).unwrap();

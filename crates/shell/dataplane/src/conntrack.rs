@@ -56,13 +56,13 @@ const NFPROTO_IPV6: u8 = 10;
 /// The kernel sends at most 32 KiB at a time.
 const BUFFER_BYTES: usize = 64 << 10;
 
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A UDP flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Flow {
     /// The original destination.
-    pub(crate) asked: SocketAddr,
+    pub(crate) original: SocketAddr,
     /// The destination after NAT.
     pub(crate) target: SocketAddr,
     pub(crate) mark: u32,
@@ -71,10 +71,10 @@ pub(crate) struct Flow {
 /// Deletes stale UDP flows in the current namespace. NAT picks a task only for the first packet,
 /// and the flow of a busy sender never expires. A failure is only logged, once.
 pub(crate) fn forget(family: Family, is_stale: impl Fn(&Flow) -> bool) {
-    static TOLD: std::sync::Once = std::sync::Once::new();
+    static WARNED: std::sync::Once = std::sync::Once::new();
     let is_stale = |entry: &[u8]| flow(entry).is_some_and(|flow| is_stale(&flow));
     if let Err(error) = delete(family, &only_udp(), is_stale, CTA_TUPLE_ORIG) {
-        TOLD.call_once(|| {
+        WARNED.call_once(|| {
             tracing::warn!(
                 %error,
                 "UDP senders stay with tasks that have gone; try `modprobe nf_conntrack_netlink`"
@@ -101,7 +101,7 @@ fn delete(
     by: u16,
 ) -> io::Result<()> {
     let socket = Socket::new(AF_NETLINK.into(), Type::RAW, Some(NETLINK_NETFILTER.into()))?;
-    socket.set_read_timeout(Some(ANSWER_TIME_MAX))?;
+    socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     let mut stale = Vec::new();
     call(&socket, (family, CT_GET, NLM_F_DUMP), filter, |entry| {
         if is_stale(entry) {
@@ -221,7 +221,7 @@ fn flow(entry: &[u8]) -> Option<Flow> {
     };
     let mark = find(entry, CTA_MARK).and_then(<[u8]>::first_chunk);
     Some(Flow {
-        asked: end(CTA_TUPLE_ORIG, DESTINATION)?,
+        original: end(CTA_TUPLE_ORIG, DESTINATION)?,
         target: end(CTA_TUPLE_REPLY, SOURCE)?,
         mark: mark.map_or(0, |mark| u32::from_be_bytes(*mark)),
     })
@@ -257,7 +257,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_to_an_end(bytes in vec(prop_oneof![Just(0), 0..40u8], 0..48)) {
+        fn parsing_arbitrary_bytes_terminates(bytes in vec(prop_oneof![Just(0), 0..40u8], 0..48)) {
             prop_assert!(messages(&bytes).count() <= bytes.len() / HEADER_BYTES);
             prop_assert_eq!(flow(&bytes), None);
             prop_assert!(!is_closed_at(&bytes, Ipv4Addr::UNSPECIFIED));

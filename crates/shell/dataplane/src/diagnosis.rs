@@ -17,7 +17,7 @@ use crate::host;
 use crate::mesh::TUNNEL;
 use crate::namespace::{CommandError, Tool, on_own_thread};
 use crate::probe::{PORT, VNI, inner_address};
-use crate::script::Reach;
+use crate::script::Forwarding;
 use crate::segment::{device_of, namespace_of};
 
 /// The IPv4 and UDP headers.
@@ -27,7 +27,7 @@ const HEADER_BYTES: u16 = 28;
 const ETHERNET_MTU: u16 = 1_500;
 
 /// The kernel sends one ICMP error a second to a host, after a short burst.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const ATTEMPTS: usize = 3;
 
 /// Which packets reach another node.
@@ -102,7 +102,7 @@ pub async fn probe_paths(peers: &[IpAddr], port: u16) -> Vec<PathProbe> {
 async fn tunnels() -> BTreeMap<Ipv4Addr, IpAddr> {
     let show = || Tool::Bridge.run(&["fdb", "show", "dev", &device_of(VNI)]);
     let shown = namespace_of(VNI).within(show).await.unwrap_or_default();
-    Reach::read(&shown, "").peers
+    Forwarding::read(&shown, "").peers
 }
 
 async fn probe_path(peer: IpAddr, port: u16, is_tunneled: bool) -> Result<PathProbe, CommandError> {
@@ -143,7 +143,7 @@ fn is_answered(target: SocketAddr, payload_bytes: u16) -> io::Result<bool> {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
         SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
     };
-    socket.set_read_timeout(Some(ANSWER_TIME_MAX))?;
+    socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     let payload = vec![0; payload_bytes.into()];
     let attempt = |_| {
         let sent = socket.connect(target).and_then(|()| socket.send(&payload));

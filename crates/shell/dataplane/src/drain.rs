@@ -12,7 +12,7 @@ use types::service::Protocol;
 use crate::mesh;
 
 /// How long to wait for the update that removes a stopping task from load balancing.
-const NEWS_TIME_MAX: Duration = Duration::from_secs(3);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time for requests in flight. Nodes of earlier releases, which confirm nothing, use the first
 /// second to take the task out.
@@ -27,27 +27,27 @@ struct Balancing {
 
 /// Waits until a stopping task with the main process `pid` may get its signal. The drain time is
 /// skipped if no other task can take its clients, since it would only delay the successor.
-pub(crate) async fn wait(mut told: watch::Receiver<Option<Attached>>, task: TaskId, pid: i32) {
-    let is_out = |told: &Option<Attached>| standings(told, task).all(|s| !s.serves);
-    drop(timeout(NEWS_TIME_MAX, told.wait_for(is_out)).await);
-    let is_covered = standings(&told.borrow(), task).any(|s| s.is_covered);
+pub(crate) async fn wait(mut desired: watch::Receiver<Option<Attached>>, task: TaskId, pid: i32) {
+    let is_out = |desired: &Option<Attached>| balancing(desired, task).all(|s| !s.serves);
+    drop(timeout(UPDATE_TIMEOUT, desired.wait_for(is_out)).await);
+    let is_covered = balancing(&desired.borrow(), task).any(|s| s.is_covered);
     if !is_covered {
         return;
     }
     sleep(DRAIN_TIME).await;
-    if is_in_mesh(&told.borrow(), task) {
+    if is_in_mesh(&desired.borrow(), task) {
         mesh::forget_connections(pid).await;
     }
 }
 
 /// Whether a task has a port in the routing mesh.
-pub(crate) fn is_in_mesh(told: &Option<Attached>, task: TaskId) -> bool {
-    let mesh = told.as_ref().and_then(|told| told.mesh.as_ref());
+pub(crate) fn is_in_mesh(desired: &Option<Attached>, task: TaskId) -> bool {
+    let mesh = desired.as_ref().and_then(|desired| desired.mesh.as_ref());
     mesh.is_some_and(|mesh| mesh.backends.contains_key(&task))
 }
 
-fn standings(told: &Option<Attached>, task: TaskId) -> impl Iterator<Item = Balancing> {
-    told.iter().flat_map(move |attached| {
+fn balancing(desired: &Option<Attached>, task: TaskId) -> impl Iterator<Item = Balancing> {
+    desired.iter().flat_map(move |attached| {
         let mesh = attached.mesh.as_ref().and_then(|mesh| in_mesh(mesh, task));
         let networks = attached.networks.values();
         networks

@@ -17,7 +17,7 @@ pub(crate) struct Firewall {
 
 impl Firewall {
     /// Runs `iptables`, and describes the problem if the rules were flushed.
-    pub(crate) fn look(&mut self, has_mesh: bool) -> Option<String> {
+    pub(crate) fn check(&mut self, has_mesh: bool) -> Option<String> {
         let forward = Tool::Iptables.run(&["-w", "-S", "FORWARD"]).ok()?;
         let nat = Tool::Iptables.run(&["-w", "-t", "nat", "-S"]).ok()?;
         self.is_flushed(&forward, &nat, has_mesh)
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_missed_from_when_they_vanish_until_they_are_back() {
+    fn detects_flushed_rules_until_restored() {
         let (open, none) = ("-P FORWARD ACCEPT\n", "-P PREROUTING ACCEPT\n");
         let rules = "-N DOCKER\n-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER\n";
         let mut firewall = Firewall::default();

@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     #[cfg(target_endian = "little")]
-    fn routes_to_everywhere_and_those_of_the_mesh_are_left_out() {
+    fn skips_default_and_link_local_routes() {
         let table = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU\n\
                      eth0 00000000 0100000A 0003 0 0 0 00000000 0\n\
                      tun0 00000080 0100000A 0003 0 0 0 00000080 0\n\

@@ -18,19 +18,19 @@ use types::{NodeId, Subnet, TaskId};
 use self::tunnel::{BRIDGES, MARK_MASK, RULE_PRIORITY, Tunnels};
 pub(crate) use self::tunnel::{MARK, TUNNEL, connection_mark};
 pub(crate) use self::ways::is_local_resolver;
-use self::ways::{Local, Ways};
+use self::ways::{Local, PortTargets};
 use crate::family::{Family, has_ipv6};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::running::Running;
-use crate::script::{Changes, Reach, mac};
-use crate::segment::{add_vxlan, family_of, set};
+use crate::script::{Changes, Forwarding, mac};
+use crate::segment::{add_vxlan, family_of, set_sysctl};
 use crate::{conntrack, host, uplink, wireguard};
 
 /// Docker's chain for custom rules. Its other chains would drop mesh traffic.
 const USER_CHAIN: &str = "DOCKER-USER";
 
 /// A documentation address (RFC 5737). The route to it reveals a container's outbound address.
-const SOMEWHERE_ELSE: &str = "192.0.2.1";
+const EXTERNAL_ADDRESS: &str = "192.0.2.1";
 
 /// The loose mode of reverse-path filtering.
 const LOOSE: &str = "2";
@@ -52,14 +52,14 @@ pub(crate) struct Gateway {
     ipv6_error: Option<CommandError>,
     rules: String,
     /// The UDP targets as of the last conntrack cleanup, if there was one.
-    udp: Option<Vec<Ways>>,
+    udp: Option<Vec<PortTargets>>,
     /// The process ID and address of each local backend.
     local: BTreeMap<TaskId, (i32, Ipv4Addr)>,
 }
 
 /// The desired state of the mesh on one node.
 #[derive(Debug)]
-pub(crate) struct Told<'a> {
+pub(crate) struct DesiredMesh<'a> {
     pub(crate) node: NodeId,
     pub(crate) mesh: &'a Mesh,
     /// The subnets of the node's overlay networks.
@@ -69,7 +69,7 @@ pub(crate) struct Told<'a> {
     pub(crate) uplinks: BTreeSet<TaskId>,
 }
 
-impl<'a> Told<'a> {
+impl<'a> DesiredMesh<'a> {
     /// `None` if the node takes no part in a mesh.
     pub(crate) fn of(attached: &'a Attached, uplinks: BTreeSet<TaskId>) -> Option<Self> {
         let mesh = attached.mesh.as_deref()?;
@@ -85,25 +85,25 @@ impl<'a> Told<'a> {
     }
 
     /// Returns the forwarding table of each family. `mesh` is the result of [`Self::routed`].
-    fn ways(&self, mesh: &Mesh, local: &Local) -> Vec<Ways> {
-        let mut ways = vec![Ways::find(mesh, self.node, local, Family::V4)];
+    fn tables(&self, mesh: &Mesh, local: &Local) -> Vec<PortTargets> {
+        let mut tables = vec![PortTargets::find(mesh, self.node, local, Family::V4)];
         if mesh.backends.values().any(|backend| backend.has_ipv6) && has_ipv6() {
             let mut local = local.clone();
             local.retain(|task, _| self.uplinks.contains(task));
-            ways.push(Ways::find(mesh, self.node, &local, Family::V6));
+            tables.push(PortTargets::find(mesh, self.node, &local, Family::V6));
         }
-        ways
+        tables
     }
 
     /// Returns the mesh with each node's host replaced by its underlay destination.
     fn routed(&self) -> Mesh {
-        let route = |(node, gate): (&NodeId, &Gate)| {
-            let host = self.underlay.destination(*node, gate.host);
+        let route = |(node, mesh_node): (&NodeId, &Gate)| {
+            let host = self.underlay.destination(*node, mesh_node.host);
             (
                 *node,
                 Gate {
                     host,
-                    ..gate.clone()
+                    ..mesh_node.clone()
                 },
             )
         };
@@ -116,15 +116,15 @@ impl<'a> Told<'a> {
 
 impl Gateway {
     /// Reconciles the kernel with the desired state. After a failure, the next call starts over.
-    pub(crate) async fn follow(
+    pub(crate) async fn apply(
         &mut self,
-        told: Option<Told<'_>>,
+        desired: Option<DesiredMesh<'_>>,
         running: &Running,
     ) -> Result<(), CommandError> {
-        let gate = told
+        let mesh_node = desired
             .as_ref()
-            .and_then(|told| Some((told, told.mesh.nodes.get(&told.node)?)));
-        let Some((told, gate)) = gate else {
+            .and_then(|desired| Some((desired, desired.mesh.nodes.get(&desired.node)?)));
+        let Some((desired, mesh_node)) = mesh_node else {
             if !self.is_clean {
                 *self = Self::default();
                 remove().await?;
@@ -133,21 +133,21 @@ impl Gateway {
             return Ok(());
         };
         let had = std::mem::take(self);
-        *self = had.followed(told, gate, running).await?;
+        *self = had.reconcile(desired, mesh_node, running).await?;
         self.ipv6_error.take().map_or(Ok(()), Err)
     }
 
-    async fn followed(
+    async fn reconcile(
         mut self,
-        told: &Told<'_>,
-        gate: &Gate,
+        desired: &DesiredMesh<'_>,
+        mesh_node: &Gate,
         running: &Running,
     ) -> Result<Self, CommandError> {
-        let mesh = told.routed();
-        let wanted = tunnel::tunnels(&mesh, told.node);
-        let own = Device::of(&mesh, gate.address, &told.underlay);
+        let mesh = desired.routed();
+        let wanted = tunnel::tunnels(&mesh, desired.node);
+        let own = Device::of(&mesh, mesh_node.address, &desired.underlay);
         if self.own != Some(own) {
-            open(own, gate.host, wanted.clone()).await?;
+            open(own, mesh_node.host, wanted.clone()).await?;
             self.own = Some(own);
             self.was_opened = true;
             self.tunnels.clear();
@@ -155,31 +155,31 @@ impl Gateway {
             (self.ipv6, self.udp) = (None, None);
             self.is_clean = false;
         }
-        self.host = gate.host;
-        dig(own.address, &self.tunnels, &wanted).await?;
+        self.host = mesh_node.host;
+        sync_tunnels(own.address, &self.tunnels, &wanted).await?;
         self.tunnels = wanted;
-        self.find(told, running).await;
+        self.find_local(desired, running).await;
         let local = self.local.iter();
         let local = local.filter_map(|(task, (_, at))| Some((*task, (*at, running.get(task)?.1))));
         let local = local.collect();
-        let mut ways = told.ways(&mesh, &local);
+        let mut tables = desired.tables(&mesh, &local);
         // A machine on which IPv6 fails keeps its IPv4 ports.
-        self.ipv6_error = self.follow_ipv6(own.address, ways.len() > 1).await.err();
+        self.ipv6_error = self.apply_ipv6(own.address, tables.len() > 1).await.err();
         if self.ipv6_error.is_some() {
-            ways.truncate(1);
+            tables.truncate(1);
         }
-        let of_family = |ways| rules::rules(ways, (told, &mesh), &local);
-        let rules: String = ways.iter().map(of_family).collect();
+        let of_family = |table| rules::rules(table, (desired, &mesh), &local);
+        let rules: String = tables.iter().map(of_family).collect();
         if rules != self.rules {
             let text = rules.clone();
             on_own_thread(move || {
-                let_out()?;
+                enable_localnet()?;
                 Tool::Nft.script(&text)
             })
             .await?;
             self.rules = rules;
         }
-        let udp: Vec<_> = ways.into_iter().map(Ways::of_udp).collect();
+        let udp: Vec<_> = tables.into_iter().map(PortTargets::of_udp).collect();
         if self.udp.as_ref() != Some(&udp) {
             self.udp = Some(udp.clone());
             on_own_thread(move || udp.iter().try_for_each(forget_flows)).await?;
@@ -188,7 +188,7 @@ impl Gateway {
     }
 
     /// Adds IPv6 to the tunnels, or removes it along with its rules.
-    async fn follow_ipv6(&mut self, own: Ipv4Addr, is_wanted: bool) -> Result<(), CommandError> {
+    async fn apply_ipv6(&mut self, own: Ipv4Addr, is_wanted: bool) -> Result<(), CommandError> {
         let peers = self.tunnels.keys().copied().collect();
         let wanted = is_wanted.then_some(ipv6::Tunnels { own, peers });
         // The first pass must clean up after an earlier process.
@@ -210,15 +210,15 @@ impl Gateway {
     }
 
     /// Looks up the addresses of the local backends.
-    async fn find(&mut self, told: &Told<'_>, running: &Running) {
+    async fn find_local(&mut self, desired: &DesiredMesh<'_>, running: &Running) {
         let process = |task: &TaskId| {
-            let backend = told.mesh.backends.get(task)?;
-            let here = running.get(task).filter(|_| backend.node == told.node);
+            let backend = desired.mesh.backends.get(task)?;
+            let here = running.get(task).filter(|_| backend.node == desired.node);
             here.map(|(pid, _)| *pid)
         };
         self.local
             .retain(|task, (pid, _)| process(task) == Some(*pid));
-        for task in told.mesh.backends.keys() {
+        for task in desired.mesh.backends.keys() {
             if let (Some(pid), false) = (process(task), self.local.contains_key(task))
                 && let Some(address) = address_of(pid).await
             {
@@ -237,23 +237,23 @@ impl Gateway {
 
     /// Corrects the device's settings, and checks whether another program has removed any rules. If
     /// so, the next [`Self::apply`] restores them.
-    pub(crate) async fn look(&mut self) {
+    pub(crate) async fn check(&mut self) {
         let Some(own) = self.own else { return };
         let (tunnels, host, ipv6) = (self.tunnels.len(), self.host, self.ipv6.clone());
-        let look = move || {
-            let ways_back = Tool::Ip.run(&["-4", "rule", "show"])?;
+        let check = move || {
+            let return_rules = Tool::Ip.run(&["-4", "rule", "show"])?;
             let ours = format!("{RULE_PRIORITY}:");
-            let ways_back = ways_back.lines().filter(|line| line.starts_with(&ours));
+            let return_rules = return_rules.lines().filter(|line| line.starts_with(&ours));
             Ok(own.is_there()
                 && own.tune(host).is_ok()
-                && ways_back.count() >= tunnels * BRIDGES.len()
+                && return_rules.count() >= tunnels * BRIDGES.len()
                 && Tool::Nft
                     .run(&["list", "table", "ip", "swarmd_mesh"])
                     .is_ok()
-                && ipv6.is_none_or(|it| uplink::prepare_machine().is_ok() && it.are_whole())
-                && is_let_through()?)
+                && ipv6.is_none_or(|it| uplink::prepare_machine().is_ok() && it.are_intact())
+                && is_accepted()?)
         };
-        match on_own_thread(look).await {
+        match on_own_thread(check).await {
             Ok(true) => {}
             Ok(false) => {
                 tracing::warn!("something removed rules of the routing mesh; they are made again");
@@ -264,9 +264,9 @@ impl Gateway {
     }
 }
 
-fn forget_flows(ways: &Ways) -> Result<(), CommandError> {
+fn forget_flows(table: &PortTargets) -> Result<(), CommandError> {
     let own = host::addresses()?;
-    conntrack::forget(ways.family, |flow| ways.is_stale(flow, &own));
+    conntrack::forget(table.family, |flow| table.is_stale(flow, &own));
     Ok(())
 }
 
@@ -276,7 +276,7 @@ fn remove_ipv6() -> Result<(), CommandError> {
     let were_open = Tool::Nft.run(&table).is_ok();
     ipv6::remove();
     match were_open {
-        true => forget_flows(&Ways::none(Family::V6)),
+        true => forget_flows(&PortTargets::none(Family::V6)),
         false => Ok(()),
     }
 }
@@ -294,7 +294,7 @@ pub(crate) async fn forget_connections(pid: i32) {
 /// Returns the address at which the host reaches a container, or `None` if the container has exited
 /// or has no default route.
 pub async fn address_of(pid: i32) -> Option<Ipv4Addr> {
-    let ask = || Tool::Ip.run(&["-4", "route", "get", SOMEWHERE_ELSE]);
+    let ask = || Tool::Ip.run(&["-4", "route", "get", EXTERNAL_ADDRESS]);
     let route = Namespace::of_process(pid).within(ask).await.ok()?;
     host::word_after(&route, "src")?.parse().ok()
 }
@@ -382,11 +382,11 @@ impl Device {
         let setting = format!("ipv4/conf/{TUNNEL}/rp_filter");
         match std::fs::read_to_string(format!("/proc/sys/net/{setting}")) {
             Ok(value) if value.trim() == LOOSE => Ok(()),
-            _ => set(&setting, LOOSE),
+            _ => set_sysctl(&setting, LOOSE),
         }
     }
 
-    async fn make(self) -> Result<(), CommandError> {
+    async fn create(self) -> Result<(), CommandError> {
         let _not_there = on_own_thread(|| Tool::Ip.run(&["link", "del", TUNNEL])).await;
         let Self {
             address,
@@ -415,17 +415,17 @@ impl Device {
 /// Creates or adopts the VXLAN device, and removes its obsolete tunnels.
 async fn open(own: Device, host: Option<IpAddr>, wanted: Tunnels) -> Result<(), CommandError> {
     if !on_own_thread(move || Ok(own.is_there())).await? {
-        own.make().await?;
+        own.create().await?;
     }
     on_own_thread(move || {
         own.tune(host)?;
-        if !is_let_through()? {
-            let_through("-I")?;
+        if !is_accepted()? {
+            accept_rule("-I")?;
         }
-        Tool::Ip.try_script(&tunnel::short_cut("del"));
-        Tool::Ip.script(&tunnel::short_cut("add"))?;
+        Tool::Ip.try_script(&tunnel::skip_rules("del"));
+        Tool::Ip.script(&tunnel::skip_rules("add"))?;
         let forwarding = Tool::Bridge.run(&["fdb", "show", "dev", TUNNEL])?;
-        let peers = Reach::read(&forwarding, "").peers.into_keys();
+        let peers = Forwarding::read(&forwarding, "").peers.into_keys();
         close(own.address, peers.filter(|peer| !wanted.contains_key(peer)));
         Ok(())
     })
@@ -441,7 +441,7 @@ fn close(own: Ipv4Addr, peers: impl Iterator<Item = Ipv4Addr>) {
 }
 
 /// Whether the engine's iptables rules accept mesh traffic, or do not exist.
-fn is_let_through() -> Result<bool, CommandError> {
+fn is_accepted() -> Result<bool, CommandError> {
     let chains = match Tool::Iptables.run(&["-w", "-S"]) {
         Err(CommandError::NotRun { .. }) => return Ok(true),
         chains => chains?,
@@ -450,13 +450,13 @@ fn is_let_through() -> Result<bool, CommandError> {
     if !chains.lines().any(|line| line == chain) {
         return Ok(true);
     }
-    match let_through("-C") {
+    match accept_rule("-C") {
         Err(error @ CommandError::NotRun { .. }) => Err(error),
         checked => Ok(checked.is_ok()),
     }
 }
 
-fn let_through(verb: &str) -> Result<(), CommandError> {
+fn accept_rule(verb: &str) -> Result<(), CommandError> {
     let mark = format!("{MARK}/{MARK_MASK}");
     let rule = ["-m", "connmark", "--mark", &mark, "-j", "ACCEPT"];
     let args = [&["-w", verb, USER_CHAIN][..], &rule].concat();
@@ -464,7 +464,7 @@ fn let_through(verb: &str) -> Result<(), CommandError> {
 }
 
 /// Applies the difference between two sets of tunnels.
-async fn dig(own: Ipv4Addr, had: &Tunnels, wanted: &Tunnels) -> Result<(), CommandError> {
+async fn sync_tunnels(own: Ipv4Addr, had: &Tunnels, wanted: &Tunnels) -> Result<(), CommandError> {
     let gone = had.keys().filter(|peer| !wanted.contains_key(peer));
     let gone: Vec<_> = gone.copied().collect();
     let new = wanted
@@ -491,7 +491,7 @@ async fn dig(own: Ipv4Addr, had: &Tunnels, wanted: &Tunnels) -> Result<(), Comma
 }
 
 /// Lets the host's connections to `localhost` be routed to tasks, and installs the guard for that.
-fn let_out() -> Result<(), CommandError> {
+fn enable_localnet() -> Result<(), CommandError> {
     Tool::Nft.script(rules::localhost_guard())?;
     for device in BRIDGES.iter().chain([&TUNNEL]) {
         route_localnet(device, "1")?;
@@ -501,7 +501,7 @@ fn let_out() -> Result<(), CommandError> {
 
 /// Reverts [`enable_localnet`]. A bridge keeps the setting if a NAT rule shows that the engine
 /// needs it, which is the case without the userland proxy.
-fn keep_in() -> Result<(), CommandError> {
+fn disable_localnet() -> Result<(), CommandError> {
     let guard = ["table", "ip", "swarmd_localhost"];
     if Tool::Nft.run(&[&["list"], &guard[..]].concat()).is_err() {
         return Ok(());
@@ -519,7 +519,7 @@ fn keep_in() -> Result<(), CommandError> {
 /// Sets `route_localnet` on a device, if it exists.
 fn route_localnet(device: &str, value: &str) -> Result<(), CommandError> {
     match Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
-        true => set(&format!("ipv4/conf/{device}/route_localnet"), value),
+        true => set_sysctl(&format!("ipv4/conf/{device}/route_localnet"), value),
         false => Ok(()),
     }
 }
@@ -529,12 +529,12 @@ pub(crate) async fn remove() -> Result<(), CommandError> {
     on_own_thread(|| {
         Tool::Ip.try_script(&format!("link del {TUNNEL}\n"));
         Tool::Nft.script(&rules::no_rules(Family::V4))?;
-        forget_flows(&Ways::none(Family::V4))?;
+        forget_flows(&PortTargets::none(Family::V4))?;
         remove_ipv6()?;
         let rules = Tool::Ip.run(&["-4", "rule", "show"])?;
-        Tool::Ip.try_script(&(tunnel::clear_all(&rules) + &tunnel::short_cut("del")));
-        let _not_there = let_through("-D");
-        keep_in()
+        Tool::Ip.try_script(&(tunnel::clear_all(&rules) + &tunnel::skip_rules("del")));
+        let _not_there = accept_rule("-D");
+        disable_localnet()
     })
     .await
 }

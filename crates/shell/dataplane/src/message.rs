@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use overlay::{Attached, Next};
+use overlay::{Attached, Upstream};
 use simple_dns::rdata::{A, AAAA, OPT, PTR, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use types::NetworkId;
@@ -10,7 +10,7 @@ use types::NetworkId;
 use crate::search::Search;
 
 /// The TTL of records. It is short, because tasks change often.
-const LIFE_SECS: u32 = 5;
+const TTL_SECS: u32 = 5;
 
 /// The maximum size of a UDP response without EDNS (RFC 1035).
 const DATAGRAM_BYTES: usize = 512;
@@ -24,38 +24,38 @@ pub(crate) enum Verdict {
     /// Send this response.
     Reply(Vec<u8>),
     /// Forward the query to the upstream servers.
-    PassOn,
+    Forward,
 }
 
 /// Decides how to handle a query. `is_datagram` limits the response size. Queries from clients
 /// without external access are never forwarded, because they could leak data.
 pub(crate) fn verdict(
-    question: &[u8],
+    query: &[u8],
     attached: &Attached,
-    (network, asker): (NetworkId, Ipv4Addr),
+    (network, client): (NetworkId, Ipv4Addr),
     is_datagram: bool,
     search: &Search<'_>,
 ) -> Verdict {
-    let answered = answer(question, attached, (network, asker), is_datagram, search);
-    match (answered, attached.next(network, asker)) {
+    let answered = answer(query, attached, (network, client), is_datagram, search);
+    match (answered, attached.upstream(network, client)) {
         (Some(reply), _) => Verdict::Reply(reply),
-        (None, Next::OfNode) => Verdict::PassOn,
+        (None, Upstream::Node) => Verdict::Forward,
         // On SERVFAIL, the engine tries the task's next server, if it has one.
-        (None, Next::Own | Next::Nobody) => Verdict::Reply(unanswered(question)),
+        (None, Upstream::Task | Upstream::Blocked) => Verdict::Reply(servfail(query)),
     }
 }
 
 /// Builds the response, or returns `None` for a name outside the cluster.
 fn answer(
-    question: &[u8],
+    query: &[u8],
     attached: &Attached,
-    (network, asker): (NetworkId, Ipv4Addr),
+    (network, client): (NetworkId, Ipv4Addr),
     is_datagram: bool,
     search: &Search<'_>,
 ) -> Option<Vec<u8>> {
-    let packet = Packet::parse(question).ok()?;
-    let asked = packet.questions.first()?;
-    let (name, kind) = (asked.qname.to_string(), asked.qtype);
+    let packet = Packet::parse(query).ok()?;
+    let question = packet.questions.first()?;
+    let (name, kind) = (question.qname.to_string(), question.qtype);
     let size = packet
         .opt()
         .map_or(DATAGRAM_BYTES, |opt| opt.udp_packet_size.into());
@@ -67,11 +67,11 @@ fn answer(
     };
     if kind == QTYPE::TYPE(TYPE::PTR) {
         let address = reversed(&name).or_else(|| attached.ipv4_of(reversed_ipv6(&name)?))?;
-        let found = attached.name_of(network, asker, address)?;
+        let found = attached.name_of(network, client, address)?;
         let record = RData::PTR(PTR(Name::new(&found).ok()?));
         return reply(packet.clone(), &name, vec![record], size_max);
     }
-    let addresses = search.follow(asker, &name, attached.resolve(network, asker, &name))?;
+    let addresses = search.filter(client, &name, attached.resolve(network, client, &name))?;
     let mut records: Vec<_> = match kind {
         QTYPE::TYPE(TYPE::A) | QTYPE::ANY => {
             addresses.iter().map(|at| RData::A(A::from(*at))).collect()
@@ -91,25 +91,25 @@ fn answer(
 }
 
 /// Builds a SERVFAIL response, or returns no bytes for a malformed query.
-pub(crate) fn unanswered(question: &[u8]) -> Vec<u8> {
-    let failure = |question: Packet<'_>| {
-        let mut packet = empty_reply(question);
+pub(crate) fn servfail(query: &[u8]) -> Vec<u8> {
+    let failure = |query: Packet<'_>| {
+        let mut packet = empty_reply(query);
         *packet.rcode_mut() = RCODE::ServerFailure;
         packet.build_bytes_vec().ok()
     };
-    let question = Packet::parse(question).ok();
-    question.and_then(failure).unwrap_or_default()
+    let query = Packet::parse(query).ok();
+    query.and_then(failure).unwrap_or_default()
 }
 
 /// Starts a response. It uses EDNS if the query does (RFC 6891, 6.1.1).
-fn empty_reply(question: Packet<'_>) -> Packet<'_> {
-    let opt = question.opt().map(|_| OPT {
+fn empty_reply(query: Packet<'_>) -> Packet<'_> {
+    let opt = query.opt().map(|_| OPT {
         opt_codes: Vec::new(),
         udp_packet_size: EDNS_BYTES,
         version: 0,
     });
-    let wants_recursion = question.has_flags(PacketFlag::RECURSION_DESIRED);
-    let mut packet = question.into_reply();
+    let wants_recursion = query.has_flags(PacketFlag::RECURSION_DESIRED);
+    let mut packet = query.into_reply();
     *packet.opt_mut() = opt;
     if wants_recursion {
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -118,15 +118,15 @@ fn empty_reply(question: Packet<'_>) -> Packet<'_> {
 }
 
 fn reply(
-    question: Packet<'_>,
+    query: Packet<'_>,
     name: &str,
     records: Vec<RData<'_>>,
     size_max: usize,
 ) -> Option<Vec<u8>> {
     let name = Name::new(name).ok()?;
-    let mut packet = empty_reply(question);
+    let mut packet = empty_reply(query);
     packet.set_flags(PacketFlag::AUTHORITATIVE_ANSWER | PacketFlag::RECURSION_AVAILABLE);
-    let record = |data| ResourceRecord::new(name.clone(), CLASS::IN, LIFE_SECS, data);
+    let record = |data| ResourceRecord::new(name.clone(), CLASS::IN, TTL_SECS, data);
     packet.answers = records.into_iter().map(record).collect();
     let whole = packet.build_bytes_vec_compressed().ok()?;
     if whole.len() <= size_max {
@@ -173,9 +173,9 @@ mod tests {
 
     /// The verdict on a query that follows no other.
     fn verdict(
-        question: &[u8],
+        query: &[u8],
         attached: &Attached,
-        asker: (NetworkId, Ipv4Addr),
+        client: (NetworkId, Ipv4Addr),
         is_datagram: bool,
     ) -> Verdict {
         let search = Search {
@@ -183,7 +183,7 @@ mod tests {
             now: Instant::now(),
             resolv_conf: String::new,
         };
-        super::verdict(question, attached, asker, is_datagram, &search)
+        super::verdict(query, attached, client, is_datagram, &search)
     }
 
     const NETWORK: u128 = 7;
@@ -249,9 +249,9 @@ mod tests {
         packet.build_bytes_vec().unwrap()
     }
 
-    fn got(count: u8, question: &[u8], is_datagram: bool) -> (RCODE, Vec<Ipv4Addr>, bool) {
-        let asker = (network(), ip(2));
-        let Verdict::Reply(bytes) = verdict(question, &attached(count), asker, is_datagram) else {
+    fn got(count: u8, query: &[u8], is_datagram: bool) -> (RCODE, Vec<Ipv4Addr>, bool) {
+        let client = (network(), ip(2));
+        let Verdict::Reply(bytes) = verdict(query, &attached(count), client, is_datagram) else {
             panic!("it is passed on");
         };
         let packet = Packet::parse(&bytes).unwrap();
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn every_task_of_a_service_is_the_first_in_its_turn() {
+    fn rotates_records_round_robin() {
         let first = |id| got(3, &ask(id, "web", TYPE::A), true).1[0];
         assert_eq!([first(0), first(1), first(2)], [ip(2), ip(3), ip(4)]);
         let (code, none, _) = got(3, &ask(0, "web", TYPE::AAAA), true);
@@ -275,16 +275,16 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_a_datagram_cannot_hold_is_asked_for_again_over_a_stream() {
-        let question = ask(0, "tasks.web", TYPE::A);
-        let (_, addresses, is_cut) = got(100, &question, true);
+    fn truncates_udp_response_but_not_tcp() {
+        let query = ask(0, "tasks.web", TYPE::A);
+        let (_, addresses, is_cut) = got(100, &query, true);
         assert_eq!((is_cut, addresses.len()), (true, 30));
-        let (_, addresses, is_cut) = got(100, &question, false);
+        let (_, addresses, is_cut) = got(100, &query, false);
         assert!(!is_cut && addresses.len() == 100);
     }
 
     #[test]
-    fn a_search_domain_does_not_stand_in_for_a_service_without_healthy_tasks() {
+    fn search_domain_does_not_resolve_service_without_healthy_tasks() {
         let mut attached = attached(1);
         let mut web = Entry::clone(&attached.networks[&network()].entries()[&ip(2)]);
         web.serves = false;
@@ -299,9 +299,9 @@ mod tests {
             resolv_conf: || "search example.com".to_owned(),
         };
         let is_ended = |name| {
-            let (question, asker) = (ask(0, name, TYPE::A), (network(), ip(200)));
-            let is_answered = answer(&question, &attached, asker, true, &search).is_some();
-            is_answered && attached.resolve(asker.0, asker.1, name).is_none()
+            let (query, client) = (ask(0, name, TYPE::A), (network(), ip(200)));
+            let is_answered = answer(&query, &attached, client, true, &search).is_some();
+            is_answered && attached.resolve(client.0, client.1, name).is_none()
         };
         assert!(!is_ended("web.example.com"), "asked for in its own right");
         assert!(!is_ended("own") && !is_ended("own.example.com"));
@@ -310,22 +310,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_passed_on_unless_the_task_has_servers_of_its_own() {
-        let question = ask(0, "example.com", TYPE::A);
-        let from = |asker| verdict(&question, &attached(1), (network(), asker), true);
-        assert_eq!(from(ip(2)), Verdict::PassOn);
+    fn forwards_unknown_names_unless_task_has_own_servers() {
+        let query = ask(0, "example.com", TYPE::A);
+        let from = |client| verdict(&query, &attached(1), (network(), client), true);
+        assert_eq!(from(ip(2)), Verdict::Forward);
         let Verdict::Reply(bytes) = from(ip(200)) else {
             panic!("the engine would not ask the next server");
         };
         assert_eq!(Packet::parse(&bytes).unwrap().rcode(), RCODE::ServerFailure);
         assert_eq!(
             verdict(b"?", &attached(1), (network(), ip(2)), true),
-            Verdict::PassOn
+            Verdict::Forward
         );
     }
 
     #[test]
-    fn nothing_leaves_a_network_without_a_way_out_by_questions() {
+    fn internal_network_forwards_no_queries() {
         let mut inside = attached(1);
         let directory = Arc::make_mut(inside.networks.get_mut(&network()).unwrap());
         Arc::make_mut(&mut directory.network).spec.internal = true;
@@ -335,20 +335,19 @@ mod tests {
             ask(0, "9.9.9.9.in-addr.arpa", TYPE::PTR),
             b"secret".to_vec(),
         ];
-        for question in questions {
+        for query in questions {
             // Try a task's address and a spoofed one.
-            for asker in [ip(2), ip(99)] {
-                let said = verdict(&question, &inside, (network(), asker), true);
-                assert_ne!(said, Verdict::PassOn);
+            for client in [ip(2), ip(99)] {
+                let result = verdict(&query, &inside, (network(), client), true);
+                assert_ne!(result, Verdict::Forward);
             }
         }
     }
 
     #[test]
-    fn addresses_have_the_names_of_their_tasks() {
-        let question = ask(0, "3.0.0.10.in-addr.arpa", TYPE::PTR);
-        let Verdict::Reply(bytes) = verdict(&question, &attached(2), (network(), ip(2)), true)
-        else {
+    fn resolves_ptr_queries() {
+        let query = ask(0, "3.0.0.10.in-addr.arpa", TYPE::PTR);
+        let Verdict::Reply(bytes) = verdict(&query, &attached(2), (network(), ip(2)), true) else {
             panic!("it is passed on");
         };
         let packet = Packet::parse(&bytes).unwrap();
@@ -360,22 +359,26 @@ mod tests {
     }
 
     #[test]
-    fn a_question_with_edns_gets_it_back_and_as_much_as_it_has_room_for() {
-        for (announced, room) in [(0, 512), (100, 512), (1_232, 1_232)] {
+    fn honors_edns_payload_size() {
+        for (announced, limit) in [(0, 512), (100, 512), (1_232, 1_232)] {
             let plain = ask(0, "tasks.web", TYPE::A);
-            let mut question = Packet::parse(&plain).unwrap();
-            *question.opt_mut() = Some(OPT {
+            let mut query = Packet::parse(&plain).unwrap();
+            *query.opt_mut() = Some(OPT {
                 opt_codes: Vec::new(),
                 udp_packet_size: announced,
                 version: 0,
             });
-            let question = question.build_bytes_vec().unwrap();
-            let said = verdict(&question, &attached(100), (network(), ip(2)), true);
-            let Verdict::Reply(bytes) = said else {
+            let query = query.build_bytes_vec().unwrap();
+            let result = verdict(&query, &attached(100), (network(), ip(2)), true);
+            let Verdict::Reply(bytes) = result else {
                 panic!("it is passed on");
             };
-            assert!((room - 15..=room).contains(&bytes.len()), "{}", bytes.len());
-            for reply in [bytes, unanswered(&question)] {
+            assert!(
+                (limit - 15..=limit).contains(&bytes.len()),
+                "{}",
+                bytes.len()
+            );
+            for reply in [bytes, servfail(&query)] {
                 assert!(Packet::parse(&reply).unwrap().opt().is_some());
             }
         }

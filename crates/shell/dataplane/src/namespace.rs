@@ -25,12 +25,12 @@ pub enum CommandError {
         source: io::Error,
     },
     /// It failed.
-    #[error("{program} failed: {says}")]
+    #[error("{program} failed: {stderr}")]
     Failed {
         /// The program.
         program: &'static str,
         /// Its error output.
-        says: String,
+        stderr: String,
     },
     /// Another I/O error.
     #[error(transparent)]
@@ -122,10 +122,10 @@ impl Tool {
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        let says = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         Err(CommandError::Failed {
             program: self.name(),
-            says: says.trim().replace('\n', "; "),
+            stderr: stderr.trim().replace('\n', "; "),
         })
     }
 }

@@ -20,13 +20,13 @@ use types::{
 };
 
 use crate::firewall::{self, Firewall};
-use crate::mesh::{self, Gateway, Told};
+use crate::mesh::{self, DesiredMesh, Gateway};
 use crate::namespace::{CommandError, on_own_thread};
 use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
 use crate::running::{Running, Stage};
 use crate::segment::{self, Segment};
-use crate::trouble::{self, Topic, Troubles};
+use crate::trouble::{self, Problems, Topic};
 use crate::uplink::{self, Uplinks};
 use crate::{drain, family, host, resolver, wireguard};
 
@@ -34,15 +34,15 @@ use crate::{drain, family, host, resolver, wireguard};
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// How often the mesh's rules are verified. Firewalls and network managers delete foreign rules.
-const LOOK_PERIOD: Duration = Duration::from_secs(30);
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The delay of the first check after the mesh's device is created. Shortly after a device appears,
 /// udev applies `sysctl.d` to it.
-const FIRST_LOOK_DELAY: Duration = Duration::from_secs(2);
+const FIRST_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// How long a task waits for the local rules to reflect its stage. Together with the other waits
 /// before the stop signal, it must be less than `STOP_SLACK`.
-const FOLLOW_TIME_MAX: Duration = Duration::from_secs(4);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Pause between two rounds of probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(3);
@@ -72,81 +72,82 @@ impl LazyPlane {
 
     /// Returns the latest network state from the managers.
     pub fn attached(&self) -> Option<Attached> {
-        self.get()?.told.borrow().clone()
+        self.get()?.desired.borrow().clone()
     }
 }
 
 /// The networks of this node.
 #[derive(Debug)]
 pub struct Plane {
-    told: watch::Sender<Option<Attached>>,
+    desired: watch::Sender<Option<Attached>>,
     applied: watch::Receiver<u64>,
     ports: Ports,
     running: watch::Sender<Running>,
     /// The latest value of `running` that was given to the kernel.
-    followed: watch::Receiver<Running>,
-    troubles: Troubles,
+    applied_processes: watch::Receiver<Running>,
+    problems: Problems,
     wireguard: Arc<wireguard::Status>,
     /// Ends the tasks that change the kernel, each after its present step.
     stop: CancellationToken,
-    changers: TaskTracker,
+    workers: TaskTracker,
     _tasks: [AbortOnDropHandle<()>; 3],
 }
 
 /// A network on this node, and its DNS server.
-struct Open {
+struct OpenNetwork {
     segment: Segment,
     resolver: AbortOnDropHandle<()>,
 }
 
 impl Plane {
     async fn start() -> Result<Self, CommandError> {
-        try_machine().await?;
-        let (told, to_follow) = watch::channel(None);
-        let (knows, known) = watch::channel(AppliedNetworks::new());
-        let (applies, applied) = watch::channel(0);
-        let (running, runs) = watch::channel(Running::new());
-        let (follows, followed) = watch::channel(Running::new());
-        let (troubles, stop) = (Troubles::default(), CancellationToken::new());
+        check_machine().await?;
+        let (desired, desired_rx) = watch::channel(None);
+        let (networks_tx, known) = watch::channel(AppliedNetworks::new());
+        let (version_tx, applied) = watch::channel(0);
+        let (running, running_rx) = watch::channel(Running::new());
+        let (processes_tx, applied_processes) = watch::channel(Running::new());
+        let (problems, stop) = (Problems::default(), CancellationToken::new());
         let blocked = on_own_thread(|| Ok(firewall::blocked_mesh())).await;
-        troubles.set(Topic::BlockedMesh, blocked.ok().flatten());
-        let (changers, wireguard) = (TaskTracker::new(), wireguard::Status::new().await);
-        let tunnel = changers.spawn(wireguard::run(
-            to_follow.clone(),
+        problems.set(Topic::BlockedMesh, blocked.ok().flatten());
+        let (workers, wireguard) = (TaskTracker::new(), wireguard::Status::new().await);
+        let tunnel = workers.spawn(wireguard::run(
+            desired_rx.clone(),
             wireguard.clone(),
-            troubles.clone(),
+            problems.clone(),
             stop.clone(),
         ));
-        let prober = changers.spawn(probe_peers(
-            to_follow.clone(),
-            troubles.clone(),
+        let prober = workers.spawn(probe_peers(
+            desired_rx.clone(),
+            problems.clone(),
             stop.clone(),
         ));
-        let keeper = changers.spawn(keep(
-            to_follow,
-            (runs, follows),
-            (knows, applies),
-            troubles.clone(),
+        let reconciler = workers.spawn(reconcile(
+            desired_rx,
+            (running_rx, processes_tx),
+            (networks_tx, version_tx),
+            problems.clone(),
             stop.clone(),
         ));
-        changers.close();
+        workers.close();
         Ok(Self {
-            told,
+            desired,
             applied,
             ports: Ports::new(known),
             running,
-            followed,
-            troubles,
+            applied_processes,
+            problems,
             wireguard,
             stop,
-            changers,
-            _tasks: [keeper, prober, tunnel].map(AbortOnDropHandle::new),
+            workers,
+            _tasks: [reconciler, prober, tunnel].map(AbortOnDropHandle::new),
         })
     }
 
     /// Describes this node's network problems and their fixes.
+    // RENAME: problem
     pub fn trouble(&self) -> Option<String> {
-        self.troubles.text()
+        self.problems.text()
     }
 
     /// Adds the routes and network features of this node to its description. `sets_sysctls` says
@@ -157,7 +158,7 @@ impl Plane {
         engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
         engine.labels.insert(PROBES_LABEL.into(), "1".into());
         engine.plugins.push(PluginDescription::of_networks());
-        let blocks_mesh = self.troubles.has(Topic::BlockedMesh);
+        let blocks_mesh = self.problems.has(Topic::BlockedMesh);
         let listed = [
             (data_path::PLUGIN, self.wireguard.can_encrypt()),
             (SYSCTLS_PLUGIN, sets_sysctls),
@@ -181,13 +182,14 @@ impl Plane {
     /// If something could not be removed.
     pub async fn take_down(&self) -> Result<(), CommandError> {
         self.stop.cancel();
-        self.changers.wait().await;
+        self.workers.wait().await;
         remove_all().await
     }
 
     /// Returns the channel that receives the network state from the managers.
+    // RENAME: desired
     pub fn told(&self) -> &watch::Sender<Option<Attached>> {
-        &self.told
+        &self.desired
     }
 
     /// Subscribes to the latest [`NodeNetworks::version`] that was applied to the kernel.
@@ -196,6 +198,7 @@ impl Plane {
     }
 
     /// Records the process of a task, or `None` once it has exited.
+    // RENAME: set_process
     pub fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
         self.running.send_if_modified(|running| {
             let had = running.remove(&task);
@@ -212,7 +215,7 @@ impl Plane {
     pub async fn drain(&self, task: TaskId) {
         let process = self.running.borrow().get(&task).copied();
         if let Some((pid, _)) = process {
-            drain::wait(self.told.subscribe(), task, pid).await;
+            drain::wait(self.desired.subscribe(), task, pid).await;
             self.running.send_modify(|running| {
                 running.entry(task).and_modify(|p| p.1 = Stage::Stopping);
             });
@@ -224,17 +227,18 @@ impl Plane {
     ///
     /// Other nodes forward to this node, whose rules pick the task. The rules must include a task
     /// before peers learn that it serves, and avoid it before it gets its stop signal.
+    // RENAME: wait_for_mesh
     pub async fn settle(&self, task: TaskId) {
-        if !drain::is_in_mesh(&self.told.borrow(), task) {
+        if !drain::is_in_mesh(&self.desired.borrow(), task) {
             return;
         }
         let is_current = |given: &Running| given.get(&task) == self.running.borrow().get(&task);
-        let mut followed = self.followed.clone();
-        let is_late = timeout(FOLLOW_TIME_MAX, followed.wait_for(is_current))
+        let mut applied_processes = self.applied_processes.clone();
+        let is_late = timeout(APPLY_TIMEOUT, applied_processes.wait_for(is_current))
             .await
             .is_err();
         if is_late {
-            let waited = FOLLOW_TIME_MAX;
+            let waited = APPLY_TIMEOUT;
             tracing::warn!(%task, ?waited, "the routing mesh rules were not updated in time");
         }
     }
@@ -260,12 +264,12 @@ pub(crate) async fn remove_all() -> Result<(), CommandError> {
 }
 
 /// Checks that this machine supports networks, by creating a temporary one.
-async fn try_machine() -> Result<(), CommandError> {
+async fn check_machine() -> Result<(), CommandError> {
     load_modules().await;
     segment::remove_stray_ports().await?;
-    let example = example();
-    for directory in example.networks.values() {
-        segment::probe(directory, example.node).await?;
+    let dummy_network = dummy_network();
+    for directory in dummy_network.networks.values() {
+        segment::probe(directory, dummy_network.node).await?;
     }
     Ok(())
 }
@@ -277,11 +281,11 @@ async fn load_modules() {
         modprobe.args(["-a", "-q", "vxlan", "br_netfilter"]);
         Ok(modprobe.output()?)
     };
-    let _what_is_missing_shows = on_own_thread(load).await;
+    let _best_effort = on_own_thread(load).await;
 }
 
 /// Builds a dummy network with one service for [`check_machine`].
-fn example() -> Attached {
+fn dummy_network() -> Attached {
     let pid = std::process::id();
     let mut entropy = SeededEntropy::new(pid.into());
     let network = Arc::new(Network {
@@ -334,19 +338,19 @@ fn example() -> Attached {
 }
 
 /// Runs the reconciliation loop until it is cancelled.
-async fn keep(
-    mut told: watch::Receiver<Option<Attached>>,
-    (mut runs, follows): (watch::Receiver<Running>, watch::Sender<Running>),
-    (knows, applies): (watch::Sender<AppliedNetworks>, watch::Sender<u64>),
-    troubles: Troubles,
+async fn reconcile(
+    mut desired: watch::Receiver<Option<Attached>>,
+    (mut running_rx, processes_tx): (watch::Receiver<Running>, watch::Sender<Running>),
+    (networks_tx, version_tx): (watch::Sender<AppliedNetworks>, watch::Sender<u64>),
+    problems: Problems,
     stop: CancellationToken,
 ) {
-    let mut open: BTreeMap<NetworkId, Open> = BTreeMap::new();
+    let mut open: BTreeMap<NetworkId, OpenNetwork> = BTreeMap::new();
     let (mut gateway, mut firewall) = (Gateway::default(), Firewall::default());
     let (mut uplinks, mut is_clean) = (Uplinks::default(), false);
-    let (mut looks, mut has_looked) = (interval(LOOK_PERIOD), false);
+    let (mut checks, mut has_checked) = (interval(CHECK_PERIOD), false);
     loop {
-        let attached = told.borrow_and_update().clone();
+        let attached = desired.borrow_and_update().clone();
         let mut is_done = true;
         if let Some(attached) = attached {
             if !is_clean {
@@ -354,37 +358,37 @@ async fn keep(
                 is_clean =
                     segment::remove_others(&vnis.chain([probe::VNI]).collect::<Vec<_>>()).await;
             }
-            is_done = follow(&attached, &mut open, &told, &knows, &troubles).await;
-            let running = runs.borrow_and_update().clone();
-            let error = uplinks.follow(&attached, &running).await.err();
+            is_done = apply_networks(&attached, &mut open, &desired, &networks_tx, &problems).await;
+            let running = running_rx.borrow_and_update().clone();
+            let error = uplinks.apply(&attached, &running).await.err();
             is_done &= error.is_none();
             let text = error.map(|error| format!("tasks have no IPv6 uplink: {error}"));
-            troubles.set(Topic::Uplinks, text);
-            let mesh = Told::of(&attached, uplinks.tasks());
-            let error = gateway.follow(mesh, &running).await.err();
+            problems.set(Topic::Uplinks, text);
+            let mesh = DesiredMesh::of(&attached, uplinks.tasks());
+            let error = gateway.apply(mesh, &running).await.err();
             is_done &= error.is_none();
             // A device that a check has repaired must not trigger a check every two seconds.
-            if gateway.take_opened() && !has_looked {
-                looks.reset_after(FIRST_LOOK_DELAY);
+            if gateway.take_opened() && !has_checked {
+                checks.reset_after(FIRST_CHECK_DELAY);
             }
             let text = error.map(|error| format!("published ports are not up to date: {error}"));
-            troubles.set(Topic::Mesh, text);
+            problems.set(Topic::Mesh, text);
             // Confirm even after an error, which is reported: waiting for this node would not help.
             let version = attached.version;
-            applies.send_if_modified(|last| std::mem::replace(last, version) != version);
-            follows.send_replace(running);
+            version_tx.send_if_modified(|last| std::mem::replace(last, version) != version);
+            processes_tx.send_replace(running);
         }
-        has_looked = false;
+        has_checked = false;
         let changed = tokio::select! {
             () = stop.cancelled() => false,
-            changed = told.changed() => changed.is_ok(),
-            changed = runs.changed() => changed.is_ok(),
+            changed = desired.changed() => changed.is_ok(),
+            changed = running_rx.changed() => changed.is_ok(),
             () = sleep(RETRY_PAUSE), if !is_done || !is_clean => true,
-            _ = looks.tick() => {
-                has_looked = true;
-                gateway.look().await;
-                uplinks.look();
-                firewall = look_at_machine(&told, troubles.clone(), firewall).await;
+            _ = checks.tick() => {
+                has_checked = true;
+                gateway.check().await;
+                uplinks.check();
+                firewall = check_host_conflicts(&desired, problems.clone(), firewall).await;
                 true
             }
         };
@@ -395,34 +399,34 @@ async fn keep(
 }
 
 /// Checks for conflicts with the host's routes, ports and firewall.
-async fn look_at_machine(
-    told: &watch::Receiver<Option<Attached>>,
-    troubles: Troubles,
+async fn check_host_conflicts(
+    desired: &watch::Receiver<Option<Attached>>,
+    problems: Problems,
     mut firewall: Firewall,
 ) -> Firewall {
-    let attached = told.borrow().clone();
-    let look = move || {
+    let attached = desired.borrow().clone();
+    let check = move || {
         if let Some(attached) = &attached {
-            troubles.set(Topic::Routes, trouble::hidden_route(attached));
-            troubles.set(Topic::Ports, trouble::hidden_port(attached));
+            problems.set(Topic::Routes, trouble::route_conflict(attached));
+            problems.set(Topic::Ports, trouble::port_conflict(attached));
         }
         let has_mesh = attached.is_some_and(|attached| attached.mesh.is_some());
-        troubles.set(Topic::Firewall, firewall.look(has_mesh));
-        troubles.set(Topic::BlockedMesh, firewall::blocked_mesh());
+        problems.set(Topic::Firewall, firewall.check(has_mesh));
+        problems.set(Topic::BlockedMesh, firewall::blocked_mesh());
         Ok(firewall)
     };
-    on_own_thread(look).await.unwrap_or(firewall)
+    on_own_thread(check).await.unwrap_or(firewall)
 }
 
 /// Probes the other nodes until cancelled.
 async fn probe_peers(
-    told: watch::Receiver<Option<Attached>>,
-    troubles: Troubles,
+    desired: watch::Receiver<Option<Attached>>,
+    problems: Problems,
     stop: CancellationToken,
 ) {
     let mut prober = Prober::default();
     while stop.run_until_cancelled(sleep(PROBE_PAUSE)).await.is_some() {
-        let peers = told.borrow().as_ref().and_then(Peers::of);
+        let peers = desired.borrow().as_ref().and_then(Peers::of);
         let found = match peers {
             Some(peers) => prober.round(peers).await,
             None => Ok(None),
@@ -431,19 +435,19 @@ async fn probe_peers(
             prober = Prober::default();
             Some(format!("cannot probe the other nodes: {error}"))
         });
-        troubles.set(Topic::Peers, text);
+        problems.set(Topic::Peers, text);
     }
 }
 
 /// Applies the changed networks, and returns whether no retry is needed.
-async fn follow(
+async fn apply_networks(
     attached: &Attached,
-    open: &mut BTreeMap<NetworkId, Open>,
-    told: &watch::Receiver<Option<Attached>>,
-    knows: &watch::Sender<AppliedNetworks>,
-    troubles: &Troubles,
+    open: &mut BTreeMap<NetworkId, OpenNetwork>,
+    desired: &watch::Receiver<Option<Attached>>,
+    networks_tx: &watch::Sender<AppliedNetworks>,
+    problems: &Problems,
 ) -> bool {
-    let mut trouble = None;
+    let mut problem = None;
     let mut is_done = true;
     let left: Vec<_> = open
         .keys()
@@ -452,21 +456,21 @@ async fn follow(
         .collect();
     for id in left {
         // Keep the segment until its last container has exited.
-        let Some(Open { segment, resolver }) = open.remove(&id) else {
+        let Some(OpenNetwork { segment, resolver }) = open.remove(&id) else {
             continue;
         };
         if segment.is_in_use().await {
-            open.insert(id, Open { segment, resolver });
+            open.insert(id, OpenNetwork { segment, resolver });
             is_done = false;
             continue;
         }
-        knows.send_modify(|known| drop(known.remove(&id)));
+        networks_tx.send_modify(|known| drop(known.remove(&id)));
         drop(resolver);
         segment.close().await;
     }
     for (id, directory) in &attached.networks {
         let underlay = attached.underlay(&directory.network);
-        let is_known = knows
+        let is_known = networks_tx
             .borrow()
             .get(id)
             .is_some_and(|known| Arc::ptr_eq(known, directory));
@@ -475,37 +479,37 @@ async fn follow(
         }
         let is_cut_off =
             underlay.is_encrypted() && underlay.destination(attached.node, None).is_none();
-        match follow_one(attached.node, directory, &underlay, open, told).await {
+        match apply_network(attached.node, directory, &underlay, open, desired).await {
             // No container starts before the peers know this node's key.
             Ok(()) if is_cut_off => {}
-            Ok(()) => knows.send_modify(|known| drop(known.insert(*id, directory.clone()))),
+            Ok(()) => networks_tx.send_modify(|known| drop(known.insert(*id, directory.clone()))),
             Err(error) => {
                 let name = &directory.network.spec.annotations.name;
-                trouble = Some(format!("network {name} is not up to date: {error}"));
+                problem = Some(format!("network {name} is not up to date: {error}"));
                 is_done = false;
             }
         }
     }
-    troubles.set(Topic::Networks, trouble);
+    problems.set(Topic::Networks, problem);
     is_done
 }
 
-async fn follow_one(
+async fn apply_network(
     node: NodeId,
     directory: &Arc<Directory>,
     underlay: &Underlay,
-    open: &mut BTreeMap<NetworkId, Open>,
-    told: &watch::Receiver<Option<Attached>>,
+    open: &mut BTreeMap<NetworkId, OpenNetwork>,
+    desired: &watch::Receiver<Option<Attached>>,
 ) -> Result<(), CommandError> {
     let id = directory.network.id;
     if let Some(open) = open.get_mut(&id) {
-        return open.segment.follow(directory, node, underlay).await;
+        return open.segment.apply(directory, node, underlay).await;
     }
     let mut segment = Segment::open(directory).await?;
-    segment.follow(directory, node, underlay).await?;
-    let sockets = segment::name_sockets(&directory.network).await?;
-    let resolver = tokio::spawn(resolver::serve(sockets, id, told.clone()));
+    segment.apply(directory, node, underlay).await?;
+    let sockets = segment::dns_sockets(&directory.network).await?;
+    let resolver = tokio::spawn(resolver::serve(sockets, id, desired.clone()));
     let resolver = AbortOnDropHandle::new(resolver);
-    open.insert(id, Open { segment, resolver });
+    open.insert(id, OpenNetwork { segment, resolver });
     Ok(())
 }

@@ -61,13 +61,15 @@ pub const TRY_AGAIN: &str = "start it again when the cluster answers";
 pub const NO_OWN_MAC: &str = "on networks of the cluster hardware addresses cannot be chosen";
 
 /// How long a standalone container waits for its network. Engines time out after 30 s.
-const NEWS_TIME_MAX: Duration = Duration::from_secs(20);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A future that an object-safe trait can return.
+// RENAME: HandlerFuture
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The addresses that the managers allocated to a standalone container.
 #[derive(Debug)]
+// RENAME: GrantedAddress
 pub struct Granted {
     /// The network.
     pub network: NetworkId,
@@ -80,6 +82,7 @@ pub struct Granted {
 }
 
 /// Registers standalone containers with the managers, regardless of who starts and stops them.
+// RENAME: AttachmentHandler
 pub trait Attaching: Send + Sync {
     /// Called when the engine creates an endpoint with this [`ATTACHMENT_OPTION`].
     fn begin<'a>(
@@ -92,7 +95,7 @@ pub trait Attaching: Send + Sync {
     fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()>;
 
     /// Called when a start fails with [`TRY_AGAIN`] after [`Self::begin`] succeeded.
-    fn put_off(&self);
+    fn deferred(&self);
 
     /// The engine has connected an endpoint of this task or attachment, and has written its
     /// address to the container's files. A container that is starting waits until this returns.
@@ -105,7 +108,7 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// How long to wait for an earlier driver in this process to stop, and how often to poll.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
-const PREDECESSOR_LOOK_PERIOD: Duration = Duration::from_millis(20);
+const PREDECESSOR_POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// The start of the placeholder's response, and its timeout on a booting machine.
 const PLACEHOLDER_STATUS: &[u8; 12] = b"HTTP/1.1 503";
@@ -160,11 +163,11 @@ impl DockerPlugin {
     pub async fn start(
         plane: &LazyPlane,
         dir: &Path,
-        attaching: Arc<dyn Attaching>,
+        handler: Arc<dyn Attaching>,
     ) -> Result<Self, PluginError> {
         let listener = bind(dir).await?;
         let plane = plane.start().await.inspect_err(|_| unbind(dir))?;
-        let server = tokio::spawn(serve(listener, plane.ports().clone(), attaching));
+        let server = tokio::spawn(serve(listener, plane.ports().clone(), handler));
         Ok(Self {
             plane,
             dir: dir.to_owned(),
@@ -232,7 +235,7 @@ async fn is_taken(path: &Path) -> bool {
         if Instant::now() >= deadline {
             return true;
         }
-        tokio::time::sleep(PREDECESSOR_LOOK_PERIOD).await;
+        tokio::time::sleep(PREDECESSOR_POLL_PERIOD).await;
     }
 }
 
@@ -274,7 +277,7 @@ async fn bind(dir: &Path) -> Result<UnixListener, BindError> {
 
 /// An endpoint that the engine has created.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct Endpoint {
     network: NetworkId,
     address: Ipv4Addr,
     task: Option<TaskId>,
@@ -284,24 +287,24 @@ struct Place {
 /// The request handler.
 struct Driver {
     ports: Ports,
-    places: Mutex<HashMap<String, Place>>,
-    attaching: Arc<dyn Attaching>,
+    endpoints: Mutex<HashMap<String, Endpoint>>,
+    handler: Arc<dyn Attaching>,
 }
 
 /// Serves the engine until the task is aborted.
-async fn serve(listener: UnixListener, ports: Ports, attaching: Arc<dyn Attaching>) {
+async fn serve(listener: UnixListener, ports: Ports, handler: Arc<dyn Attaching>) {
     let driver = Arc::new(Driver {
         ports,
-        places: Mutex::default(),
-        attaching,
+        endpoints: Mutex::default(),
+        handler,
     });
     // Connections must end with this task. The engine keeps them open, and would otherwise call a
     // stale driver after the node joins another cluster.
-    let mut conversations = tokio::task::JoinSet::new();
+    let mut connections = tokio::task::JoinSet::new();
     loop {
-        while conversations.try_join_next().is_some() {}
+        while connections.try_join_next().is_some() {}
         match listener.accept().await {
-            Ok((stream, _)) => drop(conversations.spawn(converse(stream, driver.clone()))),
+            Ok((stream, _)) => drop(connections.spawn(serve_connection(stream, driver.clone()))),
             Err(error) => {
                 tracing::warn!(%error, "the engine cannot ask for networks");
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -310,13 +313,13 @@ async fn serve(listener: UnixListener, ports: Ports, attaching: Arc<dyn Attachin
     }
 }
 
-async fn converse(stream: UnixStream, driver: Arc<Driver>) {
+async fn serve_connection(stream: UnixStream, driver: Arc<Driver>) {
     let answer = service_fn(move |request| {
         let driver = driver.clone();
         async move { Ok::<_, std::convert::Infallible>(driver.respond(request).await) }
     });
-    let conversation = hyper::server::conn::http1::Builder::new();
-    let served = conversation.serve_connection(TokioIo::new(stream), answer);
+    let builder = hyper::server::conn::http1::Builder::new();
+    let served = builder.serve_connection(TokioIo::new(stream), answer);
     if let Err(error) = served.await {
         tracing::debug!(%error, "the engine broke off");
     }
@@ -357,9 +360,9 @@ impl Driver {
             "/NetworkDriver.CreateEndpoint" => self.create(endpoint, request).await,
             "/NetworkDriver.Join" => self.join(endpoint).await,
             "/NetworkDriver.EndpointOperInfo" => {
-                let place = self.places().get(endpoint).copied();
-                if let Some((task, address)) = place.and_then(|p| Some((p.task?, p.address))) {
-                    self.attaching.joined(endpoint, task, address).await;
+                let state = self.endpoints().get(endpoint).copied();
+                if let Some((task, address)) = state.and_then(|p| Some((p.task?, p.address))) {
+                    self.handler.joined(endpoint, task, address).await;
                 }
                 Ok(json!({ "Value": {} }))
             }
@@ -384,7 +387,7 @@ impl Driver {
                 return Err(NO_OWN_MAC.into());
             }
             Some(option) => {
-                let given = self.attaching.begin(endpoint, option).await?;
+                let given = self.handler.begin(endpoint, option).await?;
                 (
                     Some(given.network),
                     Some(given.task),
@@ -404,13 +407,13 @@ impl Driver {
                 "name the network as the cluster does, at swarmd's Engine API socket".into(),
             );
         };
-        let place = Place {
+        let state = Endpoint {
             network,
             address,
             task,
             is_attachment: attachment.is_some(),
         };
-        self.places().insert(endpoint.to_owned(), place);
+        self.endpoints().insert(endpoint.to_owned(), state);
         let mut interface = json!({ "Address": cidr, "MacAddress": mac(address) });
         if let Some(ipv6) = ipv6 {
             interface["AddressIPv6"] = ipv6.into();
@@ -419,37 +422,39 @@ impl Driver {
     }
 
     async fn delete(&self, endpoint: &str) {
-        let place = self.places().remove(endpoint);
+        let state = self.endpoints().remove(endpoint);
         // An earlier process may have made it.
         let is_listed = || self.ports.is_listed(endpoint);
-        if place.map_or_else(is_listed, |place| place.is_attachment) {
-            self.attaching.end(endpoint).await;
+        if state.map_or_else(is_listed, |state| state.is_attachment) {
+            self.handler.end(endpoint).await;
         }
     }
 
     async fn join(&self, endpoint: &str) -> Result<Value, String> {
-        let place = self.places().get(endpoint).copied();
-        let place =
-            place.ok_or_else(|| format!("swarmd was started again meanwhile; {TRY_AGAIN}"))?;
-        let (network, address) = (place.network, place.address);
-        if let Some(task) = place.task.filter(|_| place.is_attachment)
+        let state = self.endpoints().get(endpoint).copied();
+        let state =
+            state.ok_or_else(|| format!("swarmd was started again meanwhile; {TRY_AGAIN}"))?;
+        let (network, address) = (state.network, state.address);
+        if let Some(task) = state.task.filter(|_| state.is_attachment)
             && !self
                 .ports
-                .ready(task, network, address, NEWS_TIME_MAX)
+                .ready(task, network, address, UPDATE_TIMEOUT)
                 .await
         {
-            self.attaching.put_off();
+            self.handler.deferred();
             return Err(format!("no news of the network came in time; {TRY_AGAIN}"));
         }
         let name = self
             .ports
-            .add(endpoint, place.task, network, address)
+            .add(endpoint, state.task, network, address)
             .await?;
         Ok(json!({ "InterfaceName": { "SrcName": name, "DstPrefix": "eth" } }))
     }
 
-    fn places(&self) -> std::sync::MutexGuard<'_, HashMap<String, Place>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    fn endpoints(&self) -> std::sync::MutexGuard<'_, HashMap<String, Endpoint>> {
+        self.endpoints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -458,7 +463,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_socket_of_a_driver_of_this_process_that_is_about_to_end_is_waited_for() {
+    async fn bind_waits_for_previous_driver_of_this_process() {
         let dir = tempfile::tempdir().unwrap();
         let listener = bind(dir.path()).await.unwrap();
         let last = async move { drop(listener.accept().await) };

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::family::Family;
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
-use crate::script::{Reach, list, mac};
+use crate::script::{Forwarding, list, mac};
 use crate::segment::{self, device_of, namespace_of};
 
 /// The VNI of the probe segment, which no network uses.
@@ -26,13 +26,13 @@ pub(crate) const VNI: u32 = 0;
 pub(crate) const PORT: u16 = 9;
 
 /// Long enough for the kernel to try twice.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Consecutive misses before a peer is reported. By then it knows this node, or is marked down.
 const MISSES_MIN: u8 = 4;
 
 /// The number of peers per round, plus as many that missed their last probe.
-const TURNS_MAX: usize = 16;
+const ROUND_PEERS_MAX: usize = 16;
 
 /// The maximum number of peers that a message names.
 const NAMED_MAX: usize = 3;
@@ -69,12 +69,19 @@ impl Peers {
             entries.map(|e| (e.node, e.host, e.answers_probes, directory.vxlan_port))
         });
         let mesh = attached.mesh.iter().filter(|mesh| is_plain(&mesh.network));
-        let gates = mesh.flat_map(|mesh| {
-            let gates = mesh.nodes.iter();
-            gates.map(|(node, gate)| (*node, gate.host, gate.answers_probes, mesh.vxlan_port))
+        let mesh_nodes = mesh.flat_map(|mesh| {
+            let mesh_nodes = mesh.nodes.iter();
+            mesh_nodes.map(|(node, mesh_node)| {
+                (
+                    *node,
+                    mesh_node.host,
+                    mesh_node.answers_probes,
+                    mesh.vxlan_port,
+                )
+            })
         });
         let (mut own, mut hosts) = (None, BTreeMap::new());
-        for (node, host, answers, vxlan_port) in tasks.chain(gates) {
+        for (node, host, answers, vxlan_port) in tasks.chain(mesh_nodes) {
             let Some(host) = host else { continue };
             *hosts.entry(host).or_default() |= answers;
             if node == attached.node {
@@ -118,13 +125,13 @@ impl Peers {
         ))
     }
 
-    fn reach(&self) -> Reach {
-        Reach {
+    fn forwarding(&self) -> Forwarding {
+        Forwarding {
             peers: self
                 .reachable()
                 .map(|(host, _)| (inner_address(host), host))
                 .collect(),
-            ..Reach::default()
+            ..Forwarding::default()
         }
     }
 }
@@ -133,7 +140,7 @@ impl Peers {
 #[derive(Debug, Default)]
 pub(crate) struct Prober {
     /// The peers that were applied to the kernel.
-    made: Option<Peers>,
+    applied: Option<Peers>,
     misses: BTreeMap<Ipv4Addr, u8>,
     turn: usize,
 }
@@ -141,14 +148,14 @@ pub(crate) struct Prober {
 impl Prober {
     /// Probes some of the peers, and describes any problem.
     pub(crate) async fn round(&mut self, peers: Peers) -> Result<Option<String>, CommandError> {
-        if self.made.as_ref() != Some(&peers) {
-            prepare(self.made.take(), &peers).await?;
-            self.made = Some(peers.clone());
+        if self.applied.as_ref() != Some(&peers) {
+            prepare(self.applied.take(), &peers).await?;
+            self.applied = Some(peers.clone());
         }
         for (host, has_answered) in probe(&namespace_of(VNI), self.due(&peers.expected())).await? {
             self.note(host, has_answered);
         }
-        Ok(peers.mismatch().or_else(|| self.trouble(&peers)))
+        Ok(peers.mismatch().or_else(|| self.problem(&peers)))
     }
 
     /// Selects the peers for this round from those that are expected to respond.
@@ -156,9 +163,9 @@ impl Prober {
         let answers = |host: &Ipv4Addr| hosts.get(host) == Some(&true);
         self.misses.retain(|host, _| answers(host));
         let all: Vec<_> = hosts.keys().copied().filter(answers).collect();
-        self.turn = (self.turn + TURNS_MAX) % all.len().max(1);
-        let in_turn = all.iter().cycle().skip(self.turn).take(TURNS_MAX);
-        let suspects = self.misses.keys().take(TURNS_MAX);
+        self.turn = (self.turn + ROUND_PEERS_MAX) % all.len().max(1);
+        let in_turn = all.iter().cycle().skip(self.turn).take(ROUND_PEERS_MAX);
+        let suspects = self.misses.keys().take(ROUND_PEERS_MAX);
         let mut due: Vec<_> = suspects.chain(in_turn).copied().collect();
         due.sort();
         due.dedup();
@@ -181,8 +188,8 @@ impl Prober {
         (!named.is_empty()).then(|| format!("{named}{more}"))
     }
 
-    fn trouble(&self, peers: &Peers) -> Option<String> {
-        let (hosts, port) = (peers.reach().peers, peers.vxlan_port);
+    fn problem(&self, peers: &Peers) -> Option<String> {
+        let (hosts, port) = (peers.forwarding().peers, peers.vxlan_port);
         self.silent(|inner| Some(hosts.get(&inner)?.to_string()))
             .map(|named| {
                 format!(
@@ -194,18 +201,23 @@ impl Prober {
 }
 
 /// Programs the probe segment with the peers.
-async fn prepare(made: Option<Peers>, peers: &Peers) -> Result<(), CommandError> {
+async fn prepare(applied: Option<Peers>, peers: &Peers) -> Result<(), CommandError> {
     let (own, port) = (peers.own, peers.vxlan_port);
-    let had = match made.filter(|made| (made.own, made.vxlan_port) == (own, port)) {
-        Some(made) => made.reach(),
-        None => make(own, port).await.map(|()| Reach::default())?,
+    let had = match applied.filter(|applied| (applied.own, applied.vxlan_port) == (own, port)) {
+        Some(applied) => applied.forwarding(),
+        None => create(own, port).await.map(|()| Forwarding::default())?,
     };
-    let (wanted, device) = (peers.reach(), device_of(VNI));
-    let tell = move || segment::change(&had.without(&wanted, &device), &had.with(&wanted, &device));
-    namespace_of(VNI).within(tell).await
+    let (wanted, device) = (peers.forwarding(), device_of(VNI));
+    let program = move || {
+        segment::change(
+            &had.removals(&wanted, &device),
+            &had.additions(&wanted, &device),
+        )
+    };
+    namespace_of(VNI).within(program).await
 }
 
-async fn make(host: IpAddr, port: u16) -> Result<(), CommandError> {
+async fn create(host: IpAddr, port: u16) -> Result<(), CommandError> {
     let (own, options) = (inner_address(host), Family::of(host).vxlan_options());
     let (namespace, device, mac) = (namespace_of(VNI), device_of(VNI), mac(own));
     namespace.remove(device.clone()).await;
@@ -240,7 +252,7 @@ pub(crate) async fn probe(
         .into_iter()
         .zip(sockets)
         .map(|(host, socket)| async move {
-            let answer = timeout(ANSWER_TIME_MAX, socket.connect((host, PORT).into())).await;
+            let answer = timeout(RESPONSE_TIMEOUT, socket.connect((host, PORT).into())).await;
             let error = answer.ok().and_then(Result::err);
             (
                 host,
@@ -265,16 +277,16 @@ mod tests {
         let mut prober = Prober::default();
         for round in 1..=12 {
             let due = prober.due(&peers.expected());
-            assert!(due.len() <= 2 * TURNS_MAX);
+            assert!(due.len() <= 2 * ROUND_PEERS_MAX);
             for peer in due {
                 prober.note(peer, host(7) != peer && host(8) != peer);
             }
-            assert!(round >= MISSES_MIN || prober.trouble(&peers).is_none());
+            assert!(round >= MISSES_MIN || prober.problem(&peers).is_none());
         }
-        let text = prober.trouble(&peers).unwrap();
+        let text = prober.problem(&peers).unwrap();
         assert!(text.starts_with("no answer from 192.0.2.7 at"), "{text}");
         peers.hosts.insert(host(7), false);
         prober.due(&peers.expected());
-        assert_eq!(prober.trouble(&peers), None);
+        assert_eq!(prober.problem(&peers), None);
     }
 }

@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::NetworkId;
 
-use crate::message::{Verdict, unanswered, verdict};
+use crate::message::{Verdict, servfail, verdict};
 use crate::search::{EmptyAnswers, Search};
-use crate::segment::{NameSockets, name_sockets};
+use crate::segment::{DnsSockets, dns_sockets};
 
 /// The host's resolver configuration.
 const SERVERS_FILE: &str = "/etc/resolv.conf";
@@ -24,7 +24,7 @@ const SERVERS_FILE: &str = "/etc/resolv.conf";
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
 /// The timeout for each upstream server. Clients retry after five seconds.
-const SERVER_TIME_MAX: Duration = Duration::from_secs(2);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The idle timeout of TCP connections.
 const STREAM_IDLE_MAX: Duration = Duration::from_secs(10);
@@ -33,30 +33,32 @@ const STREAM_IDLE_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The limit on forwarded queries and TCP connections. Further ones are dropped; clients retry.
-const PASSED_ON_MAX: usize = 1_024;
+const FORWARDED_MAX: usize = 1_024;
 
 /// The state that all queries on a network share.
 struct Resolver {
     network: NetworkId,
-    told: watch::Receiver<Option<Attached>>,
-    places: Semaphore,
+    desired: watch::Receiver<Option<Attached>>,
+    permits: Semaphore,
     empty: Mutex<EmptyAnswers>,
 }
 
 /// Serves DNS from a fixed snapshot, on networks that another process created. Stops when dropped.
 #[derive(Debug)]
+// RENAME: SnapshotResolver
 pub struct Names {
     _resolvers: JoinSet<()>,
 }
 
 impl Names {
     /// Starts serving on each of the networks that exists in the kernel.
+    // RENAME: start
     pub async fn answer(attached: Attached) -> Self {
-        let (_nothing_new, told) = watch::channel(Some(attached.clone()));
+        let (_nothing_new, desired) = watch::channel(Some(attached.clone()));
         let mut resolvers = JoinSet::new();
         for (id, directory) in &attached.networks {
-            if let Ok(sockets) = name_sockets(&directory.network).await {
-                resolvers.spawn(serve(sockets, *id, told.clone()));
+            if let Ok(sockets) = dns_sockets(&directory.network).await {
+                resolvers.spawn(serve(sockets, *id, desired.clone()));
             }
         }
         Self {
@@ -67,22 +69,22 @@ impl Names {
 
 /// Serves DNS on one network until the task is aborted.
 pub(crate) async fn serve(
-    sockets: NameSockets,
+    sockets: DnsSockets,
     network: NetworkId,
-    told: watch::Receiver<Option<Attached>>,
+    desired: watch::Receiver<Option<Attached>>,
 ) {
     let resolver = Arc::new(Resolver {
         network,
-        told,
-        places: Semaphore::new(PASSED_ON_MAX),
+        desired,
+        permits: Semaphore::new(FORWARDED_MAX),
         empty: Mutex::default(),
     });
     let served = async {
-        let datagrams = Arc::new(UdpSocket::from_std(sockets.datagrams)?);
-        let streams = TcpListener::from_std(sockets.streams)?;
+        let udp = Arc::new(UdpSocket::from_std(sockets.udp)?);
+        let tcp = TcpListener::from_std(sockets.tcp)?;
         tokio::try_join!(
-            resolver.clone().serve_datagrams(datagrams),
-            resolver.clone().serve_streams(streams),
+            resolver.clone().serve_udp(udp),
+            resolver.clone().serve_tcp(tcp),
         )
     };
     let served: io::Result<((), ())> = served.await;
@@ -92,23 +94,23 @@ pub(crate) async fn serve(
 }
 
 impl Resolver {
-    async fn serve_datagrams(self: Arc<Self>, socket: Arc<UdpSocket>) -> io::Result<()> {
+    async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) -> io::Result<()> {
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         loop {
             let Ok((length, from)) = socket.recv_from(&mut buffer).await else {
                 // An earlier client has gone away.
                 continue;
             };
-            let question = buffer[..length].to_vec();
-            match self.verdict(&question, from, true) {
+            let query = buffer[..length].to_vec();
+            match self.verdict(&query, from, true) {
                 Verdict::Reply(reply) => send(&socket, &reply, from).await,
-                Verdict::PassOn => {
+                Verdict::Forward => {
                     let (resolver, socket) = (self.clone(), socket.clone());
                     tokio::spawn(async move {
-                        let Ok(_place) = resolver.places.try_acquire() else {
+                        let Ok(_permit) = resolver.permits.try_acquire() else {
                             return;
                         };
-                        let reply = ask_others(&question, ask_by_datagram).await;
+                        let reply = forward(&query, query_udp).await;
                         send(&socket, &reply, from).await;
                     });
                 }
@@ -116,7 +118,7 @@ impl Resolver {
         }
     }
 
-    async fn serve_streams(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
+    async fn serve_tcp(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
         loop {
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -129,42 +131,42 @@ impl Resolver {
             };
             let resolver = self.clone();
             tokio::spawn(async move {
-                let Ok(_place) = resolver.places.try_acquire() else {
+                let Ok(_permit) = resolver.permits.try_acquire() else {
                     return;
                 };
                 // An error means that the client has disconnected or timed out.
-                let _ended = resolver.converse(stream, from).await;
+                let _ended = resolver.serve_connection(stream, from).await;
             });
         }
     }
 
-    async fn converse(&self, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+    async fn serve_connection(&self, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
         loop {
-            let question = timeout(STREAM_IDLE_MAX, read(&mut stream)).await??;
-            let reply = match self.verdict(&question, from, false) {
+            let query = timeout(STREAM_IDLE_MAX, read(&mut stream)).await??;
+            let reply = match self.verdict(&query, from, false) {
                 Verdict::Reply(reply) => reply,
-                Verdict::PassOn => ask_others(&question, ask_by_stream).await,
+                Verdict::Forward => forward(&query, query_tcp).await,
             };
             write(&mut stream, &reply).await?;
         }
     }
 
-    fn verdict(&self, question: &[u8], from: SocketAddr, is_datagram: bool) -> Verdict {
-        let asker = match from.ip() {
-            IpAddr::V4(asker) => asker,
+    fn verdict(&self, query: &[u8], from: SocketAddr, is_datagram: bool) -> Verdict {
+        let client = match from.ip() {
+            IpAddr::V4(client) => client,
             IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
         };
-        let told = self.told.borrow();
-        let Some(attached) = told.as_ref() else {
-            return Verdict::PassOn;
+        let desired = self.desired.borrow();
+        let Some(attached) = desired.as_ref() else {
+            return Verdict::Forward;
         };
         let search = Search {
             empty: &self.empty,
             now: Instant::now(),
             resolv_conf: || std::fs::read_to_string(SERVERS_FILE).unwrap_or_default(),
         };
-        let asker = (self.network, asker);
-        verdict(question, attached, asker, is_datagram, &search)
+        let client = (self.network, client);
+        verdict(query, attached, client, is_datagram, &search)
     }
 }
 
@@ -175,17 +177,17 @@ async fn send(socket: &UdpSocket, reply: &[u8], to: SocketAddr) {
 }
 
 /// Tries the node's name servers in order, and returns SERVFAIL if none responds.
-async fn ask_others<F: Future<Output = io::Result<Vec<u8>>>>(
-    question: &[u8],
+async fn forward<F: Future<Output = io::Result<Vec<u8>>>>(
+    query: &[u8],
     ask: impl Fn(Vec<u8>, IpAddr) -> F,
 ) -> Vec<u8> {
     for server in name_servers() {
-        let asked = timeout(SERVER_TIME_MAX, ask(question.to_vec(), server)).await;
+        let asked = timeout(UPSTREAM_TIMEOUT, ask(query.to_vec(), server)).await;
         if let Ok(Ok(reply)) = asked {
             return reply;
         }
     }
-    unanswered(question)
+    servfail(query)
 }
 
 /// This node's own name servers.
@@ -198,28 +200,28 @@ fn servers(text: &str) -> Vec<IpAddr> {
     text.lines().filter_map(server).collect()
 }
 
-async fn ask_by_datagram(question: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
+async fn query_udp(query: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
     let any = match server {
         IpAddr::V4(_) => "0.0.0.0:0",
         IpAddr::V6(_) => "[::]:0",
     };
     let socket = UdpSocket::bind(any).await?;
     socket.connect((server, 53)).await?;
-    socket.send(&question).await?;
+    socket.send(&query).await?;
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
         // The first two bytes are the query ID.
-        if buffer[..length].get(..2) == question.get(..2) {
+        if buffer[..length].get(..2) == query.get(..2) {
             buffer.truncate(length);
             return Ok(buffer);
         }
     }
 }
 
-async fn ask_by_stream(question: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
+async fn query_tcp(query: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect((server, 53)).await?;
-    write(&mut stream, &question).await?;
+    write(&mut stream, &query).await?;
     read(&mut stream).await
 }
 

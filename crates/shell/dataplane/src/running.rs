@@ -6,6 +6,7 @@ use types::TaskId;
 
 /// The lifecycle stage of a task's process. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+// RENAME: ProcessStage
 pub enum Stage {
     /// Its health check has not passed yet, so it might not be listening.
     Starting,

@@ -18,7 +18,7 @@ pub const MAC_PREFIX: &str = "02:0a:";
 
 /// The forwarding entries and virtual IPs of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Reach {
+pub(crate) struct Forwarding {
     /// Tasks on other nodes, and where packets to them are sent.
     pub(crate) peers: BTreeMap<Ipv4Addr, IpAddr>,
     /// The virtual IPs. They are assigned to the bridge, so that it answers ARP for them.
@@ -52,7 +52,7 @@ fn address_of(mac: &str) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?))
 }
 
-impl Reach {
+impl Forwarding {
     /// Returns the desired state for a node.
     pub(crate) fn wanted(directory: &Directory, node: NodeId, underlay: &Underlay) -> Self {
         let others = directory.entries().iter();
@@ -68,7 +68,7 @@ impl Reach {
         }
     }
 
-    fn twin(&self, address: Ipv4Addr) -> Option<IpAddr> {
+    fn ipv6_of(&self, address: Ipv4Addr) -> Option<IpAddr> {
         self.dual_stack?.ipv6_of(address).map(IpAddr::V6)
     }
 
@@ -76,7 +76,7 @@ impl Reach {
     pub(crate) fn services(&self, directory: &Directory, node: NodeId, family: Family) -> Services {
         let of_family = |address: Ipv4Addr| match family {
             Family::V4 => Some(address.into()),
-            Family::V6 => self.twin(address),
+            Family::V6 => self.ipv6_of(address),
         };
         let is_here = |task: &Ipv4Addr| {
             directory
@@ -126,20 +126,20 @@ impl Reach {
     }
 
     /// Returns the scripts that remove obsolete entries. Their lines may fail.
-    pub(crate) fn without(&self, wanted: &Self, device: &str) -> Changes {
+    pub(crate) fn removals(&self, wanted: &Self, device: &str) -> Changes {
         let mut changes = Changes::default();
         let (bridge, ip) = (&mut changes.bridge, &mut changes.ip);
         for address in self.peers.keys().filter(|a| !wanted.peers.contains_key(a)) {
             let mac = mac(*address);
             line(bridge, format_args!("fdb del {mac} dev {device}"));
             line(ip, format_args!("neigh del {address} dev {device}"));
-            if let Some(twin) = wanted.twin(*address) {
-                line(ip, format_args!("neigh del {twin} dev {device}"));
+            if let Some(ipv6) = wanted.ipv6_of(*address) {
+                line(ip, format_args!("neigh del {ipv6} dev {device}"));
             }
         }
         for gone in self.virtual_ips.difference(&wanted.virtual_ips) {
-            if let Some(twin) = wanted.twin(*gone) {
-                line(ip, format_args!("addr del {twin}/128 dev {BRIDGE}"));
+            if let Some(ipv6) = wanted.ipv6_of(*gone) {
+                line(ip, format_args!("addr del {ipv6}/128 dev {BRIDGE}"));
             }
             line(ip, format_args!("addr del {gone}/32 dev {BRIDGE}"));
         }
@@ -147,7 +147,7 @@ impl Reach {
     }
 
     /// Returns the scripts that add missing entries. `device` is the VXLAN device.
-    pub(crate) fn with(&self, wanted: &Self, device: &str) -> Changes {
+    pub(crate) fn additions(&self, wanted: &Self, device: &str) -> Changes {
         let mut changes = Changes::default();
         let (bridge, ip) = (&mut changes.bridge, &mut changes.ip);
         for (address, host) in &wanted.peers {
@@ -155,7 +155,10 @@ impl Reach {
                 continue;
             }
             let mac = mac(*address);
-            for address in [(*address).into()].into_iter().chain(wanted.twin(*address)) {
+            for address in [(*address).into()]
+                .into_iter()
+                .chain(wanted.ipv6_of(*address))
+            {
                 let neighbour = format_args!("{address} lladdr {mac} dev {device} nud permanent");
                 line(ip, format_args!("neigh replace {neighbour}"));
             }
@@ -166,10 +169,10 @@ impl Reach {
         }
         for new in wanted.virtual_ips.difference(&self.virtual_ips) {
             // First, because only the IPv4 address is read back.
-            if let Some(twin) = wanted.twin(*new) {
+            if let Some(ipv6) = wanted.ipv6_of(*new) {
                 line(
                     ip,
-                    format_args!("addr replace {twin}/128 dev {BRIDGE} nodad"),
+                    format_args!("addr replace {ipv6}/128 dev {BRIDGE} nodad"),
                 );
             }
             line(ip, format_args!("addr add {new}/32 dev {BRIDGE}"));
@@ -265,18 +268,18 @@ mod tests {
     }
 
     #[test]
-    fn only_what_differs_is_told_to_the_kernel() {
-        let had = Reach {
+    fn scripts_contain_only_differences() {
+        let had = Forwarding {
             peers: [(ip(5), host(1)), (ip(6), host(1)), (ip(7), host(1))].into(),
             virtual_ips: [ip(2), ip(3)].into(),
             dual_stack: None,
         };
-        let wanted = Reach {
+        let wanted = Forwarding {
             peers: [(ip(5), host(1)), (ip(6), host(2)), (ip(8), host(2))].into(),
             virtual_ips: [ip(3), ip(4)].into(),
             dual_stack: None,
         };
-        let (gone, new) = (had.without(&wanted, "vx7"), had.with(&wanted, "vx7"));
+        let (gone, new) = (had.removals(&wanted, "vx7"), had.additions(&wanted, "vx7"));
         assert_eq!(gone.bridge, "fdb del 02:0a:0a:00:01:07 dev vx7\n");
         assert_eq!(
             gone.ip,
@@ -293,18 +296,18 @@ mod tests {
              neigh replace 10.0.1.8 lladdr 02:0a:0a:00:01:08 dev vx7 nud permanent\n\
              addr add 10.0.1.4/32 dev br0\n"
         );
-        assert_eq!(wanted.with(&wanted, "vx7"), Changes::default());
-        assert_eq!(wanted.without(&wanted, "vx7"), Changes::default());
+        assert_eq!(wanted.additions(&wanted, "vx7"), Changes::default());
+        assert_eq!(wanted.removals(&wanted, "vx7"), Changes::default());
     }
 
     #[test]
-    fn what_the_kernel_holds_is_read_back() {
+    fn parses_kernel_state() {
         let forwarding = "02:0a:0a:00:01:05 dst 192.0.2.1 self permanent\n\
                           33:33:00:00:00:01 dev vx7 self permanent\n\
                           6e:aa:00:01:02:03 vlan 1 master br0 permanent\n";
         let addresses = "4: br0    inet 10.0.1.1/24 scope global br0\n\
                          4: br0    inet 10.0.1.2/32 scope global br0\n";
-        let held = Reach::read(forwarding, addresses);
+        let held = Forwarding::read(forwarding, addresses);
         assert_eq!(held.peers, [(ip(5), host(1))].into());
         assert_eq!(held.virtual_ips, [ip(2)].into());
     }
@@ -327,9 +330,9 @@ mod tests {
 
     #[test]
     fn only_ports_whose_address_has_moved_are_fenced() {
-        let wanted = Reach {
+        let wanted = Forwarding {
             peers: [(ip(5), host(1))].into(),
-            ..Reach::default()
+            ..Forwarding::default()
         };
         let forwarding = "02:0a:0a:00:01:05 dev vx7 dst 192.0.2.1 self permanent\n\
                           02:0a:0a:00:01:05 dev so1 master br0 static\n\

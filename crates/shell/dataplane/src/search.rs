@@ -61,7 +61,7 @@ impl Search<'_> {
 
     /// Post-processes a lookup result. An unknown name gets an empty answer if it only appends a
     /// search domain to a name that just got one.
-    pub(crate) fn follow(
+    pub(crate) fn filter(
         &self,
         client: Ipv4Addr,
         name: &str,

@@ -14,7 +14,7 @@ use types::{Network, NodeId, Subnet};
 
 use crate::family::Family;
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
-use crate::script::{BRIDGE, Changes, Reach, Services, mac, rules};
+use crate::script::{BRIDGE, Changes, Forwarding, Services, mac, rules};
 use crate::{answers, conntrack, wireguard};
 
 /// The prefix of swarmd's namespaces.
@@ -30,10 +30,10 @@ const INNER: &str = "si";
 const ENDPOINT_CHARS: usize = 12;
 
 /// The DNS port.
-const NAME_PORT: u16 = 53;
+const DNS_PORT: u16 = 53;
 
 /// The TCP backlog of the DNS server, as in the standard library.
-const NAME_BACKLOG: i32 = 128;
+const DNS_BACKLOG: i32 = 128;
 
 /// The sysctls of each namespace.
 const SETTINGS: [(&str, &str); 5] = [
@@ -64,15 +64,15 @@ pub(crate) struct Segment {
     underlay: Option<Underlay>,
     gateway: Ipv4Addr,
     /// The applied entries, or `None` if they must be read from the kernel.
-    reach: Option<Reach>,
+    forwarding: Option<Forwarding>,
     rules: String,
 }
 
 /// The sockets of a network's DNS server.
 #[derive(Debug)]
-pub(crate) struct NameSockets {
-    pub(crate) datagrams: UdpSocket,
-    pub(crate) streams: TcpListener,
+pub(crate) struct DnsSockets {
+    pub(crate) udp: UdpSocket,
+    pub(crate) tcp: TcpListener,
 }
 
 fn gateway(subnet: Option<&IpamConfig>) -> Option<(Ipv4Addr, u8)> {
@@ -117,7 +117,7 @@ impl Segment {
             device: device_of(vni),
             underlay: None,
             gateway,
-            reach: None,
+            forwarding: None,
             rules: String::new(),
         };
         if segment.namespace.exists() {
@@ -129,7 +129,7 @@ impl Segment {
             }
             segment.namespace.remove(segment.device.clone()).await;
         }
-        if let Err(error) = segment.make(prefix_len, network).await {
+        if let Err(error) = segment.create(prefix_len, network).await {
             segment.close().await;
             return Err(error);
         }
@@ -138,15 +138,15 @@ impl Segment {
 
     /// Whether the gateway address exists, which is the last step of creation.
     async fn is_complete(&self, own: String) -> Result<bool, CommandError> {
-        let look = || Tool::Ip.run(&["-4", "-o", "addr", "show"]);
-        match self.namespace.within(look).await {
+        let check = || Tool::Ip.run(&["-4", "-o", "addr", "show"]);
+        match self.namespace.within(check).await {
             Ok(addresses) => Ok(addresses.split_whitespace().any(|word| word == own)),
             Err(error) if is_no_namespace(&error) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    async fn make(&self, prefix_len: u8, network: &Network) -> Result<(), CommandError> {
+    async fn create(&self, prefix_len: u8, network: &Network) -> Result<(), CommandError> {
         let (mtu, dual_stack) = (network.mtu(), network.dual_stack());
         let add = self.namespace.name().to_owned();
         on_own_thread(move || Tool::Ip.run(&["netns", "add", &add])).await?;
@@ -158,9 +158,9 @@ impl Segment {
         );
         let (gateway, of_machine) = (self.gateway, answers::bridge_filter());
         let prepare = move || {
-            answers::lead_back((gateway, prefix_len), of_machine.as_deref())?;
+            answers::install((gateway, prefix_len), of_machine.as_deref())?;
             for (setting, value) in SETTINGS {
-                set(setting, value)?;
+                set_sysctl(setting, value)?;
             }
             Tool::Ip.script(&bridge)?;
             dual_stack.map_or(Ok(()), |dual| add_ipv6(gateway, dual))?;
@@ -177,7 +177,7 @@ impl Segment {
             true => (encrypted_device_of(vni), device_of(vni)),
             false => (device_of(vni), encrypted_device_of(vni)),
         };
-        (self.device, self.reach) = (device.clone(), None);
+        (self.device, self.forwarding) = (device.clone(), None);
         let wanted = device.clone();
         let clear = move || {
             let links = Tool::Ip.run(&["-o", "link", "show"])?;
@@ -214,7 +214,7 @@ impl Segment {
     }
 
     /// Reconciles the segment with a directory. After a failure, the next call rereads the kernel.
-    pub(crate) async fn follow(
+    pub(crate) async fn apply(
         &mut self,
         directory: &Arc<Directory>,
         node: NodeId,
@@ -224,22 +224,22 @@ impl Segment {
         if self.underlay.take().as_ref().map(kind) != Some(kind(underlay)) {
             self.connect(directory, underlay).await?;
         }
-        let wanted = Reach::wanted(directory, node, underlay);
-        let (gone, new) = match self.reach.take() {
+        let wanted = Forwarding::wanted(directory, node, underlay);
+        let (gone, new) = match self.forwarding.take() {
             Some(had) => (
-                had.without(&wanted, &self.device),
-                had.with(&wanted, &self.device),
+                had.removals(&wanted, &self.device),
+                had.additions(&wanted, &self.device),
             ),
             None => {
                 let had = self.read().await?;
                 // A peer may be only partly programmed, so add all of them again.
-                let known = Reach {
+                let known = Forwarding {
                     virtual_ips: had.virtual_ips.clone(),
-                    ..Reach::default()
+                    ..Forwarding::default()
                 };
                 (
-                    had.without(&wanted, &self.device),
-                    known.with(&wanted, &self.device),
+                    had.removals(&wanted, &self.device),
+                    known.additions(&wanted, &self.device),
                 )
             }
         };
@@ -255,7 +255,7 @@ impl Segment {
         let new_rules = (rules != self.rules).then(|| rules.clone());
         self.rules.clear();
         let moved = (!new.bridge.is_empty()).then(|| wanted.clone());
-        let tell = move || {
+        let program = move || {
             if let Some(moved) = moved {
                 let forwarding = Tool::Bridge.run(&["fdb", "show"])?;
                 Tool::Ip.try_script(&moved.fence(&forwarding));
@@ -270,17 +270,17 @@ impl Segment {
             }
             Ok(())
         };
-        self.namespace.within(tell).await?;
-        (self.reach, self.rules) = (Some(wanted), rules);
+        self.namespace.within(program).await?;
+        (self.forwarding, self.rules) = (Some(wanted), rules);
         self.underlay = Some(underlay.clone());
         Ok(())
     }
 
-    async fn read(&self) -> Result<Reach, CommandError> {
+    async fn read(&self) -> Result<Forwarding, CommandError> {
         let device = self.device.clone();
         let read = move || {
             let forwarding = Tool::Bridge.run(&["fdb", "show", "dev", &device])?;
-            Ok(Reach::read(&forwarding, &addresses()?))
+            Ok(Forwarding::read(&forwarding, &addresses()?))
         };
         self.namespace.within(read).await
     }
@@ -306,9 +306,9 @@ pub(crate) fn family_of(underlay: &Underlay) -> Family {
 
 /// Gives the bridge in the thread's new namespace its IPv6 half.
 fn add_ipv6(gateway: Ipv4Addr, dual: DualStack) -> Result<(), CommandError> {
-    answers::lead_back_ipv6(gateway, dual.subnet())?;
-    set("ipv6/conf/all/disable_ipv6", "0")?;
-    set("ipv6/conf/all/forwarding", "1")?;
+    answers::install_ipv6(gateway, dual.subnet())?;
+    set_sysctl("ipv6/conf/all/disable_ipv6", "0")?;
+    set_sysctl("ipv6/conf/all/forwarding", "1")?;
     let own = dual.cidr_of(gateway).unwrap_or_default();
     Tool::Ip6.script(&format!("addr add {own} dev {BRIDGE} nodad\n"))
 }
@@ -316,23 +316,23 @@ fn add_ipv6(gateway: Ipv4Addr, dual: DualStack) -> Result<(), CommandError> {
 /// Deletes the UDP flows that lead to tasks which do not serve any more.
 fn forget_flows(family: Family, services: &Services) {
     conntrack::forget(family, |flow| {
-        let serving = services.get(&flow.asked.ip());
+        let serving = services.get(&flow.original.ip());
         serving.is_some_and(|serving| !serving.contains(&flow.target.ip()))
     });
 }
 
 /// Opens the DNS sockets in the namespace of an existing segment.
-pub(crate) async fn name_sockets(network: &Network) -> Result<NameSockets, CommandError> {
+pub(crate) async fn dns_sockets(network: &Network) -> Result<DnsSockets, CommandError> {
     let unusable = || CommandError::Io(io::Error::other("the network has no subnet"));
     let (gateway, _) = gateway(network.subnet()).ok_or_else(unusable)?;
     let namespace = namespace_of(network.vni().ok_or_else(unusable)?);
-    let at = SocketAddrV4::new(gateway, NAME_PORT);
+    let at = SocketAddrV4::new(gateway, DNS_PORT);
     let open = move || {
-        let (datagrams, streams) = (shared(at, Type::DGRAM)?, shared(at, Type::STREAM)?);
-        streams.listen(NAME_BACKLOG)?;
-        Ok(NameSockets {
-            datagrams: datagrams.into(),
-            streams: streams.into(),
+        let (udp, tcp) = (shared(at, Type::DGRAM)?, shared(at, Type::STREAM)?);
+        tcp.listen(DNS_BACKLOG)?;
+        Ok(DnsSockets {
+            udp: udp.into(),
+            tcp: tcp.into(),
         })
     };
     namespace.within(open).await
@@ -366,7 +366,7 @@ fn is_no_namespace(error: &CommandError) -> bool {
 }
 
 /// Sets a sysctl below `net` in the current namespace.
-pub(crate) fn set(setting: &str, value: &str) -> Result<(), CommandError> {
+pub(crate) fn set_sysctl(setting: &str, value: &str) -> Result<(), CommandError> {
     let written = fs::write(format!("/proc/sys/net/{setting}"), value);
     let refused = |error| io::Error::other(format!("cannot set net/{setting}: {error}"));
     Ok(written.map_err(refused)?)
@@ -451,8 +451,8 @@ impl Port {
 impl Namespace {
     /// Whether a container still has a port in it.
     async fn is_in_use(&self) -> bool {
-        let look = || Tool::Ip.run(&["-o", "link", "show", "master", BRIDGE]);
-        match self.within(look).await {
+        let check = || Tool::Ip.run(&["-o", "link", "show", "master", BRIDGE]);
+        match self.within(check).await {
             Ok(ports) => ports.contains(&format!(": {OUTER}")),
             // A missing bridge or an invalid namespace has no ports.
             Err(CommandError::Failed { .. }) => false,
@@ -500,7 +500,7 @@ pub(crate) async fn remove_others(vnis: &[u32]) -> bool {
 /// Creates, programs and removes a segment, to check that the machine supports it.
 pub(crate) async fn probe(directory: &Arc<Directory>, node: NodeId) -> Result<(), CommandError> {
     let mut segment = Segment::open(directory).await?;
-    let followed = segment.follow(directory, node, &Underlay::Plain).await;
+    let applied = segment.apply(directory, node, &Underlay::Plain).await;
     segment.close().await;
-    followed
+    applied
 }

@@ -31,9 +31,9 @@ pub(crate) enum Topic {
 
 /// The current problems. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Troubles(Arc<Mutex<BTreeMap<Topic, String>>>);
+pub(crate) struct Problems(Arc<Mutex<BTreeMap<Topic, String>>>);
 
-impl Troubles {
+impl Problems {
     pub(crate) fn has(&self, topic: Topic) -> bool {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.contains_key(&topic)
@@ -61,7 +61,7 @@ impl Troubles {
 
 /// Describes an overlay network that overlaps with a host route. Very wide routes, such as a VPN's
 /// 10.0.0.0/8, are ignored, because they do not show where hosts are.
-pub(crate) fn hidden_route(attached: &Attached) -> Option<String> {
+pub(crate) fn route_conflict(attached: &Attached) -> Option<String> {
     let routes = host::routes();
     attached.networks.values().find_map(|directory| {
         let subnet: Subnet = directory.network.subnet()?.subnet.parse().ok()?;
@@ -76,7 +76,7 @@ pub(crate) fn hidden_route(attached: &Attached) -> Option<String> {
 }
 
 /// Describes a published port that shadows a listener on the host.
-pub(crate) fn hidden_port(attached: &Attached) -> Option<String> {
+pub(crate) fn port_conflict(attached: &Attached) -> Option<String> {
     let backends = &attached.mesh.as_ref()?.backends;
     let hidden = |protocol: Protocol| {
         let ports = backends.values().flat_map(Backend::ports);

@@ -16,7 +16,7 @@ use crate::host::word_after;
 use crate::mesh::{TUNNEL, address_of, connection_mark};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 use crate::running::Running;
-use crate::segment::set;
+use crate::segment::set_sysctl;
 
 /// The prefix of the host's end of an IPv6 uplink.
 pub(crate) const PREFIX: &str = "swarmd6";
@@ -44,7 +44,7 @@ impl Uplinks {
     }
 
     /// Creates the missing uplinks. One failure does not block the others.
-    pub(crate) async fn follow(
+    pub(crate) async fn apply(
         &mut self,
         attached: &Attached,
         running: &Running,
@@ -74,7 +74,7 @@ impl Uplinks {
     }
 
     /// Makes the next [`Self::apply`] restore the rules, which a firewall may have removed.
-    pub(crate) fn look(&mut self) {
+    pub(crate) fn check(&mut self) {
         self.is_prepared = false;
     }
 }
@@ -100,8 +100,8 @@ async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
         Tool::Ip.try_script(&format!("link del {outer}\n"));
         let pair = format!("link add {outer} type veth peer name {INNER} netns {pid}\n");
         Tool::Ip.script(&pair)?;
-        set(&format!("ipv6/conf/{outer}/accept_ra"), "0")?;
-        set(&format!("ipv6/conf/{outer}/disable_ipv6"), "0")?;
+        set_sysctl(&format!("ipv6/conf/{outer}/accept_ra"), "0")?;
+        set_sysctl(&format!("ipv6/conf/{outer}/disable_ipv6"), "0")?;
         Tool::Ip6.script(&format!(
             "addr add {ROUTER}/64 dev {outer} nodad\n\
              link set {outer} up\n\
@@ -110,7 +110,7 @@ async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     })
     .await?;
     let inside = move || {
-        set(&format!("ipv6/conf/{INNER}/disable_ipv6"), "0")?;
+        set_sysctl(&format!("ipv6/conf/{INNER}/disable_ipv6"), "0")?;
         Tool::Ip6.script(&format!(
             "addr add {own}/128 dev {INNER} nodad\n\
              link set {INNER} up\n\
@@ -184,10 +184,10 @@ fn start_forwarding() -> Result<(), CommandError> {
     for device in routes.lines().filter_map(|line| word_after(line, "dev")) {
         let setting = format!("ipv6/conf/{device}/accept_ra");
         if fs::read_to_string(format!("/proc/sys/net/{setting}")).is_ok_and(|v| v.trim() == "1") {
-            set(&setting, "2")?;
+            set_sysctl(&setting, "2")?;
         }
     }
-    set("ipv6/conf/all/forwarding", "1")
+    set_sysctl("ipv6/conf/all/forwarding", "1")
 }
 
 /// Removes the rules. Forwarding and its guard stay, because others may rely on it by now.

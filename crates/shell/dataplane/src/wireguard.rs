@@ -26,7 +26,7 @@ use self::keys::KeyPair;
 use self::peers::Endpoints;
 use crate::namespace::{CommandError, on_own_thread};
 use crate::probe::{self, Prober};
-use crate::trouble::{Topic, Troubles};
+use crate::trouble::{Problems, Topic};
 
 /// How often the interface is reconciled.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ const SWITCH_DELAY: Duration = Duration::from_millis(250);
 /// Pause between two rounds of probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(2);
 
-type Told = watch::Receiver<Option<Attached>>;
+type DesiredState = watch::Receiver<Option<Attached>>;
 
 /// The status of the interface, shared with the plane.
 #[derive(Debug)]
@@ -76,49 +76,49 @@ impl Status {
 
 /// Maintains the interface and probes its peers until cancelled.
 pub(crate) async fn run(
-    told: Told,
+    desired: DesiredState,
     status: Arc<Status>,
-    troubles: Troubles,
+    problems: Problems,
     stop: CancellationToken,
 ) {
     let (answers, answering) = watch::channel(Vec::new());
     tokio::join!(
-        maintain(told.clone(), answering, &status, &troubles, &stop),
-        stop.run_until_cancelled(probe_peers(told, answers, &troubles)),
+        maintain(desired.clone(), answering, &status, &problems, &stop),
+        stop.run_until_cancelled(probe_peers(desired, answers, &problems)),
     );
 }
 
 /// Returns the desired state, or `None` before the first update from the managers.
-fn wanted(told: &mut Told) -> Option<(NodeId, Option<Encryption>)> {
-    let attached = told.borrow_and_update();
+fn wanted(desired: &mut DesiredState) -> Option<(NodeId, Option<Encryption>)> {
+    let attached = desired.borrow_and_update();
     attached.as_ref().map(|a| (a.node, a.encryption.clone()))
 }
 
 async fn maintain(
-    mut told: Told,
+    mut desired: DesiredState,
     mut answering: watch::Receiver<Vec<NodeId>>,
     status: &Status,
-    troubles: &Troubles,
+    problems: &Problems,
     stop: &CancellationToken,
 ) {
     let mut interface = Interface::default();
     loop {
-        let applied = wanted(&mut told);
+        let applied = wanted(&mut desired);
         let answered = answering.borrow_and_update().clone();
         match &applied {
             None => {}
             Some((node, Some(encryption))) => {
-                let report = interface.follow(*node, encryption, answered).await;
+                let report = interface.apply(*node, encryption, answered).await;
                 status.can_encrypt.store(report.is_ok(), Ordering::Relaxed);
                 let text = |error| format!("cannot encrypt traffic: {error}");
-                troubles.set(Topic::WireGuard, report.as_ref().err().map(text));
+                problems.set(Topic::WireGuard, report.as_ref().err().map(text));
                 if let Ok(report) = report {
                     status.publish(Some(report));
                 }
             }
             Some((_, None)) => {
                 interface.remove().await;
-                troubles.set(Topic::WireGuard, None);
+                problems.set(Topic::WireGuard, None);
                 status.publish(None);
                 if !status.can_encrypt() {
                     let is_installed = on_own_thread(check_wireguard).await.is_ok();
@@ -132,7 +132,7 @@ async fn maintain(
                 () = stop.cancelled() => return,
                 () = sleep_until(next_check) => break,
                 Ok(()) = answering.changed() => break,
-                Ok(()) = told.changed() => if wanted(&mut told) != applied { break },
+                Ok(()) = desired.changed() => if wanted(&mut desired) != applied { break },
             }
         }
     }
@@ -149,7 +149,7 @@ struct Interface {
 }
 
 impl Interface {
-    async fn follow(
+    async fn apply(
         &mut self,
         node: NodeId,
         encryption: &Encryption,
@@ -198,12 +198,16 @@ impl Interface {
 }
 
 /// Finds out which peers answer through WireGuard.
-async fn probe_peers(mut told: Told, answers: watch::Sender<Vec<NodeId>>, troubles: &Troubles) {
+async fn probe_peers(
+    mut desired: DesiredState,
+    answers: watch::Sender<Vec<NodeId>>,
+    problems: &Problems,
+) {
     let mut prober = Prober::default();
     let mut answering = BTreeMap::new();
     loop {
         sleep(PROBE_PAUSE).await;
-        let (peers, port) = match wanted(&mut told) {
+        let (peers, port) = match wanted(&mut desired) {
             Some((node, Some(all))) if all.peers.contains_key(&node) => {
                 let others = all
                     .peers
@@ -237,6 +241,6 @@ async fn probe_peers(mut told: Told, answers: watch::Sender<Vec<NodeId>>, troubl
                  tasks there; open {port}/udp between the nodes"
             )
         });
-        troubles.set(Topic::EncryptedPeers, text);
+        problems.set(Topic::EncryptedPeers, text);
     }
 }

@@ -13,10 +13,10 @@ use types::{
     ServiceId, ServiceMode, ServiceSpec, SlotKey, Task, TaskId, TaskState, Timestamp,
 };
 
-use super::{AddressError, Held, Holder};
+use super::{AddressError, AddressPool, Holder};
 use crate::claims::{Claims, parse};
 
-impl Held {
+impl AddressPool {
     fn read(view: &State, network: &Network) -> Result<Self, AddressError> {
         Self::new(view, &Arc::new(Claims::of(view)), network)
     }
@@ -26,7 +26,7 @@ impl Held {
     }
 }
 
-struct Bench {
+struct Harness {
     state: State,
     /// Updated incrementally, and compared with a fresh index after each change.
     claims: Claims,
@@ -59,12 +59,12 @@ fn network(subnet: &str, entropy: &mut SeededEntropy) -> Network {
     }
 }
 
-impl Bench {
+impl Harness {
     fn new(subnet: &str) -> Self {
         let mut entropy = SeededEntropy::new(3);
         let network = network(subnet, &mut entropy);
         let service = ServiceId::random(&mut entropy);
-        let mut bench = Self {
+        let mut harness = Self {
             state: State::default(),
             claims: Claims::default(),
             entropy,
@@ -72,8 +72,8 @@ impl Bench {
             service,
             now: 0,
         };
-        bench.declare(service, "10.0.1.2/24");
-        bench
+        harness.declare(service, "10.0.1.2/24");
+        harness
     }
 
     fn declare(&mut self, id: ServiceId, vip: &str) {
@@ -122,7 +122,7 @@ impl Bench {
             ..Task::new(TaskId::random(&mut self.entropy), service.spec.clone())
         };
         fill(&mut task);
-        let address = Held::read(&self.state, &self.network)?.choose(&task)?;
+        let address = AddressPool::read(&self.state, &self.network)?.choose(&task)?;
         task.networks = Arc::new([NetworkAttachment {
             network: Arc::new(self.network.clone()),
             addresses: vec![address.clone()],
@@ -157,38 +157,38 @@ impl Bench {
 
 #[test]
 fn a_slot_keeps_its_address_when_its_task_is_replaced() {
-    let mut bench = Bench::new("10.0.1.0/24");
-    let (one, first) = bench.start(1).unwrap();
-    let (_, other) = bench.start(2).unwrap();
+    let mut harness = Harness::new("10.0.1.0/24");
+    let (one, first) = harness.start(1).unwrap();
+    let (_, other) = harness.start(2).unwrap();
     assert_eq!((&*first, &*other), ("10.0.1.4/24", "10.0.1.5/24"));
-    bench.end(one);
-    let (two, again) = bench.start(1).unwrap();
+    harness.end(one);
+    let (two, again) = harness.start(1).unwrap();
     assert_eq!(again, first);
-    bench.remove(one);
-    bench.end(two);
+    harness.remove(one);
+    harness.end(two);
     assert_eq!(
-        bench.start(1).unwrap().1,
+        harness.start(1).unwrap().1,
         first,
         "the newest record is enough"
     );
 }
 
 #[test]
-fn a_task_that_starts_beside_another_gets_one_more_address_and_the_next_one_the_first_again() {
-    let mut bench = Bench::new("10.0.1.0/24");
-    let (old, first) = bench.start(1).unwrap();
-    let (new, second) = bench.start(1).unwrap();
+fn start_first_alternates_between_two_addresses() {
+    let mut harness = Harness::new("10.0.1.0/24");
+    let (old, first) = harness.start(1).unwrap();
+    let (new, second) = harness.start(1).unwrap();
     assert_ne!(first, second);
-    bench.end(old);
-    assert_eq!(bench.start(1).unwrap().1, first);
-    let held = Held::read(&bench.state, &bench.network).unwrap();
-    let slot = Some(Holder::Slot(bench.service, SlotKey::Number(1)));
+    harness.end(old);
+    assert_eq!(harness.start(1).unwrap().1, first);
+    let held = AddressPool::read(&harness.state, &harness.network).unwrap();
+    let slot = Some(Holder::Slot(harness.service, SlotKey::Number(1)));
     assert_eq!((held.holder(&first), held.holder(&second)), (slot, slot));
-    assert!(bench.state.tasks().get(new).is_some());
+    assert!(harness.state.tasks().get(new).is_some());
 }
 
 #[test]
-fn a_task_that_stops_passes_its_address_to_a_successor_that_waits_or_need_not() {
+fn hands_over_address_if_successor_waits_or_node_is_lost() {
     let held: fn(&mut Task) = |task| task.desired_state = TaskState::Ready;
     let lost: fn(&mut Task) = |task| task.node_id = types::NodeId::from_u128(9);
     let plain: fn(&mut Task) = |_| {};
@@ -200,21 +200,21 @@ fn a_task_that_stops_passes_its_address_to_a_successor_that_waits_or_need_not() 
         (2, lost, false, 1, held, false),
         (2, lost, true, 2, held, false),
     ] {
-        let mut bench = Bench::new("10.0.1.0/24");
+        let mut harness = Harness::new("10.0.1.0/24");
         let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
-        bench.apply(Action::Create(Object::from(Cluster {
+        harness.apply(Action::Create(Object::from(Cluster {
             feature_level,
             ..cluster
         })));
-        let (task, first) = bench.create(1, old).unwrap();
+        let (task, first) = harness.create(1, old).unwrap();
         if stops {
             let state = TaskState::Shutdown;
-            bench.apply(Action::Desire { task, state });
+            harness.apply(Action::Desire { task, state });
         }
-        let (_, second) = bench.create(slot, next).unwrap();
+        let (_, second) = harness.create(slot, next).unwrap();
         assert_eq!(second == first, passes);
         assert_ne!(
-            bench.create(slot, held).unwrap().1,
+            harness.create(slot, held).unwrap().1,
             second,
             "it passes once"
         );
@@ -222,21 +222,21 @@ fn a_task_that_stops_passes_its_address_to_a_successor_that_waits_or_need_not() 
 }
 
 #[test]
-fn an_address_is_given_to_another_slot_when_none_else_is_left_and_nothing_uses_it() {
-    let mut bench = Bench::new("10.0.1.0/29");
-    let (one, first) = bench.start(1).unwrap();
-    let (two, second) = bench.start(2).unwrap();
-    let (three, _) = bench.start(3).unwrap();
-    assert!(bench.start(4).is_err(), "all of them run");
-    bench.end(two);
-    assert_eq!(bench.start(4).unwrap().1, second);
-    assert!(bench.start(2).is_err(), "another has its address now");
-    bench.give_up(one);
-    assert!(bench.start(5).is_err(), "the task may still run");
-    bench.end(one);
-    assert_eq!(bench.start(5).unwrap().1, first);
-    bench.remove(three);
-    let error = bench.start(6).map(|_| bench.start(7));
+fn full_pool_reclaims_addresses_of_idle_slots() {
+    let mut harness = Harness::new("10.0.1.0/29");
+    let (one, first) = harness.start(1).unwrap();
+    let (two, second) = harness.start(2).unwrap();
+    let (three, _) = harness.start(3).unwrap();
+    assert!(harness.start(4).is_err(), "all of them run");
+    harness.end(two);
+    assert_eq!(harness.start(4).unwrap().1, second);
+    assert!(harness.start(2).is_err(), "another has its address now");
+    harness.give_up(one);
+    assert!(harness.start(5).is_err(), "the task may still run");
+    harness.end(one);
+    assert_eq!(harness.start(5).unwrap().1, first);
+    harness.remove(three);
+    let error = harness.start(6).map(|_| harness.start(7));
     let text = error.unwrap().unwrap_err().to_string();
     assert_eq!(
         text,
@@ -245,36 +245,36 @@ fn an_address_is_given_to_another_slot_when_none_else_is_left_and_nothing_uses_i
 }
 
 #[test]
-fn a_task_does_not_take_back_what_a_service_was_given_meanwhile() {
-    let mut bench = Bench::new("10.0.1.0/29");
-    let ended = [1, 2, 3].map(|slot| bench.start(slot).unwrap());
-    ended.iter().for_each(|(task, _)| bench.end(*task));
-    let mut held = Held::read(&bench.state, &bench.network).unwrap();
+fn slot_cannot_reuse_address_that_became_a_virtual_ip() {
+    let mut harness = Harness::new("10.0.1.0/29");
+    let ended = [1, 2, 3].map(|slot| harness.start(slot).unwrap());
+    ended.iter().for_each(|(task, _)| harness.end(*task));
+    let mut held = AddressPool::read(&harness.state, &harness.network).unwrap();
     let other = Holder::Service(types::ServiceId::from_u128(99).unwrap());
     let given = held.choose_for(other).unwrap();
     assert_eq!(given, ended[0].1);
-    let task = bench.state.tasks().get(ended[0].0).unwrap().clone();
+    let task = harness.state.tasks().get(ended[0].0).unwrap().clone();
     assert_ne!(held.choose(&task).unwrap(), given);
 }
 
 #[test]
 fn addresses_of_the_network_itself_and_of_services_are_never_given_out() {
-    let mut bench = Bench::new("10.0.1.0/24");
-    let held = Held::read(&bench.state, &bench.network).unwrap();
+    let mut harness = Harness::new("10.0.1.0/24");
+    let held = AddressPool::read(&harness.state, &harness.network).unwrap();
     assert_eq!(held.holder("10.0.1.1"), Some(Holder::Network));
     assert_eq!(held.holder("10.0.1.3/24"), Some(Holder::Network));
     assert_eq!(
         held.holder("10.0.1.2/24"),
-        Some(Holder::Service(bench.service))
+        Some(Holder::Service(harness.service))
     );
     assert_eq!(held.holder("10.0.1.0"), None, "not the address of a host");
-    assert_eq!(bench.start(1).unwrap().1, "10.0.1.4/24");
+    assert_eq!(harness.start(1).unwrap().1, "10.0.1.4/24");
 }
 
 #[test]
 fn subnets_of_ipv6_work_and_those_without_hosts_are_refused() {
-    let mut bench = Bench::new("fd00:7::/64");
-    assert_eq!(bench.start(1).unwrap().1, "fd00:7::1/64");
+    let mut harness = Harness::new("fd00:7::/64");
+    assert_eq!(harness.start(1).unwrap().1, "fd00:7::1/64");
     for subnet in [
         "",
         "10.0.1.0",
@@ -283,8 +283,8 @@ fn subnets_of_ipv6_work_and_those_without_hosts_are_refused() {
         "10.0.1.0/x",
         "blue/24",
     ] {
-        let network = network(subnet, &mut bench.entropy);
-        let error = Held::read(&bench.state, &network).unwrap_err();
+        let network = network(subnet, &mut harness.entropy);
+        let error = AddressPool::read(&harness.state, &network).unwrap_err();
         assert!(error.to_string().contains("has no subnet"), "{subnet}");
     }
 }
@@ -311,10 +311,10 @@ proptest! {
     fn no_address_is_ever_in_use_twice_and_a_slot_keeps_one_of_its_own(
         events in prop::collection::vec(event(), 1..60),
     ) {
-        let mut bench = Bench::new("10.0.1.0/26");
+        let mut harness = Harness::new("10.0.1.0/26");
         for event in events {
             let slot_of = |t: &Task| t.slot;
-            let tasks: Vec<_> = bench.state.tasks().iter().cloned().collect();
+            let tasks: Vec<_> = harness.state.tasks().iter().cloned().collect();
             match event {
                 Event::Start(slot) => {
                     let records = tasks.iter().filter(|t| slot_of(t) == slot);
@@ -324,25 +324,25 @@ proptest! {
                     let quiet = records.iter().all(|t| t.status.state.is_terminal());
 let had = records.iter().map(|t| t.networks[0].addresses[0].clone());
 let had = had.min_by_key(|address| types::network::plain_address(address));
-                    let (_, address) = bench.start(slot).unwrap();
+                    let (_, address) = harness.start(slot).unwrap();
                     if let (true, Some(had)) = (quiet, had) {
                         prop_assert_eq!(had, address);
                     }
                 }
-                Event::End(n) if !tasks.is_empty() => bench.end(tasks[n % tasks.len()].id),
+                Event::End(n) if !tasks.is_empty() => harness.end(tasks[n % tasks.len()].id),
                 Event::GiveUp(slot) => {
-                    tasks.iter().filter(|t| slot_of(t) == slot).for_each(|t| bench.give_up(t.id));
+                    tasks.iter().filter(|t| slot_of(t) == slot).for_each(|t| harness.give_up(t.id));
                 }
                 Event::Reap(n) if !tasks.is_empty() => {
                     let task = &tasks[n % tasks.len()];
                     if task.status.state.is_terminal() {
-                        bench.remove(task.id);
+                        harness.remove(task.id);
                     }
                 }
                 _ => {}
             }
             let mut users: BTreeMap<String, TaskId> = BTreeMap::new();
-            for task in bench.state.tasks().iter().filter(|t| !t.status.state.is_terminal()) {
+            for task in harness.state.tasks().iter().filter(|t| !t.status.state.is_terminal()) {
                 let address = task.networks[0].addresses[0].clone();
                 prop_assert!(users.insert(address, task.id).is_none());
             }

@@ -11,7 +11,7 @@ use types::{
     TaskState,
 };
 
-use super::{Bench, spec};
+use super::{Harness, spec};
 use crate::{SubnetError, settle};
 
 fn wanted(name: &str, subnet: &str) -> NetworkSpec {
@@ -40,7 +40,7 @@ fn on(name: &str, networks: &[&str]) -> ServiceSpec {
     spec
 }
 
-impl Bench {
+impl Harness {
     fn network(&mut self, name: &str, subnet: &str) -> Result<Network, SubnetError> {
         let spec = wanted(name, subnet);
         let network = settle(&self.state, spec, &mut self.entropy)?;
@@ -75,79 +75,79 @@ impl Bench {
 }
 
 #[test]
-fn a_service_gets_a_virtual_address_and_each_of_its_tasks_one_of_its_own() {
-    let mut bench = Bench::new();
-    let front = bench.network("front", "").unwrap();
-    let service = bench.declare(on("web", &["front", "host"]));
-    let (one, two) = (bench.task(service), bench.task(service));
-    bench.settle();
-    assert_eq!(bench.virtual_ips(service), ["10.0.0.2/24"]);
-    let mut given = [bench.addresses(one), bench.addresses(two)].concat();
+fn allocates_virtual_ip_and_task_addresses() {
+    let mut harness = Harness::new();
+    let front = harness.network("front", "").unwrap();
+    let service = harness.declare(on("web", &["front", "host"]));
+    let (one, two) = (harness.task(service), harness.task(service));
+    harness.settle();
+    assert_eq!(harness.virtual_ips(service), ["10.0.0.2/24"]);
+    let mut given = [harness.addresses(one), harness.addresses(two)].concat();
     given.sort();
     assert_eq!(given, ["10.0.0.3/24", "10.0.0.4/24"]);
-    let task = bench.get(one);
+    let task = harness.get(one);
     assert_eq!(task.status.state, TaskState::Pending);
     assert_eq!(task.networks[0].aliases, ["www"]);
     assert_eq!(task.networks[0].network.vni(), front.vni());
-    let shared = bench.state.networks().get(front.id).unwrap();
+    let shared = harness.state.networks().get(front.id).unwrap();
     assert!(Arc::ptr_eq(shared, &task.networks[0].network));
 }
 
 #[test]
 fn a_task_on_a_network_that_was_removed_waits_and_says_so() {
-    let mut bench = Bench::new();
-    bench.network("front", "").unwrap();
-    let service = bench.declare(on("web", &["front", "lost"]));
-    let one = bench.task(service);
-    bench.settle();
-    let task = bench.get(one);
+    let mut harness = Harness::new();
+    harness.network("front", "").unwrap();
+    let service = harness.declare(on("web", &["front", "lost"]));
+    let one = harness.task(service);
+    harness.settle();
+    let task = harness.get(one);
     assert_eq!(task.status.state, TaskState::New);
     assert_eq!(
         &*task.status.err,
         "network lost was removed from the cluster"
     );
     // The partial allocation was released.
-    let other = bench.declare(on("db", &["front"]));
-    let two = bench.task(other);
-    bench.settle();
-    assert_eq!(bench.addresses(two), ["10.0.0.4/24"]);
+    let other = harness.declare(on("db", &["front"]));
+    let two = harness.task(other);
+    harness.settle();
+    assert_eq!(harness.addresses(two), ["10.0.0.4/24"]);
 }
 
 #[test]
-fn virtual_addresses_follow_the_spec_and_stay_where_it_says_the_same() {
-    let mut bench = Bench::new();
-    bench.network("front", "").unwrap();
-    bench.network("back", "").unwrap();
-    let service = bench.declare(on("web", &["front"]));
-    bench.settle();
-    let other = bench.declare(on("db", &["front"]));
-    bench.settle();
-    assert_eq!(bench.virtual_ips(other), ["10.0.0.3/24"]);
-    bench.redeclare(service, on("web", &["back", "front"]));
-    bench.settle();
-    assert_eq!(bench.virtual_ips(service), ["10.0.1.2/24", "10.0.0.2/24"]);
+fn virtual_ips_follow_spec_and_stay_stable() {
+    let mut harness = Harness::new();
+    harness.network("front", "").unwrap();
+    harness.network("back", "").unwrap();
+    let service = harness.declare(on("web", &["front"]));
+    harness.settle();
+    let other = harness.declare(on("db", &["front"]));
+    harness.settle();
+    assert_eq!(harness.virtual_ips(other), ["10.0.0.3/24"]);
+    harness.redeclare(service, on("web", &["back", "front"]));
+    harness.settle();
+    assert_eq!(harness.virtual_ips(service), ["10.0.1.2/24", "10.0.0.2/24"]);
     let mut by_name = on("web", &["front"]);
     by_name.endpoint.as_mut().unwrap().mode = ResolutionMode::DnsRoundRobin;
-    bench.redeclare(service, by_name);
-    bench.settle();
-    assert_eq!(bench.virtual_ips(service), [""; 0]);
+    harness.redeclare(service, by_name);
+    harness.settle();
+    assert_eq!(harness.virtual_ips(service), [""; 0]);
 }
 
 #[test]
-fn a_task_without_an_address_says_so_and_passes_when_one_is_free() {
-    let mut bench = Bench::new();
+fn task_waits_until_an_address_is_free() {
+    let mut harness = Harness::new();
     // The gateway and the virtual IP leave four addresses.
-    bench.network("small", "192.0.2.0/29").unwrap();
-    let service = bench.declare(on("web", &["small"]));
-    let tasks: Vec<_> = (0..5).map(|_| bench.task(service)).collect();
-    bench.settle();
-    let waits = |bench: &Bench| -> Vec<_> {
-        let states = tasks.iter().map(|id| (*id, bench.get(*id).clone()));
+    harness.network("small", "192.0.2.0/29").unwrap();
+    let service = harness.declare(on("web", &["small"]));
+    let tasks: Vec<_> = (0..5).map(|_| harness.task(service)).collect();
+    harness.settle();
+    let waits = |harness: &Harness| -> Vec<_> {
+        let states = tasks.iter().map(|id| (*id, harness.get(*id).clone()));
         states
             .filter(|(_, t)| t.status.state == TaskState::New)
             .collect()
     };
-    let waiting = waits(&bench);
+    let waiting = waits(&harness);
     assert_eq!(waiting.len(), 1);
     let why = &waiting[0].1.status.err;
     assert!(
@@ -155,44 +155,47 @@ fn a_task_without_an_address_says_so_and_passes_when_one_is_free() {
         "{why}"
     );
     let ended = *tasks.iter().find(|id| **id != waiting[0].0).unwrap();
-    bench.end(ended);
-    bench.apply(vec![Action::Remove(Key::Task(ended))]);
-    bench.now = bench.now.plus(std::time::Duration::from_secs(60));
-    bench.settle();
-    assert_eq!(bench.get(waiting[0].0).status.state, TaskState::Pending);
+    harness.end(ended);
+    harness.apply(vec![Action::Remove(Key::Task(ended))]);
+    harness.now = harness.now.plus(std::time::Duration::from_secs(60));
+    harness.settle();
+    assert_eq!(harness.get(waiting[0].0).status.state, TaskState::Pending);
 }
 
 #[test]
 fn networks_get_subnets_that_overlap_with_no_other_and_hold_no_node() {
-    let mut bench = Bench::new();
+    let mut harness = Harness::new();
     let subnet = |network: &Network| network.subnet().unwrap().subnet.clone();
     let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
     node.status.addr = "10.0.1.7:2377".into();
-    bench.apply(vec![Action::Create(Object::from(node))]);
+    harness.apply(vec![Action::Create(Object::from(node))]);
     let (one, two) = (
-        bench.network("a", "").unwrap(),
-        bench.network("b", "").unwrap(),
+        harness.network("a", "").unwrap(),
+        harness.network("b", "").unwrap(),
     );
     assert_eq!(
         (&*subnet(&one), &*subnet(&two)),
         ("10.0.0.0/24", "10.0.2.0/24")
     );
     assert_ne!(one.vni(), two.vni());
-    let refused = bench.network("c", "10.0.2.128/25").unwrap_err().to_string();
+    let refused = harness
+        .network("c", "10.0.2.128/25")
+        .unwrap_err()
+        .to_string();
     assert_eq!(
         refused,
         "subnet 10.0.2.128/25 overlaps with 10.0.2.0/24 of network b, choose another"
     );
-    bench.apply(vec![Action::Remove(Key::Network(two.id))]);
+    harness.apply(vec![Action::Remove(Key::Network(two.id))]);
     assert_eq!(
-        subnet(&bench.network("c", "10.0.2.128/25").unwrap()),
+        subnet(&harness.network("c", "10.0.2.128/25").unwrap()),
         "10.0.2.128/25"
     );
 }
 
 #[test]
-fn a_port_of_every_node_founds_the_mesh_and_gives_each_node_that_can_a_place_in_it() {
-    let mut bench = Bench::new();
+fn ingress_port_creates_network_and_node_addresses() {
+    let mut harness = Harness::new();
     let node = |n: u128, plugins: Vec<PluginDescription>| {
         let mut node = Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default());
         let engine = EngineDescription {
@@ -206,17 +209,17 @@ fn a_port_of_every_node_founds_the_mesh_and_gives_each_node_that_can_a_place_in_
         Action::Create(Object::from(node))
     };
     let able = || vec![PluginDescription::of_networks()];
-    bench.apply(vec![node(1, able()), node(2, Vec::new())]);
-    bench.service("inner", vec![super::host_port(80, 0)]);
-    bench.settle();
-    assert!(bench.state.networks().is_empty(), "nobody asks for it");
-    bench.service("web", vec![super::port(80, 8080)]);
-    bench.settle();
-    bench.apply(vec![node(3, able())]);
-    bench.settle();
-    let mesh = bench.state.networks().iter().next().unwrap();
+    harness.apply(vec![node(1, able()), node(2, Vec::new())]);
+    harness.service("inner", vec![super::host_port(80, 0)]);
+    harness.settle();
+    assert!(harness.state.networks().is_empty(), "nobody asks for it");
+    harness.service("web", vec![super::port(80, 8080)]);
+    harness.settle();
+    harness.apply(vec![node(3, able())]);
+    harness.settle();
+    let mesh = harness.state.networks().iter().next().unwrap();
     assert!(mesh.spec.ingress && mesh.vni().is_some());
-    let places = bench.state.nodes().iter().map(|node| {
+    let places = harness.state.nodes().iter().map(|node| {
         let places = node.attachments.iter().flat_map(|a| &a.addresses);
         places.map(String::as_str).collect::<Vec<_>>()
     });
@@ -243,14 +246,14 @@ fn a_subnet_is_not_chosen_where_a_node_has_a_route_while_another_is_left() {
             .insert(label.into(), routes.into());
         let mut node = Node::new(NodeId::from_u128(1).unwrap(), NodeSpec::default());
         node.description = Some(Arc::new(description));
-        let mut bench = Bench::new();
-        bench.apply(vec![Action::Create(Object::from(node))]);
-        let network = bench.network("a", "").unwrap();
+        let mut harness = Harness::new();
+        harness.apply(vec![Action::Create(Object::from(node))]);
+        let network = harness.network("a", "").unwrap();
         assert_eq!(network.subnet().unwrap().subnet, chosen);
     }
 }
 
-impl Bench {
+impl Harness {
     /// Creates the attachment task of a standalone container.
     fn attach(&mut self, network: &Network, address: &str) -> TaskId {
         let id = TaskId::random(&mut self.entropy);
@@ -268,14 +271,14 @@ impl Bench {
 
 #[test]
 fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside() {
-    let mut bench = Bench::new();
+    let mut harness = Harness::new();
     let mut spec = wanted("front", "10.9.0.0/24");
     spec.ipam.as_mut().unwrap().configs[0].range = "10.9.0.128/25".to_owned();
-    let network = settle(&bench.state, spec, &mut bench.entropy).unwrap();
-    bench.apply(vec![Action::Create(Object::from(network.clone()))]);
-    let service = bench.declare(on("web", &["front"]));
-    bench.settle();
-    let virtual_ip = bench.virtual_ips(service)[0].replace("/24", "");
+    let network = settle(&harness.state, spec, &mut harness.entropy).unwrap();
+    harness.apply(vec![Action::Create(Object::from(network.clone()))]);
+    let service = harness.declare(on("web", &["front"]));
+    harness.settle();
+    let virtual_ip = harness.virtual_ips(service)[0].replace("/24", "");
     let gateway = network.subnet().unwrap().gateway.clone();
     let asked = [
         "10.9.0.7",
@@ -286,13 +289,14 @@ fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside(
         "10.8.0.7",
         "10.9.0.255",
     ];
-    let ids = asked.map(|address| bench.attach(&network, address));
-    bench.settle();
-    let mut rivals = [ids[0], ids[1]].map(|id| (bench.get(id).status.state, bench.addresses(id)));
+    let ids = asked.map(|address| harness.attach(&network, address));
+    harness.settle();
+    let mut rivals =
+        [ids[0], ids[1]].map(|id| (harness.get(id).status.state, harness.addresses(id)));
     rivals.sort();
     let won = (TaskState::Running, vec!["10.9.0.7/24".to_owned()]);
     assert_eq!(rivals, [won, (TaskState::Rejected, Vec::new())]);
-    let free = types::network::plain_address(&bench.addresses(ids[2])[0]).unwrap();
+    let free = types::network::plain_address(&harness.addresses(ids[2])[0]).unwrap();
     assert!(free.octets()[3] > 128, "{free} is not from the range");
     for (id, why) in ids[3..].iter().zip([
         "in use",
@@ -300,7 +304,7 @@ fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside(
         "not a host address",
         "not a host address",
     ]) {
-        let err = &bench.get(*id).status.err;
+        let err = &harness.get(*id).status.err;
         assert!(err.contains(why), "{err}");
     }
 }

@@ -30,8 +30,13 @@ impl World {
     }
 
     fn source_reports(&mut self, id: OperationId, phase: Phase) {
-        let (operation, news) = (self.get(id).clone(), (phase, Outcome::default()));
-        let actions = report(&self.state, (&operation, node(2)), news, &mut self.entropy);
+        let (operation, progress) = (self.get(id).clone(), (phase, Outcome::default()));
+        let actions = report(
+            &self.state,
+            (&operation, node(2)),
+            progress,
+            &mut self.entropy,
+        );
         self.write(actions);
     }
 

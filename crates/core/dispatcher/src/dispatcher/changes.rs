@@ -9,7 +9,7 @@ use super::reports::can_be_orphaned;
 use super::{Context, Dispatcher, heartbeat_period};
 use crate::error::CallError;
 use crate::input::Effect;
-use crate::limits::{ASSIGNMENTS_PACE, ORPHAN_RECHECK, STALL_MAX};
+use crate::limits::{ASSIGNMENTS_INTERVAL, ORPHAN_RECHECK, STALL_MAX};
 use crate::node::{
     Entry, HEARTBEAT_FAILURE, HEARTBEAT_FAILURE_UNKNOWN, Presence, STAYED_AWAY, concerns_agent,
 };
@@ -25,7 +25,7 @@ impl Dispatcher {
                         (c.root_ca.ca_cert.clone(), c.network_bootstrap_keys.clone())
                     };
                     if d.old.as_ref().map(facts) != d.new.as_ref().map(facts) {
-                        self.tell_all(cx);
+                        self.notify_all(cx);
                     }
                 }
                 _ => {}
@@ -41,8 +41,8 @@ impl Dispatcher {
         let Some(set) = session.and_then(|s| s.assignments.as_mut()) else {
             return;
         };
-        if set.note(old, new) && !set.busy {
-            let at = set.last_sent_at.plus(ASSIGNMENTS_PACE).max(cx.now);
+        if set.mark(old, new) && !set.busy {
+            let at = set.last_sent_at.plus(ASSIGNMENTS_INTERVAL).max(cx.now);
             self.sends.set_once(node, at);
         }
     }
@@ -56,7 +56,7 @@ impl Dispatcher {
         };
         self.watch_orphans(new);
         if old.is_some_and(|old| concerns_agent(old, new)) {
-            self.tell(id, cx);
+            self.notify(id, cx);
         }
         self.reconcile(id, cx);
     }
@@ -94,12 +94,12 @@ impl Dispatcher {
         for node in known {
             let session = self.nodes.get_mut(&node).and_then(Entry::session);
             if let Some(set) = session.and_then(|s| s.assignments.as_mut()) {
-                set.note_all(cx.view, node);
+                set.mark_all(cx.view, node);
                 if !set.busy {
                     self.sends.set_once(node, cx.now);
                 }
             }
-            self.tell(node, cx);
+            self.notify(node, cx);
             self.reconcile(node, cx);
         }
     }
@@ -109,21 +109,21 @@ impl Dispatcher {
         let (Some(entry), Some(node)) = (self.nodes.get_mut(&id), cx.view.nodes().get(id)) else {
             return;
         };
-        let Some(is_met) = entry.wanted(node).map(|w| w.is_met(node)) else {
+        let Some(matches) = entry.desired(node).map(|w| w.matches(node)) else {
             return;
         };
         let is_idle = entry.in_flight.is_none();
-        if !is_met && is_idle {
+        if !matches && is_idle {
             self.batcher.node(id);
-        } else if is_met && let Some(session) = entry.session().filter(|s| !s.announced) {
+        } else if matches && let Some(session) = entry.session().filter(|s| !s.announced) {
             session.announced = true;
             self.send_session(id, cx);
         }
     }
 
     /// Handles all expired timers.
-    pub(super) fn alarms(&mut self, cx: Context<'_>) {
-        self.pardon_after_stall(cx);
+    pub(super) fn fire_timers(&mut self, cx: Context<'_>) {
+        self.extend_after_stall(cx);
         while let Some(node) = self.heartbeats.pop(cx.now) {
             self.lost(node, cx);
         }
@@ -143,7 +143,7 @@ impl Dispatcher {
     }
 
     /// Extends the deadlines after a stall of this process, whose queues may still hold heartbeats.
-    pub(super) fn pardon_after_stall(&mut self, cx: Context<'_>) {
+    pub(super) fn extend_after_stall(&mut self, cx: Context<'_>) {
         let first = self.heartbeats.next();
         if first.is_none_or(|at| cx.now.since(at) <= STALL_MAX) {
             return;

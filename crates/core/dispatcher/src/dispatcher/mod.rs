@@ -40,7 +40,7 @@ pub struct Dispatcher {
     /// When this leader took over.
     began_at: Timestamp,
     /// The earliest deadline for workers after a recovery.
-    workers_awaited_until: Timestamp,
+    recovery_deadline: Timestamp,
     /// Nodes whose managers do not answer.
     silent: BTreeSet<NodeId>,
     /// The heartbeat deadline of each node.
@@ -78,7 +78,7 @@ impl Dispatcher {
             sessions: 0,
             period: heartbeat_period(view),
             began_at: now,
-            workers_awaited_until: now,
+            recovery_deadline: now,
             silent: BTreeSet::new(),
             heartbeats: Timers::default(),
             sends: Timers::default(),
@@ -92,7 +92,7 @@ impl Dispatcher {
                 let entry = this.nodes.entry(node.id).or_default();
                 entry.presence = Presence::Awaited;
                 this.heartbeats
-                    .set(node.id, this.awaited_until(node.id, view));
+                    .set(node.id, this.registration_deadline(node.id, view));
                 if node.status.state != NodeState::Unknown {
                     this.batcher.node(node.id);
                 }
@@ -103,12 +103,13 @@ impl Dispatcher {
 
     /// Extends the deadlines of workers, because the cluster was restored or forced `ago` before
     /// this leader took over. The deadlines of managers do not change.
+    // RENAME: extend_after_recovery
     pub fn follow_recovery(&mut self, ago: Duration, view: &State) {
-        let left = limits::AWAITED_AFTER_RECOVERY.saturating_sub(ago);
-        self.workers_awaited_until = self.began_at.plus(left);
+        let left = limits::RECOVERY_GRACE.saturating_sub(ago);
+        self.recovery_deadline = self.began_at.plus(left);
         for (&node, entry) in &self.nodes {
             if matches!(entry.presence, Presence::Awaited) {
-                let until = self.awaited_until(node, view);
+                let until = self.registration_deadline(node, view);
                 self.heartbeats.set(node, until);
             }
         }
@@ -124,7 +125,7 @@ impl Dispatcher {
         entropy: &mut dyn Entropy,
     ) -> Vec<Effect> {
         let cx = Context { view, now };
-        self.follow_period(cx);
+        self.apply_period(cx);
         match input {
             Input::OpenSession(open) => self.open_session(open, cx, entropy),
             Input::OpenAssignments {
@@ -163,20 +164,20 @@ impl Dispatcher {
             Input::Silent(nodes) => self.silent_changed(nodes, cx),
             Input::Tick => {}
         }
-        self.alarms(cx);
+        self.fire_timers(cx);
         self.flush(cx);
         std::mem::take(&mut self.effects)
     }
 
     /// Returns the time of the next [`Input::Tick`].
     pub fn wake_at(&self) -> Option<Timestamp> {
-        let wishes = [
+        let deadlines = [
             self.heartbeats.next(),
             self.sends.next(),
             self.orphans.next(),
             self.batcher.wake_at(),
         ];
-        wishes.into_iter().flatten().min()
+        deadlines.into_iter().flatten().min()
     }
 
     /// How many nodes have a session.

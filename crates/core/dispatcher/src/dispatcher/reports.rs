@@ -20,11 +20,11 @@ impl Dispatcher {
         cx: Context<'_>,
     ) {
         let checked = self.session(node, session).map(|_| ());
-        let news = checked.and_then(|()| news(node, updates, cx.view));
-        match news {
+        let changed = checked.and_then(|()| filter_updates(node, updates, cx.view));
+        match changed {
             Err(error) => self.answer(call, Err(error)),
-            Ok(news) if news.is_empty() => self.answer(call, Ok(Answer::Recorded)),
-            Ok(news) => self.batcher.report(call, news),
+            Ok(changed) if changed.is_empty() => self.answer(call, Ok(Answer::Recorded)),
+            Ok(changed) => self.batcher.report(call, changed),
         }
     }
 
@@ -66,7 +66,7 @@ impl Dispatcher {
             else {
                 continue;
             };
-            let wanted = entry.wanted(node).filter(|w| !w.is_met(node));
+            let wanted = entry.desired(node).filter(|w| !w.matches(node));
             let Some(updated) = wanted.map(|w| w.applied_to(node)) else {
                 continue;
             };
@@ -85,7 +85,7 @@ impl Dispatcher {
             let mut status = Box::new(status.clone().with_reason_of(&task.status));
             status.stated_reason = recorded_reason(task, &status);
             status.state = status.stated_reason.map_or(status.state, TaskReason::state);
-            if !is_news(task, &status) {
+            if !is_change(task, &status) {
                 continue;
             }
             status.applied_by = Some(self.leader.node);
@@ -145,12 +145,12 @@ impl Dispatcher {
 }
 
 /// Drops redundant updates, and fails if one belongs to another node.
-fn news(
+fn filter_updates(
     node: NodeId,
     updates: Vec<(TaskId, TaskStatus)>,
     view: &store::State,
 ) -> Result<Vec<(TaskId, TaskStatus)>, CallError> {
-    let mut news = Vec::new();
+    let mut changed = Vec::new();
     for (id, status) in updates {
         // The agent may still hold a task that is deleted here.
         let Some(task) = view.tasks().get(id) else {
@@ -159,11 +159,11 @@ fn news(
         if task.node_id != Some(node) {
             return Err(CallError::ForeignTask(id));
         }
-        if is_news(task, &status) {
-            news.push((id, status));
+        if is_change(task, &status) {
+            changed.push((id, status));
         }
     }
-    Ok(news)
+    Ok(changed)
 }
 
 /// Returns the end reason to store for a report.
@@ -186,7 +186,7 @@ fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
 }
 
 /// Whether a report advances a task's state or changes its details.
-fn is_news(task: &Task, status: &TaskStatus) -> bool {
+fn is_change(task: &Task, status: &TaskStatus) -> bool {
     let known = &task.status;
     if status.state != known.state {
         return known.state.may_become(status.state, types::Actor::Agent);

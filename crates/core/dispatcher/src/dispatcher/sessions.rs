@@ -13,9 +13,9 @@ use crate::assignments::AssignmentSet;
 use crate::error::CallError;
 use crate::input::{Answer, Effect, Manager, OpenSession, SessionMessage, StreamId};
 use crate::limits::{
-    self, ASSIGNMENTS_PACE, HEARTBEAT_JITTER_DIVISOR, STOCK_AGENT_NOTICES, TROUBLE_BYTES_MAX,
+    self, ASSIGNMENTS_INTERVAL, HEARTBEAT_JITTER_DIVISOR, PROBLEM_BYTES_MAX, STOCK_AGENT_RECONNECT,
 };
-use crate::node::{Entry, Outlet, Presence, Session};
+use crate::node::{Entry, Presence, Session, SessionStream};
 use crate::session_id::SessionId;
 
 impl Dispatcher {
@@ -30,16 +30,16 @@ impl Dispatcher {
             return self.refuse(stream, CallError::NoSuchNode(node));
         }
         let present = self.nodes.get_mut(&node).and_then(Entry::session);
-        if let Some(error) = present.and_then(|session| session.defend(&open)) {
+        if let Some(error) = present.and_then(|session| session.reject_clone(&open)) {
             self.refuse(stream, error);
             return self.reconcile(node, cx);
         }
-        if let Some(trouble) = trouble(&open) {
-            return self.unable(&open, trouble, CallError::CannotRun, cx);
+        if let Some(problem) = executor_problem(&open) {
+            return self.mark_unusable(&open, problem, CallError::CannotRun, cx);
         }
         if would_expose_host(&open, cx.view) {
             let error = CallError::NotIsolated;
-            return self.unable(&open, error.to_string(), error, cx);
+            return self.mark_unusable(&open, error.to_string(), error, cx);
         }
         let entry = self.nodes.entry(node).or_default();
         if is_current(entry, &open.session) {
@@ -66,7 +66,7 @@ impl Dispatcher {
             addr: open.addr,
             description: open.description,
             announced: false,
-            outlet: Some(outlet(stream)),
+            session_stream: Some(session_stream(stream)),
             assignments: None,
             machine: open.machine,
             heartbeats: 0,
@@ -81,12 +81,18 @@ impl Dispatcher {
 
     /// Marks a node that cannot or must not run tasks as down, with `problem` as the reason. It
     /// gets no session, which would imply that it is ready.
-    fn unable(&mut self, open: &OpenSession, trouble: String, error: CallError, cx: Context<'_>) {
+    fn mark_unusable(
+        &mut self,
+        open: &OpenSession,
+        problem: String,
+        error: CallError,
+        cx: Context<'_>,
+    ) {
         let (node, stream) = (open.node, open.stream);
         self.end_session(node, &error);
         // Keep a heartbeat timeout from overwriting the reason.
         self.heartbeats.clear(node);
-        let message = trouble.into();
+        let message = problem.into();
         self.nodes.entry(node).or_default().presence = Presence::Lost { message };
         self.refuse(stream, error);
         self.reconcile(node, cx);
@@ -100,7 +106,7 @@ impl Dispatcher {
         };
         session.addr = open.addr;
         session.description = open.description.or(session.description.take());
-        let old = session.outlet.replace(outlet(open.stream));
+        let old = session.session_stream.replace(session_stream(open.stream));
         if let Some(old) = old {
             self.refuse(old.stream, CallError::StreamReplaced);
         }
@@ -134,8 +140,12 @@ impl Dispatcher {
         let Some(session) = self.nodes.get_mut(&node).and_then(Entry::session) else {
             return;
         };
-        if session.outlet.as_ref().is_some_and(|o| o.stream == stream) {
-            session.outlet = None;
+        if session
+            .session_stream
+            .as_ref()
+            .is_some_and(|o| o.stream == stream)
+        {
+            session.session_stream = None;
         }
         let assignments = session.assignments.as_ref();
         if assignments.is_some_and(|a| a.stream == stream) {
@@ -151,15 +161,19 @@ impl Dispatcher {
         let Some(session) = self.nodes.get_mut(&node).and_then(Entry::session) else {
             return;
         };
-        if let Some(outlet) = session.outlet.as_mut().filter(|o| o.stream == stream) {
-            outlet.busy = false;
+        if let Some(session_stream) = session
+            .session_stream
+            .as_mut()
+            .filter(|o| o.stream == stream)
+        {
+            session_stream.busy = false;
             return self.send_session(node, cx);
         }
         let set = session.assignments.as_mut();
         if let Some(set) = set.filter(|a| a.stream == stream) {
             set.busy = false;
             if set.is_dirty() {
-                let at = set.last_sent_at.plus(ASSIGNMENTS_PACE);
+                let at = set.last_sent_at.plus(ASSIGNMENTS_INTERVAL);
                 self.sends.set_once(node, at);
             }
         }
@@ -179,7 +193,7 @@ impl Dispatcher {
         let period = jittered(heartbeat_period(cx.view), entropy);
         let awaited = match is_own {
             true => grace(period),
-            false => grace(period).max(period + STOCK_AGENT_NOTICES),
+            false => grace(period).max(period + STOCK_AGENT_RECONNECT),
         };
         self.heartbeats.set(node, cx.now.plus(awaited));
         Ok(Answer::Heartbeat { period })
@@ -188,13 +202,13 @@ impl Dispatcher {
     /// Applies a changed heartbeat period to existing deadlines. Agents learn the period only from
     /// their next heartbeat. If that is too far off, their streams are closed so that they register
     /// again.
-    pub(super) fn follow_period(&mut self, cx: Context<'_>) {
+    pub(super) fn apply_period(&mut self, cx: Context<'_>) {
         let period = heartbeat_period(cx.view);
         let before = std::mem::replace(&mut self.period, period);
         if period == before {
             return;
         }
-        let latest = cx.now.plus(grace(period).max(limits::AWAITED_MIN));
+        let latest = cx.now.plus(grace(period).max(limits::NEW_LEADER_GRACE));
         let mut deadlines = std::mem::take(&mut self.heartbeats);
         while let Some(at) = deadlines.next()
             && let Some(node) = deadlines.pop(at)
@@ -264,7 +278,7 @@ impl Dispatcher {
             return;
         }
         self.leader.managers = managers;
-        self.tell_all(cx);
+        self.notify_all(cx);
     }
 
     /// Recomputes the deadlines of unregistered nodes whose managers stopped or resumed responding.
@@ -274,38 +288,38 @@ impl Dispatcher {
         for node in changed {
             let entry = self.nodes.get(&node);
             if entry.is_some_and(|e| matches!(e.presence, Presence::Awaited)) {
-                let until = self.awaited_until(node, cx.view).max(cx.now);
+                let until = self.registration_deadline(node, cx.view).max(cx.now);
                 self.heartbeats.set(node, until);
             }
         }
     }
 
     /// Returns the deadline by which a node must register with a new leader.
-    pub(super) fn awaited_until(&self, node: NodeId, view: &State) -> Timestamp {
+    pub(super) fn registration_deadline(&self, node: NodeId, view: &State) -> Timestamp {
         let grace = grace(heartbeat_period(view));
         let wait = match self.silent.contains(&node) {
             true => grace,
-            false => grace.max(limits::AWAITED_MIN),
+            false => grace.max(limits::NEW_LEADER_GRACE),
         };
         let until = self.began_at.plus(wait);
         match view.nodes().get(node).map(|node| node.role) {
-            Some(NodeRole::Worker) => until.max(self.workers_awaited_until),
+            Some(NodeRole::Worker) => until.max(self.recovery_deadline),
             _ => until,
         }
     }
 
     /// Sends a new session message to every node.
-    pub(super) fn tell_all(&mut self, cx: Context<'_>) {
+    pub(super) fn notify_all(&mut self, cx: Context<'_>) {
         let nodes: Vec<_> = self.nodes.keys().copied().collect();
         for node in nodes {
-            self.tell(node, cx);
+            self.notify(node, cx);
         }
     }
 
-    pub(super) fn tell(&mut self, node: NodeId, cx: Context<'_>) {
+    pub(super) fn notify(&mut self, node: NodeId, cx: Context<'_>) {
         let session = self.nodes.get_mut(&node).and_then(Entry::session);
-        if let Some(outlet) = session.and_then(|s| s.outlet.as_mut()) {
-            outlet.dirty = true;
+        if let Some(session_stream) = session.and_then(|s| s.session_stream.as_mut()) {
+            session_stream.dirty = true;
         }
         self.send_session(node, cx);
     }
@@ -319,14 +333,14 @@ impl Dispatcher {
             return;
         };
         let announced = session.announced;
-        let Some(outlet) = session.outlet.as_mut() else {
+        let Some(session_stream) = session.session_stream.as_mut() else {
             return;
         };
-        if !announced || !outlet.dirty || outlet.busy {
+        if !announced || !session_stream.dirty || session_stream.busy {
             return;
         }
-        outlet.dirty = false;
-        outlet.busy = true;
+        session_stream.dirty = false;
+        session_stream.busy = true;
         let cluster = cx.view.cluster();
         let message = SessionMessage {
             session: session.id,
@@ -336,17 +350,17 @@ impl Dispatcher {
             root_ca: cluster.map_or_else(Vec::new, |c| c.root_ca.ca_cert.clone()),
         };
         self.effects.push(Effect::SendSession {
-            stream: outlet.stream,
+            stream: session_stream.stream,
             message: Box::new(message),
         });
     }
 }
 
 /// Returns the executor problem that a node reports, truncated for storage.
-fn trouble(open: &OpenSession) -> Option<String> {
+fn executor_problem(open: &OpenSession) -> Option<String> {
     let labels = &open.description.as_ref()?.engine.labels;
     let mut text = labels.get(EXECUTOR_TROUBLE_LABEL)?.clone();
-    text.truncate(text.floor_char_boundary(TROUBLE_BYTES_MAX));
+    text.truncate(text.floor_char_boundary(PROBLEM_BYTES_MAX));
     Some(text)
 }
 
@@ -361,8 +375,8 @@ fn would_expose_host(open: &OpenSession, view: &store::State) -> bool {
         && !known.any(|description| description.runs_host_processes())
 }
 
-fn outlet(stream: StreamId) -> Outlet {
-    Outlet {
+fn session_stream(stream: StreamId) -> SessionStream {
+    SessionStream {
         stream,
         busy: false,
         dirty: true,

@@ -12,7 +12,7 @@ fn stopped() -> Rig {
     rig
 }
 
-fn say(rig: &mut Rig, absence: Absence) -> Result<Answer, CallError> {
+fn keep_alive(rig: &mut Rig, absence: Absence) -> Result<Answer, CallError> {
     let (call, node) = (CallId(rig.fresh()), node_id(0));
     rig.input(Input::Absent {
         call,
@@ -25,14 +25,14 @@ fn say(rig: &mut Rig, absence: Absence) -> Result<Answer, CallError> {
 /// Sends the same keep-alive report for `seconds`, and returns the node's state.
 fn after(rig: &mut Rig, absence: Absence, seconds: u64) -> NodeState {
     for _ in 0..seconds {
-        let _answer = say(rig, absence);
+        let _answer = keep_alive(rig, absence);
         rig.pass(secs(1));
     }
     rig.node(node_id(0)).status.state
 }
 
 #[test]
-fn a_node_is_awaited_by_every_leader_while_its_stand_in_calls_and_no_longer() {
+fn keep_alive_extends_deadline_across_leaders() {
     let mut rig = stopped();
     assert_eq!(
         after(&mut rig, Absence::TasksRun, 2),
@@ -54,7 +54,7 @@ fn a_node_is_awaited_by_every_leader_while_its_stand_in_calls_and_no_longer() {
 }
 
 #[test]
-fn the_end_of_an_absence_counts_at_once_but_not_before_a_crash_would() {
+fn end_of_keep_alive_marks_node_down_no_sooner_than_a_crash() {
     let mut rig = stopped();
     after(&mut rig, Absence::TasksRun, 1);
     assert_eq!(after(&mut rig, Absence::Over, 4), NodeState::Disconnected);
@@ -89,12 +89,12 @@ fn a_node_with_a_task_that_has_yet_to_start_is_not_awaited() {
 }
 
 #[test]
-fn a_stand_in_takes_nothing_from_a_daemon_that_is_back() {
+fn keep_alive_is_rejected_once_daemon_is_back() {
     let mut rig = stopped();
     after(&mut rig, Absence::TasksRun, 60);
     let session = rig.register(node_id(0));
     for absence in [Absence::TasksRun, Absence::Over] {
-        assert_eq!(say(&mut rig, absence), Err(CallError::StaleSession));
+        assert_eq!(keep_alive(&mut rig, absence), Err(CallError::StaleSession));
     }
     assert!(rig.heartbeat(node_id(0), &session).is_ok());
     assert_eq!(rig.node(node_id(0)).status.state, NodeState::Ready);
@@ -123,7 +123,7 @@ fn a_task_that_was_told_to_stop_has_not_failed() {
 }
 
 #[test]
-fn success_of_a_task_that_was_given_up_counts_only_where_its_agent_vouches_for_it() {
+fn stopped_task_completes_only_with_stated_reason() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let session = rig.register(node_id(0));
     let tasks = [task_id(0), task_id(1), task_id(2)];
@@ -153,8 +153,8 @@ fn success_of_a_task_that_was_given_up_counts_only_where_its_agent_vouches_for_i
 }
 
 #[test]
-fn a_node_that_leaves_is_down_at_once_but_not_on_the_word_of_a_clone() {
-    for (has_stand_in, before) in [(false, NodeState::Ready), (true, NodeState::Disconnected)] {
+fn leave_marks_node_down_unless_sent_by_clone() {
+    for (has_keep_alive, before) in [(false, NodeState::Ready), (true, NodeState::Disconnected)] {
         let mut rig = Rig::new(1, NodeState::Unknown);
         let stream = StreamId(rig.fresh());
         rig.input(Input::OpenSession(OpenSession {
@@ -165,7 +165,7 @@ fn a_node_that_leaves_is_down_at_once_but_not_on_the_word_of_a_clone() {
             session: String::new(),
             addr: "10.0.0.9".into(),
         }));
-        if has_stand_in {
+        if has_keep_alive {
             rig.input(Input::StreamClosed { stream });
             after(&mut rig, Absence::TasksRun, 2);
         }

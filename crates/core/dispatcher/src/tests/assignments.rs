@@ -51,7 +51,7 @@ fn a_change_after_a_pause_is_sent_at_once_and_a_burst_is_gathered() {
         2,
         "complete, then the first task"
     );
-    rig.pass(limits::ASSIGNMENTS_PACE);
+    rig.pass(limits::ASSIGNMENTS_INTERVAL);
     assert_eq!(messages(&rig, stream).len(), 3);
     assert_eq!(rig.agents[&stream].tasks.len(), 50);
 }
@@ -105,7 +105,7 @@ fn echoes_of_a_nodes_own_reports_are_not_sent_back() {
 }
 
 #[test]
-fn a_task_given_up_by_the_managers_is_sent_so_that_the_node_stops_it() {
+fn orphaned_task_is_sent_to_its_node() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let node = node_id(0);
     let session = rig.register(node);
@@ -117,8 +117,8 @@ fn a_task_given_up_by_the_managers_is_sent_so_that_the_node_stops_it() {
         status: Box::new(status(TaskState::Orphaned, "lost")),
     });
     rig.pass(secs(1));
-    let told = &rig.agents[&stream].tasks[&task_id(1)];
-    assert_eq!(told.status.state, TaskState::Orphaned);
+    let sent = &rig.agents[&stream].tasks[&task_id(1)];
+    assert_eq!(sent.status.state, TaskState::Orphaned);
 }
 
 #[test]

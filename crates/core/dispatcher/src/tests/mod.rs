@@ -16,7 +16,7 @@ use rig::*;
 const PERIOD: std::time::Duration = defaults::HEARTBEAT_PERIOD;
 
 #[test]
-fn a_node_is_ready_before_it_is_told_that_it_is_in() {
+fn ready_is_committed_before_first_session_message() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     rig.commits = false;
     let stream = rig.open(node_id(0), "");
@@ -66,24 +66,24 @@ fn a_node_that_misses_three_periods_is_down_and_its_streams_end() {
 }
 
 #[test]
-fn a_stock_engine_has_time_to_notice_that_the_manager_it_spoke_through_is_gone() {
+fn stock_engine_gets_time_to_reconnect() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let stream = rig.open_as(node_id(0), "", NodeDescription::default());
-    rig.pass(limits::BATCH_PACE);
+    rig.pass(limits::BATCH_INTERVAL);
     let session = rig.session_of(stream).unwrap();
     rig.heartbeat(node_id(0), &session).unwrap();
-    rig.pass(PERIOD * 9 / 10 + limits::STOCK_AGENT_NOTICES);
+    rig.pass(PERIOD * 9 / 10 + limits::STOCK_AGENT_RECONNECT);
     assert_eq!(rig.node(node_id(0)).status.state, NodeState::Ready);
     rig.pass(PERIOD);
     assert_eq!(rig.node(node_id(0)).status.state, NodeState::Down);
 }
 
 #[test]
-fn a_node_that_can_run_nothing_is_down_in_its_own_words_until_it_opens_a_session() {
+fn executor_problem_marks_node_down_until_it_registers() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let session = rig.register(node_id(0));
-    let knock = rig.knock(node_id(0), "docker is not there");
-    assert_eq!(rig.closed(knock), Some(CallError::CannotRun));
+    let stream = rig.report_problem(node_id(0), "docker is not there");
+    assert_eq!(rig.closed(stream), Some(CallError::CannotRun));
     let status = rig.node(node_id(0)).status.clone();
     assert_eq!(status.state, NodeState::Down);
     assert_eq!(status.message, "docker is not there");
@@ -95,8 +95,8 @@ fn a_node_that_can_run_nothing_is_down_in_its_own_words_until_it_opens_a_session
     // Repeated reports cause no writes.
     let before = rig.state.version();
     for _ in 0..20 {
-        rig.knock(node_id(0), "docker is not there");
-        rig.pass(limits::BATCH_PACE);
+        rig.report_problem(node_id(0), "docker is not there");
+        rig.pass(limits::BATCH_INTERVAL);
     }
     assert_eq!(rig.state.version(), before);
     rig.register(node_id(0));
@@ -108,11 +108,11 @@ fn a_node_that_can_run_nothing_is_down_in_its_own_words_until_it_opens_a_session
 }
 
 #[test]
-fn a_node_that_a_new_leader_awaits_is_down_in_its_own_words_too() {
+fn executor_problem_is_not_overwritten_by_timeout() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     rig.register(node_id(0));
     rig.new_leader(2);
-    rig.knock(node_id(0), "docker is not there");
+    rig.report_problem(node_id(0), "docker is not there");
     rig.pass(secs(60));
     let status = &rig.node(node_id(0)).status;
     assert_eq!(status.message, "docker is not there");
@@ -130,7 +130,7 @@ fn a_closed_session_stream_alone_changes_nothing() {
 }
 
 #[test]
-fn a_new_leader_awaits_every_node_until_it_must_have_noticed() {
+fn new_leader_waits_for_nodes_to_register() {
     let mut rig = Rig::new(3, NodeState::Ready);
     rig.input(Input::Tick);
     for n in 0..3 {
@@ -140,7 +140,7 @@ fn a_new_leader_awaits_every_node_until_it_must_have_noticed() {
     }
     assert_eq!(rig.proposals(), 1, "one batch for all nodes");
     rig.register(node_id(0));
-    rig.pass(limits::AWAITED_MIN - secs(1));
+    rig.pass(limits::NEW_LEADER_GRACE - secs(1));
     assert_eq!(rig.node(node_id(1)).status.state, NodeState::Unknown);
     rig.pass(secs(1));
     assert_eq!(rig.node(node_id(1)).status.state, NodeState::Down);
@@ -194,7 +194,7 @@ fn an_idle_cluster_proposes_nothing() {
 }
 
 #[test]
-fn a_node_that_registers_again_and_again_is_put_off() {
+fn rate_limits_registrations() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let node = node_id(0);
     for _ in 0..crate::limits::REGISTRATIONS_MAX {
@@ -242,7 +242,7 @@ fn a_session_reopened_under_its_id_only_refreshes_the_description() {
 }
 
 #[test]
-fn a_node_that_is_removed_is_sent_away() {
+fn removed_node_is_disconnected() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let stream = rig.open(node_id(0), "");
     rig.act(Action::Remove(store::Key::Node(node_id(0))));
@@ -253,7 +253,7 @@ fn a_node_that_is_removed_is_sent_away() {
 }
 
 #[test]
-fn a_node_hears_of_its_role_and_of_managers_but_not_of_its_own_status() {
+fn sends_session_message_on_role_and_manager_changes_only() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let stream = rig.open(node_id(0), "");
     let sent = |rig: &Rig| {
@@ -341,7 +341,7 @@ fn reports_that_fall_back_or_repeat_are_dropped() {
 }
 
 #[test]
-fn why_a_task_was_displaced_stays_when_its_agent_reports_the_end() {
+fn preemption_reason_survives_agent_reports() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let node = node_id(0);
     let session = rig.register(node);
@@ -418,7 +418,7 @@ fn many_reports_share_few_batches() {
 }
 
 #[test]
-fn upstream_a_new_leader_begins_the_day_of_lost_nodes_anew_and_rewrites_orphans() {
+fn upstream_leader_change_restarts_orphan_timeout_and_rewrites_orphans() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let node = node_id(0);
     rig.register(node);
@@ -437,7 +437,7 @@ fn upstream_a_new_leader_begins_the_day_of_lost_nodes_anew_and_rewrites_orphans(
 }
 
 #[test]
-fn a_standalone_container_is_kept_in_mind_however_long_its_node_is_down() {
+fn standalone_container_is_never_orphaned() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let node = node_id(0);
     rig.register(node);
@@ -453,7 +453,7 @@ fn a_standalone_container_is_kept_in_mind_however_long_its_node_is_down() {
 }
 
 #[test]
-fn missed_commits_are_made_good_by_looking_at_everything() {
+fn resync_recovers_missed_commits() {
     let mut rig = Rig::new(2, NodeState::Unknown);
     let node = node_id(0);
     let session = rig.register(node);

@@ -79,7 +79,7 @@ impl Rig {
     /// `nodes` nodes in a state, and a leader that took over at second 1000.
     pub(super) fn new(nodes: u128, state: NodeState) -> Self {
         let now = Timestamp::from_secs(1000);
-        let mut tables = State::default();
+        let mut initial = State::default();
         let actions = (0..nodes).map(|n| {
             let node = Node {
                 status: NodeStatus {
@@ -90,14 +90,14 @@ impl Rig {
             };
             Action::Create(Object::from(node))
         });
-        let mut draft = Draft::new(&tables, now);
+        let mut draft = Draft::new(&initial, now);
         for action in actions {
             draft.add(Step::unguarded(action)).unwrap();
         }
-        tables = draft.finish().2;
-        let dispatcher = Dispatcher::new(leader(1), &tables, now);
+        initial = draft.finish().2;
+        let dispatcher = Dispatcher::new(leader(1), &initial, now);
         Self {
-            state: tables,
+            state: initial,
             dispatcher,
             now,
             entropy: SeededEntropy::new(1),
@@ -203,10 +203,10 @@ impl Rig {
     }
 
     /// Opens a session that reports an executor problem.
-    pub(super) fn knock(&mut self, node: NodeId, trouble: &str) -> StreamId {
+    pub(super) fn report_problem(&mut self, node: NodeId, problem: &str) -> StreamId {
         let mut description = NodeDescription::default();
         let label = types::node::EXECUTOR_TROUBLE_LABEL.to_owned();
-        description.engine.labels.insert(label, trouble.to_owned());
+        description.engine.labels.insert(label, problem.to_owned());
         self.open_as(node, "", description)
     }
 
@@ -231,7 +231,7 @@ impl Rig {
     /// Opens a session and returns its id.
     pub(super) fn register(&mut self, node: NodeId) -> String {
         let stream = self.open(node, "");
-        self.pass(limits::BATCH_PACE);
+        self.pass(limits::BATCH_INTERVAL);
         self.session_of(stream).expect("the session was announced")
     }
 

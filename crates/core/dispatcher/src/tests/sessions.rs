@@ -25,7 +25,7 @@ fn open_from(rig: &mut Rig, machine: u64) -> StreamId {
         addr: format!("10.0.0.{machine}"),
         machine: Some(machine),
     }));
-    rig.pass(limits::BATCH_PACE);
+    rig.pass(limits::BATCH_INTERVAL);
     stream
 }
 
@@ -37,7 +37,7 @@ fn a_new_period_counts_for_a_node_that_is_silent_already() {
     rig.pass(secs(60));
     set_period(&mut rig, 2);
     assert_eq!(rig.closed(stream), Some(CallError::PeriodShortened));
-    rig.pass(limits::AWAITED_MIN - secs(1));
+    rig.pass(limits::NEW_LEADER_GRACE - secs(1));
     assert_eq!(rig.node(node_id(0)).status.state, NodeState::Ready);
     rig.pass(secs(2));
     assert_eq!(rig.node(node_id(0)).status.state, NodeState::Down);

@@ -40,7 +40,7 @@ fn every_key_of_swarmkit_reads_its_part_of_the_node() {
 }
 
 #[test]
-fn a_label_name_keeps_its_case_and_its_value_does_not_matter_in_case() {
+fn label_names_are_case_sensitive_but_values_are_not() {
     let n = labelled(1, "Rack", "East");
     assert!(holds("node.labels.Rack==east", &n));
     assert!(holds("Node.Labels.Rack==EAST", &n));
@@ -60,7 +60,7 @@ fn a_missing_label_fails_equality_and_passes_inequality() {
 }
 
 #[test]
-fn globs_and_regular_expressions_match_what_is_there() {
+fn patterns_match_only_present_attributes() {
     let mut n = labelled(1, "rack", "east-12");
     n.status.addr = "10.1.2.3:2377".into();
     for text in [
@@ -172,7 +172,7 @@ fn all_expressions_must_hold_and_an_unreadable_one_never_does() {
 }
 
 #[test]
-fn an_expression_prints_as_it_is_understood() {
+fn display_round_trips() {
     for text in [
         "node.labels.rack==east",
         "node.ip!=10.0.0.0/8",

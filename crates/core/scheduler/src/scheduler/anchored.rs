@@ -9,29 +9,29 @@ use types::level::VOLUME_CLAIMS;
 use types::{NodeId, NodeState, ServiceId, Task};
 use volumes::{Binding, Required};
 
-use super::made_for::Applicant;
-use super::{Run, Scheduler};
+use super::made_for::PendingTask;
+use super::{Cycle, Scheduler};
 use crate::anchors::Review;
 use crate::failures::{penalty, spec_key};
 use crate::filter::{Counts, Filter};
 use crate::pinning;
-use crate::queue::Anchor;
+use crate::queue::VolumePin;
 
 /// How many tasks of each service this plan has spread over the nodes that have their volume.
 type Turns = BTreeMap<Option<ServiceId>, usize>;
 
 impl Scheduler {
     /// Reviews the tasks for which a claim, a node or their service has changed.
-    pub(super) fn review_anchors(&mut self, run: &mut Run) {
-        if self.anchors.is_empty() {
+    pub(super) fn review_pins(&mut self, cycle: &mut Cycle) {
+        if self.pins.is_empty() {
             return;
         }
         let mut turns = Turns::new();
-        for id in self.anchors.take_stale() {
-            if let Some(task) = run.pending(id) {
-                let (anchor, review) = self.review(task, &mut turns, run);
-                self.queue.set_anchor(task, anchor, &mut self.classes);
-                self.anchors.put(id, review);
+        for id in self.pins.take_stale() {
+            if let Some(task) = cycle.pending(id) {
+                let (pin, review) = self.review(task, &mut turns, cycle);
+                self.queue.set_pin(task, pin, &mut self.classes);
+                self.pins.put(id, review);
             }
         }
     }
@@ -40,29 +40,32 @@ impl Scheduler {
         &mut self,
         task: &Arc<Task>,
         turns: &mut Turns,
-        run: &mut Run,
-    ) -> (Option<Anchor>, Review) {
-        let volumes = volumes::uses(run.view, task).into_iter();
+        cycle: &mut Cycle,
+    ) -> (Option<VolumePin>, Review) {
+        let volumes = volumes::uses(cycle.view, task).into_iter();
         let mut review = Review {
             volumes: volumes.map(|one| one.volume).collect(),
             ..Review::default()
         };
-        match pinning::binding(run.view, task) {
+        match pinning::binding(cycle.view, task) {
             Ok(binding) => {
-                let node = self.choose(task, &binding, turns, run);
+                let node = self.choose(task, &binding, turns, cycle);
                 review.nodes.extend(binding.preferred);
                 let required = binding.required.iter();
                 review.nodes.extend(required.flat_map(|r| &r.nodes));
                 review.required = binding.required;
-                (node.map(Anchor::Node), review)
+                (node.map(VolumePin::Node), review)
             }
             Err(conflict) => {
-                if !run.tell(task, &pinning::blocked(run.view, &conflict)) {
-                    self.anchors.set_stale(task.id);
+                if !cycle.report_pending(task, &pinning::blocked(cycle.view, &conflict)) {
+                    self.pins.set_stale(task.id);
                 }
-                let holders = review.volumes.iter().map(|v| volumes::holders(run.view, v));
+                let holders = review
+                    .volumes
+                    .iter()
+                    .map(|v| volumes::holders(cycle.view, v));
                 review.nodes = holders.flatten().collect();
-                (Some(Anchor::Blocked), review)
+                (Some(VolumePin::Blocked), review)
             }
         }
     }
@@ -73,38 +76,38 @@ impl Scheduler {
         task: &Arc<Task>,
         binding: &Binding,
         turns: &mut Turns,
-        run: &Run,
+        cycle: &Cycle,
     ) -> Option<NodeId> {
         if *binding == Binding::default() {
             return None;
         }
-        let mut applicant = Applicant::new(task);
-        applicant.affinities.learn(run.view);
+        let mut pending = PendingTask::new(task);
+        pending.affinities.resolve(cycle.view);
         let required = binding.required.as_ref();
         let is_allowed = |node: &NodeId| required.is_none_or(|r| r.nodes.contains(node));
         let mut preferred = binding.preferred.iter().copied().filter(is_allowed);
-        let home = preferred.find(|node| self.is_worth_waiting_for(&applicant, *node, run));
-        home.or_else(|| self.spread_over(&applicant, required?, turns, run))
+        let home = preferred.find(|node| self.is_worth_waiting_for(&pending, *node, cycle));
+        home.or_else(|| self.spread_over(&pending, required?, turns, cycle))
     }
 
     /// Whether a node can take the task now or very soon.
-    fn is_worth_waiting_for(&self, applicant: &Applicant, node: NodeId, run: &Run) -> bool {
-        let Some(place) = self.index.place(node) else {
+    fn is_worth_waiting_for(&self, pending: &PendingTask, node: NodeId, cycle: &Cycle) -> bool {
+        let Some(pos) = self.index.position(node) else {
             return false;
         };
-        let entry = self.index.entry(place);
+        let entry = self.index.entry(pos);
         let Some(known) = &entry.node else {
             return false;
         };
-        if penalty(self.failures.of(spec_key(applicant.task)), node) > 0 {
+        if penalty(self.failures.of(spec_key(pending.task)), node) > 0 {
             return false;
         }
-        match self.objection(applicant, place, run) {
+        match self.failed_filter(pending, pos, cycle) {
             None => true,
             // A new leader has not heard from the node yet.
             Some(Filter::Ready) => known.status.state == NodeState::Unknown,
             // The task that it replaces may still hold the capacity.
-            Some(Filter::Resources | Filter::HostPorts) => entry.account.leaving().tasks > 0,
+            Some(Filter::Resources | Filter::HostPorts) => entry.usage.stopping().tasks > 0,
             Some(_) => false,
         }
     }
@@ -113,23 +116,23 @@ impl Scheduler {
     /// back to the first if none fits. Returns `None` if every node has the volume.
     fn spread_over(
         &self,
-        applicant: &Applicant,
+        pending: &PendingTask,
         required: &Required,
         turns: &mut Turns,
-        run: &Run,
+        cycle: &Cycle,
     ) -> Option<NodeId> {
         let nodes = &required.nodes;
-        if nodes.len() > 1 && run.view.nodes().iter().all(|n| nodes.contains(&n.id)) {
+        if nodes.len() > 1 && cycle.view.nodes().iter().all(|n| nodes.contains(&n.id)) {
             return None;
         }
-        let service = applicant.task.service_id;
+        let service = pending.task.service_id;
         let ranked = |node: &NodeId| {
-            let place = self.index.place(*node)?;
-            let entry = self.index.entry(place);
-            let fits = entry.node.is_some() && self.objection(applicant, place, run).is_none();
-            let failures = penalty(self.failures.of(spec_key(applicant.task)), *node);
-            let tasks = self.index.service_tasks(service, place);
-            fits.then_some((failures, tasks, entry.account.active, *node))
+            let pos = self.index.position(*node)?;
+            let entry = self.index.entry(pos);
+            let fits = entry.node.is_some() && self.failed_filter(pending, pos, cycle).is_none();
+            let failures = penalty(self.failures.of(spec_key(pending.task)), *node);
+            let tasks = self.index.service_tasks(service, pos);
+            fits.then_some((failures, tasks, entry.usage.active, *node))
         };
         let mut fitting: Vec<_> = nodes.iter().filter_map(ranked).collect();
         fitting.sort_unstable();
@@ -145,10 +148,10 @@ impl Scheduler {
         task: &Task,
         node: NodeId,
         failed: Option<Filter>,
-        run: &Run,
+        cycle: &Cycle,
     ) -> String {
-        match (self.anchors.required(task.id), failed) {
-            (Some(required), _) => pinning::unavailable(run.view, required, node, failed),
+        match (self.pins.required(task.id), failed) {
+            (Some(required), _) => pinning::unavailable(cycle.view, required, node, failed),
             (None, None) => format!("no suitable node (node {node} does not exist)"),
             (None, Some(failed)) => {
                 let mut counts = Counts::default();
@@ -159,7 +162,7 @@ impl Scheduler {
     }
 }
 
-impl Run<'_> {
+impl Cycle<'_> {
     /// Returns the claim changes and guards for an assignment. Returns `None` if this plan already
     /// changes one of the claims; the next plan then reviews the task again.
     pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {

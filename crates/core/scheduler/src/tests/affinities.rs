@@ -65,7 +65,7 @@ fn with_service_on_node_2() -> World {
 }
 
 #[test]
-fn a_task_goes_where_what_it_names_is_and_not_where_what_it_shuns_is() {
+fn affinity_attracts_and_anti_affinity_repels() {
     for (text, want) in [
         ("service==service-1", vec![2]),
         ("service==*-1", vec![2]),
@@ -113,7 +113,7 @@ fn a_hard_affinity_waits_and_a_soft_one_does_not() {
 }
 
 #[test]
-fn a_service_that_shuns_itself_has_one_task_per_node() {
+fn self_anti_affinity_allows_one_task_per_node() {
     let mut world = World::with((1..=3).map(node));
     world.create(service(1, |s| affinity(s, &["service!=service-1"])));
     let tasks = world.pending(1, 4);
@@ -125,7 +125,7 @@ fn a_service_that_shuns_itself_has_one_task_per_node() {
 }
 
 #[test]
-fn tasks_that_shun_single_tasks_see_what_was_placed_just_before() {
+fn task_anti_affinity_sees_previous_assignments() {
     let mut world = World::with((1..=3).map(node));
     for n in 1..=2 {
         world.create(service(n, |s| affinity(s, &["task!=service-*"])));
@@ -137,7 +137,7 @@ fn tasks_that_shun_single_tasks_see_what_was_placed_just_before() {
 }
 
 #[test]
-fn tasks_made_for_nodes_obey_affinities_too() {
+fn preassigned_tasks_obey_affinities() {
     let mut world = with_service_on_node_2();
     world.create(service(2, |s| affinity(s, &["service==service-1"])));
     let tasks: Vec<_> = (1..=2)
@@ -153,7 +153,7 @@ fn tasks_made_for_nodes_obey_affinities_too() {
 }
 
 #[test]
-fn a_service_that_comes_to_be_named_lets_waiting_tasks_in() {
+fn newly_matching_service_unblocks_pending_tasks() {
     let mut world = with_service_on_node_2();
     world.create(service(2, |s| affinity(s, &["service.labels.tier==back"])));
     let task = world.pending(2, 1)[0];
@@ -168,7 +168,7 @@ fn a_service_that_comes_to_be_named_lets_waiting_tasks_in() {
 }
 
 #[test]
-fn a_label_of_another_service_lets_in_what_was_made_for_its_node() {
+fn newly_matching_service_unblocks_preassigned_tasks() {
     let mut world = World::with([node(1)]);
     world.create(service(1, |_| {}));
     world.pending(1, 1);
@@ -210,7 +210,7 @@ fn images_that_nodes_hold_attract_and_repel() {
 }
 
 #[test]
-fn of_equal_nodes_the_one_that_holds_the_image_is_taken() {
+fn image_locality_breaks_ties() {
     for holders in [vec![3], (3..=200).collect::<Vec<u64>>()] {
         for nodes in [3u64, 300] {
             let of = |n| {
@@ -236,7 +236,7 @@ fn of_equal_nodes_the_one_that_holds_the_image_is_taken() {
 }
 
 #[test]
-fn an_image_that_is_gone_attracts_no_more() {
+fn removed_image_no_longer_breaks_ties() {
     let mut world = World::with([node(1), holding(2, "redis:7")]);
     world.create(service(1, |s| image(s, "redis:7")));
     world.edit_node(2, |n| n.description = node(2).description);
@@ -311,7 +311,7 @@ fn an_unreadable_affinity_is_satisfied_nowhere() {
 }
 
 #[test]
-fn standalone_containers_go_to_nodes_that_take_them_and_shun_each_other_by_label() {
+fn standalone_containers_need_plugin_and_obey_label_anti_affinity() {
     let takes = |n| {
         let mut node = node(n);
         let described = Arc::make_mut(node.description.as_mut().unwrap());

@@ -62,7 +62,7 @@ fn a_waiting_task_is_explained_node_by_node() {
 }
 
 #[test]
-fn what_a_node_says_about_itself_is_marked() {
+fn marks_self_reported_attributes() {
     let mut world = World::with([node(1)]);
     world.create(service(1, |s| {
         place(s, |p| p.constraints = vec!["node.hostname==other".into()]);
@@ -136,7 +136,7 @@ fn ports_maximum_and_failures_are_explained() {
 }
 
 #[test]
-fn a_task_made_for_a_node_is_explained_for_that_node() {
+fn explains_preassigned_task_for_its_node_only() {
     let mut world = World::with((1..=3).map(node));
     world.create(service(1, |s| reserve(s, 9 * CPU, 0)));
     let task = world.pending_on(1, Some(node_id(2)));
@@ -211,7 +211,7 @@ fn the_nearest_miss_is_the_node_that_is_least_short() {
 }
 
 #[test]
-fn scores_name_branches_wishes_weight_and_image_in_the_order_they_rank() {
+fn ranking_lists_branches_soft_expressions_weight_and_image() {
     let holds = |n: u64| {
         let mut node = labelled(n, "zone", if n == 1 { "a" } else { "b" });
         let described = std::sync::Arc::make_mut(node.description.as_mut().unwrap());

@@ -51,7 +51,7 @@ fn a_node_that_does_not_answer_or_is_not_active_gets_no_task() {
 }
 
 #[test]
-fn reservations_count_and_not_what_is_used() {
+fn filters_by_reservations() {
     let small = |n| described(n, |d| d.resources.nano_cpus = CPU);
     assert_eq!(
         one([small(1), node(2)], |s| reserve(s, 2 * CPU, 0)).0,
@@ -72,7 +72,7 @@ fn reservations_count_and_not_what_is_used() {
 }
 
 #[test]
-fn a_waiting_text_counts_nodes_by_rule_most_nodes_first() {
+fn pending_reason_sorts_filters_by_rejections() {
     let mut nodes: Vec<Node> = (1..=3).map(|n| labelled(n, "rack", "a")).collect();
     nodes.push(labelled(4, "rack", "b"));
     let ask = |s: &mut ServiceSpec| {
@@ -297,7 +297,7 @@ fn at_most_max_replicas_active_tasks_of_a_service_share_a_node() {
 }
 
 #[test]
-fn a_cluster_volume_is_refused_in_words() {
+fn rejects_cluster_volumes() {
     let mount = |s: &mut ServiceSpec| {
         let container = s.task.container_mut().unwrap();
         container.mounts.push(volume_of("csi", MountKind::Cluster));

@@ -10,7 +10,7 @@ use types::options::{Concurrency, MissedRuns, Schedule};
 use types::task::{RestartCondition, RestartPolicy};
 use types::{Availability, ClusterSpec, Service, ServiceMode, ServiceSpec, TaskId, TaskState};
 
-use crate::preempt::{ROOMS_PER_PLAN_MAX, WAITS};
+use crate::preempt::{AWAITING_VICTIMS, PREEMPTIONS_MAX};
 use crate::tests::fixtures::*;
 use crate::{Scheduler, explain, simulate};
 
@@ -57,7 +57,7 @@ fn displaced(world: &World) -> BTreeSet<TaskId> {
 }
 
 #[test]
-fn the_youngest_task_of_the_lowest_priority_makes_room_and_says_for_whom() {
+fn preempts_youngest_lowest_priority_task_and_names_preemptor() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 10, 1);
     of_priority(&mut world, 2, 0, 1);
@@ -72,7 +72,7 @@ fn the_youngest_task_of_the_lowest_priority_makes_room_and_says_for_whom() {
         format!("displaced by task {urgent} of service service-3 (priority 70 over 0)")
     );
     assert_eq!(world.node_of(urgent), None, "the room is not there yet");
-    assert_eq!(world.err(urgent), WAITS);
+    assert_eq!(world.err(urgent), AWAITING_VICTIMS);
     world.report(low[1], TaskState::Shutdown);
     world.settle();
     assert_eq!(world.node_of(urgent), Some(1));
@@ -81,7 +81,7 @@ fn the_youngest_task_of_the_lowest_priority_makes_room_and_says_for_whom() {
 }
 
 #[test]
-fn explain_knows_for_whom_room_is_made_and_that_it_is_not_free_for_others() {
+fn explanation_accounts_for_nominations() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 3);
     of_priority(&mut world, 2, 70, 4);
@@ -106,7 +106,7 @@ fn explain_knows_for_whom_room_is_made_and_that_it_is_not_free_for_others() {
 }
 
 #[test]
-fn nothing_is_displaced_unless_the_cluster_says_so_and_then_at_once() {
+fn preempts_only_once_enabled() {
     let mut world = World::with([node(1)]);
     world.create(cluster(ClusterSpec::default()));
     of_priority(&mut world, 1, 0, 4);
@@ -125,7 +125,7 @@ fn nothing_is_displaced_unless_the_cluster_says_so_and_then_at_once() {
 }
 
 #[test]
-fn equal_and_higher_priorities_and_services_with_a_task_per_node_stay() {
+fn spares_equal_priority_and_global_tasks() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 70, 2);
     world.create(service(2, |s| {
@@ -152,7 +152,7 @@ fn global(world: &mut World, n: u64, cpus: i64) {
 }
 
 #[test]
-fn a_task_that_was_made_for_a_node_displaces_there_alone_and_keeps_the_room_that_comes() {
+fn preassigned_task_preempts_on_its_node_and_keeps_nomination() {
     let mut world = preempting(2);
     of_priority(&mut world, 1, 0, 2);
     of_priority(&mut world, 2, 0, 1);
@@ -163,20 +163,20 @@ fn a_task_that_was_made_for_a_node_displaces_there_alone_and_keeps_the_room_that
     let urgent = world.pending_on(3, Some(node_id(1)));
     world.settle();
     assert_eq!(displaced(&world), there);
-    assert_eq!(world.err(urgent), WAITS);
+    assert_eq!(world.err(urgent), AWAITING_VICTIMS);
     let (first, last) = (*there.first().unwrap(), *there.last().unwrap());
     world.report(first, TaskState::Shutdown);
     let small = world.pending(2, 1)[0];
     world.settle();
     assert_eq!(world.node_of(small), None);
-    assert_eq!(world.err(urgent), WAITS);
+    assert_eq!(world.err(urgent), AWAITING_VICTIMS);
     world.report(last, TaskState::Shutdown);
     world.settle();
     assert_eq!(world.node_of(urgent), Some(1));
 }
 
 #[test]
-fn a_task_that_was_made_for_a_node_makes_room_there_once_the_cluster_allows_it() {
+fn preassigned_task_preempts_once_enabled() {
     let mut world = World::with([node(1)]);
     world.create(cluster(ClusterSpec::default()));
     of_priority(&mut world, 1, 0, 4);
@@ -195,7 +195,7 @@ fn a_task_that_was_made_for_a_node_makes_room_there_once_the_cluster_allows_it()
 }
 
 #[test]
-fn the_most_urgent_of_the_tasks_made_for_a_node_gets_it() {
+fn preassigned_tasks_are_placed_by_priority() {
     let mut world = World::with([node(1)]);
     for (n, priority) in [(1, 10), (2, 90)] {
         world.create(service(n, |s| {
@@ -211,7 +211,7 @@ fn the_most_urgent_of_the_tasks_made_for_a_node_gets_it() {
 }
 
 #[test]
-fn a_run_of_a_job_that_goes_on_beside_others_stays() {
+fn spares_jobs_that_allow_concurrent_runs() {
     let mut world = preempting(1);
     world.create(service(1, |s| {
         s.mode = ServiceMode::ReplicatedJob {
@@ -242,7 +242,7 @@ fn schedule() -> Schedule {
 }
 
 #[test]
-fn room_that_comes_anyway_is_found_among_many_nodes() {
+fn prefers_node_with_stopping_task_among_many() {
     let mut world = preempting(80);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 70, 4);
@@ -258,33 +258,33 @@ fn room_that_comes_anyway_is_found_among_many_nodes() {
 }
 
 #[test]
-fn room_is_made_again_where_a_spec_failed_long_ago() {
-    for made_for in [None, Some(node_id(1))] {
+fn retries_preemption_after_failure_penalty_expires() {
+    for preassigned in [None, Some(node_id(1))] {
         let mut world = preempting(1);
         of_priority(&mut world, 1, 0, 4);
-        match made_for {
+        match preassigned {
             Some(_) => global(&mut world, 2, 4),
             None => of_priority(&mut world, 2, 70, 4),
         }
         for _ in 0..5 {
-            let failed = world.pending_on(2, made_for);
+            let failed = world.pending_on(2, preassigned);
             world.settle();
             world.report(failed, TaskState::Rejected);
             world.desire(failed, TaskState::Shutdown);
         }
         let low = running(&mut world, 1, 1);
-        let urgent = world.pending_on(2, made_for);
+        let urgent = world.pending_on(2, preassigned);
         world.settle();
         assert_eq!(world.task(low[0]).desired_state, TaskState::Running);
         world.now = world.plan().wake_at.unwrap();
         world.settle();
         assert_eq!(world.task(low[0]).desired_state, TaskState::Shutdown);
-        assert_eq!(world.err(urgent), WAITS);
+        assert_eq!(world.err(urgent), AWAITING_VICTIMS);
     }
 }
 
 #[test]
-fn a_task_that_nobody_would_start_again_stays() {
+fn spares_tasks_that_never_restart() {
     let mut world = preempting(1);
     world.create(service(1, |s| {
         reserve(s, 4 * CPU, 0);
@@ -313,7 +313,7 @@ fn set_priority(world: &mut World, n: u64, priority: u8) {
 }
 
 #[test]
-fn tasks_are_as_urgent_as_their_service_is_by_now() {
+fn victims_have_current_priority_of_their_service() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 50, 4);
@@ -329,7 +329,7 @@ fn tasks_are_as_urgent_as_their_service_is_by_now() {
 }
 
 #[test]
-fn nobody_goes_whose_service_is_as_urgent_by_then() {
+fn drops_preemption_if_victim_priority_rises() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 50, 4);
@@ -357,7 +357,7 @@ fn two_of_lower_priority_go_rather_than_one_of_equal_priority() {
 }
 
 #[test]
-fn nobody_goes_where_it_would_not_help() {
+fn does_not_preempt_if_task_would_still_not_fit() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 1);
     of_priority(&mut world, 2, 90, 2);
@@ -398,7 +398,7 @@ fn one_victim_is_better_than_two_and_a_lower_priority_better_than_a_higher() {
 }
 
 #[test]
-fn only_as_many_go_as_are_needed() {
+fn preempts_minimal_set() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 1);
     of_priority(&mut world, 2, 10, 3);
@@ -415,7 +415,7 @@ fn only_as_many_go_as_are_needed() {
 }
 
 #[test]
-fn a_port_is_given_up_like_any_other_resource() {
+fn preempts_for_host_port() {
     let mut world = preempting(1);
     world.create(service(1, |s| publish(s, 80)));
     world.create(service(2, |s| {
@@ -432,7 +432,7 @@ fn a_port_is_given_up_like_any_other_resource() {
 }
 
 #[test]
-fn promised_room_is_not_taken_by_smaller_tasks_meanwhile() {
+fn nomination_blocks_smaller_tasks() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 2);
     of_priority(&mut world, 2, 70, 4);
@@ -451,7 +451,7 @@ fn promised_room_is_not_taken_by_smaller_tasks_meanwhile() {
 }
 
 #[test]
-fn a_new_leader_finds_the_room_that_is_coming_and_displaces_nobody_else() {
+fn new_leader_recovers_nomination_without_more_victims() {
     let mut world = preempting(2);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 70, 4);
@@ -470,7 +470,7 @@ fn a_new_leader_finds_the_room_that_is_coming_and_displaces_nobody_else() {
 }
 
 #[test]
-fn a_step_that_was_dropped_is_made_again() {
+fn retries_dropped_preemption() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 70, 4);
@@ -484,7 +484,7 @@ fn a_step_that_was_dropped_is_made_again() {
 }
 
 #[test]
-fn nobody_goes_for_a_node_that_takes_no_more_tasks_by_then() {
+fn drops_preemption_if_node_is_paused() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 70, 4);
@@ -511,7 +511,7 @@ fn nobody_goes_for_a_node_that_takes_no_more_tasks_by_then() {
 }
 
 #[test]
-fn what_an_urgent_task_has_an_affinity_to_stays() {
+fn spares_affinity_targets() {
     let mut world = preempting(2);
     of_priority(&mut world, 1, 0, 4);
     running(&mut world, 1, 2);
@@ -526,7 +526,7 @@ fn what_an_urgent_task_has_an_affinity_to_stays() {
 }
 
 #[test]
-fn a_rehearsal_names_the_tasks_that_would_be_displaced() {
+fn dry_run_lists_victims() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
     let low = running(&mut world, 1, 1);
@@ -536,7 +536,7 @@ fn a_rehearsal_names_the_tasks_that_would_be_displaced() {
     });
     let simulation = simulate(&world.state, &urgent.spec, world.now);
     assert_eq!(simulation.displaced, low);
-    assert_eq!(simulation.outcomes[0].reason, WAITS);
+    assert_eq!(simulation.outcomes[0].reason, AWAITING_VICTIMS);
     assert!(displaced(&world).is_empty());
 }
 
@@ -560,7 +560,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn displacing_ends_with_the_urgent_placed_before_the_others(
+    fn preemption_terminates_with_high_priorities_placed(
         nodes in 1u64..4,
         waves in prop::collection::vec((0usize..4, 1u64..4), 1..12),
     ) {
@@ -609,7 +609,7 @@ proptest! {
 
 /// The second preemptor relies on a victim of the first, whose step is dropped.
 #[test]
-fn who_counted_on_room_that_others_were_to_make_makes_it_when_those_do_not() {
+fn preempts_shared_victim_if_other_step_is_dropped() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 1);
     of_priority(&mut world, 2, 0, 3);
@@ -621,15 +621,15 @@ fn who_counted_on_room_that_others_were_to_make_makes_it_when_those_do_not() {
     let first = world.pending(3, 1)[0];
     world.pending(4, 1);
     let plan = world.plan();
-    let told = |a: &Action| matches!(a, Action::Desire { task, .. } if *task == low);
-    assert!(plan.steps.iter().flat_map(|s| &s.actions).any(told));
+    let reason = |a: &Action| matches!(a, Action::Desire { task, .. } if *task == low);
+    assert!(plan.steps.iter().flat_map(|s| &s.actions).any(reason));
     world.desire(first, TaskState::Shutdown);
     world.settle();
     assert_eq!(displaced(&world), [slow, first, low].into());
 }
 
 #[test]
-fn room_that_was_promised_is_free_again_when_nobody_waits_for_it() {
+fn cancelling_preemptor_releases_nomination() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 3);
     of_priority(&mut world, 2, 70, 4);
@@ -646,7 +646,7 @@ fn room_that_was_promised_is_free_again_when_nobody_waits_for_it() {
 }
 
 #[test]
-fn promised_room_that_never_comes_is_free_for_what_fits_there() {
+fn releases_nomination_if_node_shrinks() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 70, 4);
@@ -668,7 +668,7 @@ fn promised_room_that_never_comes_is_free_for_what_fits_there() {
 }
 
 #[test]
-fn promised_room_that_is_there_goes_to_a_more_urgent_task_that_asks_the_same() {
+fn higher_priority_task_takes_nominated_capacity() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 70, 4);
@@ -705,17 +705,17 @@ fn check_that_room_goes_to_the_more_urgent(meanwhile: fn(&mut World, TaskId)) {
 
 /// The remaining low-priority task makes the node look like a candidate for preemption.
 #[test]
-fn room_that_came_for_one_of_two_that_ask_the_same_goes_to_the_more_urgent() {
+fn higher_priority_task_takes_freed_capacity_beside_running_task() {
     check_that_room_goes_to_the_more_urgent(|_, _| {});
 }
 
 #[test]
-fn room_that_came_is_not_kept_waiting_by_another_task_that_takes_long_to_stop() {
+fn higher_priority_task_takes_freed_capacity_beside_stopping_task() {
     check_that_room_goes_to_the_more_urgent(|world, slow| world.desire(slow, TaskState::Shutdown));
 }
 
 #[test]
-fn nobody_goes_for_a_task_whose_room_went_to_one_that_asks_the_same_while_other_room_is_there() {
+fn swapped_nominations_cause_no_extra_victims() {
     let mut world = preempting(3);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 90, 4);
@@ -740,12 +740,12 @@ fn nobody_goes_for_a_task_whose_room_went_to_one_that_asks_the_same_while_other_
 }
 
 #[test]
-fn many_urgent_tasks_of_one_node_that_cannot_be_helped_keep_nobody_busy() {
+fn hopeless_preassigned_preemptors_cause_no_busy_loop() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 1);
     global(&mut world, 2, 100);
     running(&mut world, 1, 1);
-    for _ in 0..=ROOMS_PER_PLAN_MAX {
+    for _ in 0..=PREEMPTIONS_MAX {
         world.pending_on(2, Some(node_id(1)));
     }
     world.settle();

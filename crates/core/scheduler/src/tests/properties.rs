@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use store::{Action, Key};
 use types::{Availability, NodeState, Task, TaskId, TaskState};
 
-use crate::account::Account;
+use crate::account::NodeUsage;
 use crate::index::{Entry, NodeIndex};
 use crate::requirements::host_ports;
 use crate::tests::fixtures::*;
@@ -171,12 +171,12 @@ fn assert_nothing_is_overcommitted(world: &World) {
 }
 
 /// Returns the content of an index, independent of insertion order.
-fn content(index: &NodeIndex) -> BTreeMap<types::NodeId, (bool, &Account)> {
-    let counts = |(_, entry): (_, &'_ Entry)| entry.node.is_some() || entry.account.held > 0;
+fn content(index: &NodeIndex) -> BTreeMap<types::NodeId, (bool, &NodeUsage)> {
+    let counts = |(_, entry): (_, &'_ Entry)| entry.node.is_some() || entry.usage.held > 0;
     index
         .entries()
-        .filter(|(place, entry)| counts((*place, *entry)))
-        .map(|(_, entry)| (entry.id, (entry.node.is_some(), &entry.account)))
+        .filter(|(pos, entry)| counts((*pos, *entry)))
+        .map(|(_, entry)| (entry.id, (entry.node.is_some(), &entry.usage)))
         .collect()
 }
 
@@ -187,9 +187,9 @@ fn assert_index_equals_a_fresh_one(world: &mut World) {
     assert_eq!(content(have), content(want));
     for service in (1..=SERVICES).map(service_id) {
         let by_node = |index: &NodeIndex| -> BTreeMap<_, u32> {
-            let places = index.service(Some(service));
-            let places = places.into_iter().flatten();
-            places.map(|(p, n)| (index.entry(*p).id, *n)).collect()
+            let positions = index.service(Some(service));
+            let positions = positions.into_iter().flatten();
+            positions.map(|(p, n)| (index.entry(*p).id, *n)).collect()
         };
         assert_eq!(by_node(have), by_node(want));
     }
@@ -206,7 +206,7 @@ proptest! {
             happen(&mut world, event);
         }
         assert_index_equals_a_fresh_one(&mut world);
-        world.now = world.now.plus(crate::TEXT_INTERVAL);
+        world.now = world.now.plus(crate::REASON_INTERVAL);
         world.settle();
         assert_nothing_is_overcommitted(&world);
         assert_index_equals_a_fresh_one(&mut world);
@@ -218,7 +218,7 @@ proptest! {
         for event in events {
             happen(&mut world, event);
         }
-        world.now = world.now.plus(crate::TEXT_INTERVAL);
+        world.now = world.now.plus(crate::REASON_INTERVAL);
         world.settle();
         world.scheduler = Scheduler::new(&world.state, world.now);
         let plan = world.plan();
@@ -226,7 +226,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_nodes_are_level_within_one(nodes in 1u64..12, tasks in 1u64..60, more in 0u64..30) {
+    fn spread_is_even_within_one_task(nodes in 1u64..12, tasks in 1u64..60, more in 0u64..30) {
         let mut world = World::with((1..=nodes).map(node));
         world.create(service(1, |_| {}));
         let mut all = world.pending(1, tasks);

@@ -147,7 +147,7 @@ fn failures_are_known_to_a_scheduler_built_afresh() {
 }
 
 #[test]
-fn a_large_group_is_level_within_one() {
+fn large_group_is_spread_evenly() {
     let mut world = World::with((1..=7).map(node));
     world.create(service(1, |_| {}));
     let tasks = world.pending(1, 100);
@@ -176,7 +176,7 @@ fn few_tasks_among_many_nodes_go_to_the_least_loaded() {
 }
 
 #[test]
-fn a_preference_levels_branches_before_nodes() {
+fn preference_balances_branches_before_nodes() {
     let east = (1..=3).map(|n| labelled(n, "zone", "east"));
     let mut world = World::with(east.chain([labelled(4, "zone", "west")]));
     world.create(service(1, |s| spread_over(s, &["node.labels.zone"])));
@@ -232,7 +232,7 @@ fn a_node_without_the_label_is_a_branch_of_its_own() {
 }
 
 #[test]
-fn a_branch_counts_tasks_on_nodes_that_take_no_more() {
+fn branch_counts_tasks_on_paused_nodes() {
     let mut world = World::with([labelled(1, "zone", "a"), labelled(2, "zone", "b")]);
     world.create(service(1, |s| spread_over(s, &["node.labels.zone"])));
     world.pending(1, 4);

@@ -19,7 +19,7 @@ const ALL: Scope = Scope {
     moves_max: usize::MAX,
 };
 
-fn outlook(world: &World) -> Outlook {
+fn plan_all(world: &World) -> Outlook {
     plan(&world.state, &ALL, world.now)
 }
 
@@ -76,7 +76,7 @@ fn a_node_that_joined_gets_its_share_and_the_reason_counts_tasks() {
     world.create(replicated(1, |_| {}));
     run(&mut world, 1, 9);
     world.create(node(3));
-    let moves = outlook(&world).moves;
+    let moves = plan_all(&world).moves;
     assert_eq!(moves.len(), 3);
     assert!(moves.iter().all(|m| m.to == node_id(3)));
     let first = Cause::Service {
@@ -93,7 +93,7 @@ fn a_node_that_joined_gets_its_share_and_the_reason_counts_tasks() {
     for found in &moves {
         carry_out(&mut world, found);
     }
-    assert_eq!(outlook(&world), Outlook::default());
+    assert_eq!(plan_all(&world), Outlook::default());
 }
 
 #[test]
@@ -111,13 +111,13 @@ fn nothing_moves_to_where_the_scheduler_remembers_failures_though_their_records_
     let there = |id: &TaskId| world.task(*id).node_id == Some(node_id(2));
     assert_eq!(failed.iter().filter(|id| there(id)).count(), 5);
     let remembered = Failures::new(&world.state, world.now);
-    assert_eq!(outlook(&world), Outlook::default());
+    assert_eq!(plan_all(&world), Outlook::default());
     world.act(failed.into_iter().map(|id| Action::Remove(Key::Task(id))));
     assert_eq!(
         plan_knowing(&world.state, &ALL, &remembered),
         Outlook::default()
     );
-    let forgetful = outlook(&world).moves;
+    let forgetful = plan_all(&world).moves;
     assert_eq!(forgetful[0].to, node_id(2));
     let id = replace(&mut world, &forgetful[0]);
     world.settle();
@@ -125,15 +125,15 @@ fn nothing_moves_to_where_the_scheduler_remembers_failures_though_their_records_
 }
 
 #[test]
-fn what_is_level_stays_where_it_is() {
+fn balanced_service_has_no_moves() {
     let mut world = World::with([node(1), node(2), node(3)]);
     world.create(replicated(1, |_| {}));
     run(&mut world, 1, 8);
-    assert_eq!(outlook(&world), Outlook::default());
+    assert_eq!(plan_all(&world), Outlook::default());
 }
 
 #[test]
-fn nodes_are_levelled_as_a_whole_only_when_asked_and_services_stay_level() {
+fn balances_total_tasks_only_on_request() {
     let mut world = World::with([node(1)]);
     for n in 1..=4 {
         world.create(replicated(n, |_| {}));
@@ -145,14 +145,14 @@ fn nodes_are_levelled_as_a_whole_only_when_asked_and_services_stay_level() {
         ..ALL
     };
     assert_eq!(plan(&world.state, &own, world.now), Outlook::default());
-    let moves = outlook(&world).moves;
+    let moves = plan_all(&world).moves;
     assert_eq!(moves.len(), 2);
     assert_eq!(moves[0].cause, Cause::Nodes { from: 4, to: 0 });
     assert_ne!(moves[0].service, moves[1].service);
 }
 
 #[test]
-fn the_number_of_moves_is_bounded_and_it_is_said_that_more_would_follow() {
+fn limits_moves_and_reports_truncation() {
     let mut world = World::with([node(1)]);
     world.create(replicated(1, |_| {}));
     run(&mut world, 1, 8);
@@ -163,7 +163,7 @@ fn the_number_of_moves_is_bounded_and_it_is_said_that_more_would_follow() {
     };
     let found = plan(&world.state, &few, world.now);
     assert_eq!((found.moves.len(), found.more), (2, true));
-    let found = outlook(&world);
+    let found = plan_all(&world);
     assert_eq!((found.moves.len(), found.more), (4, false));
 }
 
@@ -199,12 +199,12 @@ fn constraints_resources_ports_and_maxima_are_respected() {
 
 /// The tasks are older than the constraint and stay, since their nodes fulfil it.
 #[test]
-fn nothing_moves_to_where_its_service_does_not_want_it_by_now() {
+fn moves_respect_current_constraints() {
     let mut world = World::with([node(1), node(2)]);
     world.create(replicated(1, |_| {}));
     run(&mut world, 1, 4);
     world.create(node(3));
-    assert!(!outlook(&world).moves.is_empty());
+    assert!(!plan_all(&world).moves.is_empty());
     let mut service = Service::clone(world.state.services().get(service_id(1)).unwrap());
     let mut spec = ServiceSpec::clone(&service.spec);
     place(&mut spec, |p| {
@@ -213,26 +213,26 @@ fn nothing_moves_to_where_its_service_does_not_want_it_by_now() {
     service.spec = std::sync::Arc::new(spec);
     service.spec_version = service.meta.version;
     world.act([Action::Update(service.into())]);
-    assert!(outlook(&world).moves.is_empty());
+    assert!(plan_all(&world).moves.is_empty());
 }
 
 #[test]
-fn nodes_that_take_no_tasks_are_neither_left_nor_gone_to() {
+fn ignores_paused_and_drained_nodes() {
     for availability in [Availability::Pause, Availability::Drain] {
         let mut world = World::with([node(1)]);
         world.create(replicated(1, |_| {}));
         run(&mut world, 1, 4);
         world.create(node(2));
         world.edit_node(2, |n| n.spec.availability = availability);
-        assert_eq!(outlook(&world), Outlook::default());
+        assert_eq!(plan_all(&world), Outlook::default());
         world.edit_node(2, |n| n.spec.availability = Availability::Active);
         world.edit_node(1, |n| n.spec.availability = availability);
-        assert_eq!(outlook(&world), Outlook::default());
+        assert_eq!(plan_all(&world), Outlook::default());
     }
 }
 
 #[test]
-fn preferences_are_levelled_before_nodes() {
+fn balances_preferences_before_nodes() {
     let mut world = World::with([labelled(1, "zone", "a"), labelled(2, "zone", "a")]);
     world.create(replicated(1, |s| {
         place(s, |p| {
@@ -243,7 +243,7 @@ fn preferences_are_levelled_before_nodes() {
     }));
     run(&mut world, 1, 4);
     world.create(labelled(3, "zone", "b"));
-    let moves = outlook(&world).moves;
+    let moves = plan_all(&world).moves;
     assert_eq!(
         moves.len(),
         2,
@@ -257,7 +257,7 @@ fn preferences_are_levelled_before_nodes() {
     for found in &moves {
         carry_out(&mut world, found);
     }
-    assert_eq!(outlook(&world), Outlook::default());
+    assert_eq!(plan_all(&world), Outlook::default());
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn services_that_are_not_spread_or_in_an_update_are_left_as_they_are() {
         run(&mut world, n, 4);
     }
     world.create(node(2));
-    let found = outlook(&world);
+    let found = plan_all(&world);
     assert_eq!(found.moves, []);
     let skipped = [
         (service_id(1), Skip::Strategy(Strategy::Binpack)),
@@ -302,22 +302,22 @@ fn services_bound_by_affinities_are_left_as_they_are() {
         run(&mut world, n, 4);
     }
     world.create(node(2));
-    let found = outlook(&world);
+    let found = plan_all(&world);
     let bound = [1, 2].map(|n| (service_id(n), Skip::Affinity));
     assert_eq!(found.skipped, bound, "a wish for an image binds nobody");
     assert!(found.moves.iter().all(|m| m.service == service_id(3)));
 }
 
 #[test]
-fn a_node_that_fulfils_more_wishes_is_moved_to() {
+fn moves_to_node_that_satisfies_more_soft_expressions() {
     let mut world = World::with([node(1)]);
     world.create(replicated(1, |s| {
         place(s, |p| p.constraints = vec!["node.labels.disk==~ssd".into()]);
     }));
     run(&mut world, 1, 2);
     world.create(labelled(2, "disk", "ssd"));
-    let moves = outlook(&world).moves;
-    let cause = Cause::Wishes { from: 1, to: 0 };
+    let moves = plan_all(&world).moves;
+    let cause = Cause::SoftExpressions { from: 1, to: 0 };
     assert_eq!(
         moves.iter().map(|m| &m.cause).collect::<Vec<_>>(),
         [&cause, &cause]
@@ -325,7 +325,7 @@ fn a_node_that_fulfils_more_wishes_is_moved_to() {
     for found in &moves {
         carry_out(&mut world, found);
     }
-    assert_eq!(outlook(&world), Outlook::default());
+    assert_eq!(plan_all(&world), Outlook::default());
 }
 
 #[test]
@@ -335,7 +335,7 @@ fn a_task_that_waits_for_a_node_counts_where_it_will_go() {
     run(&mut world, 1, 3);
     world.create(node(2));
     world.pending(1, 1);
-    let moves = outlook(&world).moves;
+    let moves = plan_all(&world).moves;
     assert_eq!(
         moves.len(),
         1,
@@ -401,7 +401,7 @@ proptest! {
             prop_assert!(made <= 10 * before, "tasks are not moved to and fro");
         }
         prop_assert_eq!(running(&world), before);
-        prop_assert_eq!(outlook(&world).moves, []);
+        prop_assert_eq!(plan_all(&world).moves, []);
     }
 
     #[test]
@@ -411,7 +411,7 @@ proptest! {
         zones in prop::collection::vec(0u8..3, 7),
     ) {
         let mut world = crowded(&counts, &zones, joined);
-        let found = outlook(&world).moves;
+        let found = plan_all(&world).moves;
         let tasks: BTreeSet<_> = found.iter().map(|m| m.task).collect();
         prop_assert_eq!(tasks.len(), found.len(), "each task moves once");
         let ids: Vec<_> = found.iter().map(|m| replace(&mut world, m)).collect();
@@ -424,6 +424,6 @@ proptest! {
             }]);
             world.report(id, TaskState::Running);
         }
-        prop_assert_eq!(outlook(&world).moves, []);
+        prop_assert_eq!(plan_all(&world).moves, []);
     }
 }

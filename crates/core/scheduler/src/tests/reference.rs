@@ -19,7 +19,7 @@ use crate::tests::fixtures::*;
 
 /// The requirements of a generated service.
 #[derive(Debug, Clone)]
-struct Asked {
+struct Requested {
     cpus: i64,
     gib: i64,
     port: Option<u32>,
@@ -36,7 +36,7 @@ fn some_of(texts: &'static [&'static str]) -> impl Strategy<Value = Vec<&'static
     prop::sample::subsequence(texts, 0..=2.min(texts.len()))
 }
 
-fn asked() -> impl Strategy<Value = Asked> {
+fn reqs() -> impl Strategy<Value = Requested> {
     let amounts = (
         0i64..3,
         0i64..4,
@@ -61,7 +61,7 @@ fn asked() -> impl Strategy<Value = Asked> {
     let ranking = prop_oneof![2 => Just(Ranking::Spread), 1 => Just(Ranking::Binpack)];
     let image = prop_oneof![Just("redis:7"), Just("nginx"), Just("")];
     let rest = (ranking, image, prop_oneof![Just(0u8), Just(5)]);
-    (amounts, expressions, rest).prop_map(|(amounts, expressions, rest)| Asked {
+    (amounts, expressions, rest).prop_map(|(amounts, expressions, rest)| Requested {
         cpus: amounts.0,
         gib: amounts.1,
         port: amounts.2,
@@ -75,26 +75,23 @@ fn asked() -> impl Strategy<Value = Asked> {
     })
 }
 
-fn declare(spec: &mut ServiceSpec, asked: &Asked) {
+fn declare(spec: &mut ServiceSpec, reqs: &Requested) {
     let owned = |texts: &[&str]| texts.iter().map(|t| (*t).to_owned()).collect();
-    reserve(spec, asked.cpus * CPU, asked.gib * GIB);
-    asked.port.into_iter().for_each(|port| publish(spec, port));
+    reserve(spec, reqs.cpus * CPU, reqs.gib * GIB);
+    reqs.port.into_iter().for_each(|port| publish(spec, port));
     place(spec, |p| {
-        p.constraints = owned(&asked.constraints);
-        p.max_replicas = asked.most;
-        let spread = asked
-            .spread
-            .iter()
-            .map(|label| PlacementPreference::Spread {
-                descriptor: (*label).into(),
-            });
+        p.constraints = owned(&reqs.constraints);
+        p.max_replicas = reqs.most;
+        let spread = reqs.spread.iter().map(|label| PlacementPreference::Spread {
+            descriptor: (*label).into(),
+        });
         p.preferences = spread.collect();
     });
-    spec.options.affinities = owned(&asked.affinities);
-    spec.options.strategy = Some(asked.ranking);
-    spec.options.priority = asked.priority;
+    spec.options.affinities = owned(&reqs.affinities);
+    spec.options.strategy = Some(reqs.ranking);
+    spec.options.priority = reqs.priority;
     if let Runtime::Container(container) = &mut spec.task.runtime {
-        container.image = asked.image.into();
+        container.image = reqs.image.into();
     }
 }
 
@@ -154,10 +151,10 @@ fn holds(
     node: &types::Node,
 ) -> bool {
     let found = match affinity.key() {
-        affinity::Key::Image => affinity.finds_image(node),
+        affinity::Key::Image => affinity.matches_node_images(node),
         _ => placed.on(node.id).filter(|t| is_active(t)).any(|t| {
             let service = state.services().get(t.service_id.unwrap()).unwrap();
-            affinity.names_service(service)
+            affinity.matches_service(service)
         }),
     };
     affinity.holds(found)
@@ -322,14 +319,14 @@ fn waves() -> impl Strategy<Value = Vec<Vec<(usize, u64)>>> {
 /// Schedules waves of tasks, and completes some tasks between the waves.
 fn follow(
     count: u64,
-    services: &[Asked],
+    services: &[Requested],
     waves: Vec<Vec<(usize, u64)>>,
     ends: &[usize],
     check: Check,
 ) -> Result<(), TestCaseError> {
     let mut world = World::with(nodes(count));
-    for (n, asked) in (1..).zip(services) {
-        world.create(service(n, |spec| declare(spec, asked)));
+    for (n, reqs) in (1..).zip(services) {
+        world.create(service(n, |spec| declare(spec, reqs)));
     }
     for wave in waves {
         for (service, count) in wave {
@@ -409,7 +406,7 @@ proptest! {
     #[test]
     fn tasks_go_where_a_naive_scheduler_puts_them(
         count in 1u64..24,
-        services in prop::collection::vec(asked(), 1..4),
+        services in prop::collection::vec(reqs(), 1..4),
         waves in waves(),
         ends in prop::collection::vec(any::<usize>(), 0..6),
     ) {
@@ -424,7 +421,7 @@ proptest! {
     #[test]
     fn few_tasks_among_many_nodes_go_where_a_naive_scheduler_puts_them(
         count in 40u64..90,
-        services in prop::collection::vec(asked(), 1..4),
+        services in prop::collection::vec(reqs(), 1..4),
         waves in waves(),
         ends in prop::collection::vec(any::<usize>(), 0..6),
     ) {
@@ -434,12 +431,12 @@ proptest! {
     #[test]
     fn tasks_placed_by_draw_go_to_one_of_the_best_nodes(
         count in 1u64..60,
-        services in prop::collection::vec(asked(), 1..4),
+        services in prop::collection::vec(reqs(), 1..4),
         waves in waves(),
         ends in prop::collection::vec(any::<usize>(), 0..6),
     ) {
-        let drawn = |asked: Asked| Asked { ranking: Ranking::Random, ..asked };
-        let services: Vec<Asked> = services.into_iter().map(drawn).collect();
+        let drawn = |reqs: Requested| Requested { ranking: Ranking::Random, ..reqs };
+        let services: Vec<Requested> = services.into_iter().map(drawn).collect();
         follow(count, &services, waves, &ends, drew_among_the_best)?;
     }
 }
@@ -451,12 +448,12 @@ proptest! {
     #[test]
     fn a_service_that_runs_everywhere_has_tasks_replaced_where_a_naive_scheduler_puts_them(
         count in 12u64..40,
-        services in prop::collection::vec(asked(), 1..3),
+        services in prop::collection::vec(reqs(), 1..3),
         rounds in prop::collection::vec((any::<usize>(), 0u64..40, 0usize..3), 6..14),
     ) {
         let mut world = World::with(nodes(count));
-        for (n, asked) in (1..).zip(&services) {
-            world.create(service(n, |spec| declare(spec, asked)));
+        for (n, reqs) in (1..).zip(&services) {
+            world.create(service(n, |spec| declare(spec, reqs)));
             world.pending(n, count);
         }
         world.settle();

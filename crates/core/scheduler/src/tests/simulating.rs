@@ -30,11 +30,11 @@ fn a_new_service_is_placed_as_the_scheduler_places_it_then() {
     world.create(declared);
     let tasks = world.pending(1, 7);
     world.settle();
-    let mut foretold = nodes_of(&simulation);
+    let mut predicted = nodes_of(&simulation);
     let mut real: Vec<_> = tasks.iter().map(|id| world.task(*id).node_id).collect();
-    foretold.sort_unstable();
+    predicted.sort_unstable();
     real.sort_unstable();
-    assert_eq!(foretold, real);
+    assert_eq!(predicted, real);
     let waiting = simulation.outcomes.iter().find(|o| o.node.is_none());
     let waiting = waiting.expect("three nodes of 4 CPUs have room for six tasks of 2");
     assert_eq!(
@@ -98,14 +98,14 @@ fn updated_on_a_full_node(order: UpdateOrder) -> crate::Simulation {
 }
 
 #[test]
-fn stop_first_uses_the_room_of_the_old_task() {
+fn stop_first_reuses_capacity_of_old_task() {
     let simulation = updated_on_a_full_node(UpdateOrder::StopFirst);
     assert_eq!(simulation.outcomes[0].node, Some(node_id(1)));
     assert_eq!(simulation.outcomes[0].reason, "");
 }
 
 #[test]
-fn start_first_needs_room_beside_the_old_task() {
+fn start_first_needs_extra_capacity() {
     let simulation = updated_on_a_full_node(UpdateOrder::StartFirst);
     assert_eq!(simulation.outcomes[0].node, None);
     assert_eq!(
@@ -139,14 +139,14 @@ fn a_global_service_gets_a_task_on_each_node_that_fits() {
         reserve(s, 5 * CPU, 0);
     });
     let simulation = simulate(&world.state, &declared.spec, world.now);
-    let made_for: Vec<_> = simulation.outcomes.iter().map(|o| o.made_for).collect();
-    assert_eq!(made_for, [Some(node_id(1)), Some(node_id(4))]);
+    let preassigned: Vec<_> = simulation.outcomes.iter().map(|o| o.preassigned).collect();
+    assert_eq!(preassigned, [Some(node_id(1)), Some(node_id(4))]);
     assert!(simulation.outcomes[0].reason.contains("insufficient"));
     assert_eq!(nodes_of(&simulation), [None, None]);
 }
 
 #[test]
-fn who_waits_already_goes_first() {
+fn existing_pending_tasks_go_first() {
     let mut world = World::with([]);
     world.create(service(1, |s| reserve(s, 3 * CPU, 0)));
     let waiting = world.pending(1, 1)[0];

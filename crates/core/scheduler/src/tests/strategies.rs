@@ -103,7 +103,7 @@ fn preferences_combine_with_every_strategy() {
 }
 
 #[test]
-fn random_follows_from_the_task_and_uses_all_nodes() {
+fn random_is_deterministic_and_uses_all_nodes() {
     let run = |few: bool| {
         let mut world = World::with((1..=20).map(node));
         world.create(service(1, |s| strategy(s, Strategy::Random)));
@@ -132,7 +132,7 @@ fn random_follows_from_the_task_and_uses_all_nodes() {
 }
 
 #[test]
-fn random_takes_only_nodes_with_room() {
+fn random_skips_full_nodes() {
     let mut world = World::with((1..=10).map(node));
     world.create(service(1, |s| {
         reserve(s, 4 * CPU, 0);
@@ -145,7 +145,7 @@ fn random_takes_only_nodes_with_room() {
 }
 
 #[test]
-fn services_that_do_not_say_take_the_cluster_s_strategy() {
+fn strategy_defaults_to_cluster_setting() {
     let mut world = World::with((1..=4).map(node));
     let mut spec = ClusterSpec::default();
     spec.options.strategy = Strategy::Binpack;
@@ -183,7 +183,7 @@ fn higher_priority_goes_first_however_late_it_came() {
 }
 
 #[test]
-fn a_large_group_of_low_priority_does_not_go_on_before_one_of_high_priority() {
+fn high_priority_interrupts_large_low_priority_group() {
     let mut world = World::with([node(1)]);
     world.create(service(1, |_| {}));
     world.create(service(2, |s| s.options.priority = 1));

@@ -4,7 +4,7 @@ use store::{Action, Draft, Key};
 use types::{Availability, NodeState, Service, TaskState};
 
 use crate::tests::fixtures::*;
-use crate::{STEPS_MAX, TEXT_INTERVAL};
+use crate::{REASON_INTERVAL, STEPS_MAX};
 
 #[test]
 fn a_reason_is_written_once_and_an_idle_cluster_proposes_nothing() {
@@ -29,7 +29,7 @@ fn a_reason_is_written_once_and_an_idle_cluster_proposes_nothing() {
 }
 
 #[test]
-fn a_waiting_task_is_placed_when_room_appears_and_its_reason_goes() {
+fn places_pending_task_and_clears_reason_when_capacity_appears() {
     let mut world = World::with([node(1)]);
     world.create(service(1, |s| reserve(s, 3 * CPU, 0)));
     let tasks = world.pending(1, 2);
@@ -47,7 +47,7 @@ fn a_waiting_task_is_placed_when_room_appears_and_its_reason_goes() {
 }
 
 #[test]
-fn a_task_made_for_a_node_that_went_is_told_so_though_another_took_its_place() {
+fn reports_removed_node_even_if_its_position_is_reused() {
     let mut world = World::with([node(1)]);
     world.edit_node(1, |n| n.spec.availability = Availability::Pause);
     world.create(service(1, |_| {}));
@@ -92,7 +92,7 @@ fn a_changed_reason_is_rewritten_but_not_at_every_flap() {
     let plan = world.step();
     assert!(plan.steps.is_empty());
     let wake_at = plan.wake_at.unwrap();
-    assert_eq!(wake_at, world.now.plus(TEXT_INTERVAL));
+    assert_eq!(wake_at, world.now.plus(REASON_INTERVAL));
     world.now = wake_at;
     world.settle();
     assert_eq!(
@@ -102,7 +102,7 @@ fn a_changed_reason_is_rewritten_but_not_at_every_flap() {
 }
 
 #[test]
-fn a_reason_is_rewritten_although_another_service_that_asks_the_same_was_told_meanwhile() {
+fn refreshes_reason_for_all_groups_of_a_class() {
     let mut world = World::with([node(1), node(2)]);
     for n in [1, 2] {
         world.create(service(n, |s| reserve(s, 100 * CPU, 0)));
@@ -114,7 +114,7 @@ fn a_reason_is_rewritten_although_another_service_that_asks_the_same_was_told_me
     let second = world.pending(2, 1)[0];
     world.settle();
     assert_ne!(world.err(first), world.err(second));
-    world.now = world.now.plus(TEXT_INTERVAL);
+    world.now = world.now.plus(REASON_INTERVAL);
     world.settle();
     assert_eq!(world.err(first), world.err(second));
 }
@@ -136,7 +136,7 @@ fn a_task_no_longer_wanted_ends_without_a_node() {
 }
 
 #[test]
-fn a_task_made_for_a_node_is_checked_on_that_node_alone() {
+fn preassigned_task_is_checked_on_its_node_only() {
     let mut world = World::with([node(1), node(2)]);
     world.create(service(1, |s| reserve(s, 3 * CPU, 0)));
     let first = world.pending_on(1, Some(node_id(1)));
@@ -154,7 +154,7 @@ fn a_task_made_for_a_node_is_checked_on_that_node_alone() {
 }
 
 #[test]
-fn a_task_made_for_a_drained_node_waits_for_it() {
+fn preassigned_task_waits_for_drained_node() {
     let mut world = World::with([node(1)]);
     world.create(service(1, |_| {}));
     world.edit_node(1, |n| n.spec.availability = Availability::Drain);
@@ -174,7 +174,7 @@ fn a_task_made_for_a_drained_node_waits_for_it() {
 }
 
 #[test]
-fn tasks_made_for_nodes_come_before_groups() {
+fn preassigned_tasks_come_before_groups() {
     let mut world = World::with([node(1)]);
     world.create(service(1, |s| reserve(s, 3 * CPU, 0)));
     world.create(service(2, |s| reserve(s, 3 * CPU, 0)));
@@ -305,7 +305,7 @@ fn a_removed_node_keeps_its_tasks_counted_until_they_are_gone() {
 }
 
 #[test]
-fn room_goes_to_what_a_service_asks_for_now_before_what_its_update_has_yet_to_replace() {
+fn current_spec_is_placed_before_outdated_spec() {
     for back in [false, true] {
         let mut world = World::with([node(1)]);
         world.create(service(1, |s| reserve(s, 4 * CPU, 0)));

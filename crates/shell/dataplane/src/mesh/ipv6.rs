@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use super::tunnel::{self, RULE_PRIORITY, TUNNEL};
 use crate::family::{has_ipv6, mapped};
 use crate::namespace::{CommandError, Tool};
-use crate::segment::set;
+use crate::segment::set_sysctl;
 
 /// The peers of the node at `own`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,13 +34,13 @@ impl Tunnels {
 
     fn begin(&self) -> Result<(), CommandError> {
         remove();
-        set(&format!("ipv6/conf/{TUNNEL}/disable_ipv6"), "0")?;
+        set_sysctl(&format!("ipv6/conf/{TUNNEL}/disable_ipv6"), "0")?;
         let own = mapped(self.own);
         Tool::Ip6.script(&format!("addr replace {own}/128 dev {TUNNEL} nodad\n"))
     }
 
     /// Whether all routing rules still exist.
-    pub(super) fn are_whole(&self) -> bool {
+    pub(super) fn are_intact(&self) -> bool {
         let (rules, ours) = (
             Tool::Ip6.run(&["rule", "show"]),
             format!("{RULE_PRIORITY}:"),

@@ -7,40 +7,44 @@ use overlay::Mesh;
 use types::port_scope::Bind;
 use types::service::Protocol;
 
-use super::Told;
+use super::DesiredMesh;
 use super::tunnel::{BRIDGES, FAR_ENDS, MARK, MARK_MASK, TUNNEL, mark, tunnels};
-use super::ways::{DNS_PORT, Local, Port, Target, Ways};
+use super::ways::{DNS_PORT, Local, Port, PortTargets, Target};
 use crate::family::Family;
 use crate::script::{line, list, mac};
 use crate::uplink;
 
 /// Returns the script that atomically replaces a node's rules for one family. `mesh` is the result
 /// of [`DesiredMesh::routed`].
-pub(crate) fn rules(ways: &Ways, (told, mesh): (&Told<'_>, &Mesh), local: &Local) -> String {
-    let family = ways.family;
+pub(crate) fn rules(
+    table: &PortTargets,
+    (desired, mesh): (&DesiredMesh<'_>, &Mesh),
+    local: &Local,
+) -> String {
+    let family = table.family;
     let mut text = no_rules(family);
     line(
         &mut text,
         format_args!("table {} swarmd_mesh {{", family.nft()),
     );
-    guarded(&mut text);
-    if told.underlay.is_encrypted() {
-        confined(&mut text, family);
+    guard_chains(&mut text);
+    if desired.underlay.is_encrypted() {
+        confinement_chain(&mut text, family);
     }
-    if !ways.clients.is_empty() || !ways.peers.is_empty() {
-        targets(&mut text, ways);
-        entrances(&mut text, ways);
-        missed(&mut text, ways);
-        untranslated(&mut text, ways);
-        marking(&mut text, family, tunnels(mesh, told.node).keys());
-        leaving(&mut text, family, told, local);
+    if !table.clients.is_empty() || !table.peers.is_empty() {
+        targets(&mut text, table);
+        entry_chains(&mut text, table);
+        missed_syn_chain(&mut text, table);
+        invalid_reply_chain(&mut text, table);
+        marking_chains(&mut text, family, tunnels(mesh, desired.node).keys());
+        snat_chain(&mut text, family, desired, local);
     }
     line(&mut text, format_args!("}}"));
     text
 }
 
 /// Keeps the packets of an encrypted mesh off the default route while its own routes are missing.
-fn confined(text: &mut String, family: Family) {
+fn confinement_chain(text: &mut String, family: Family) {
     let astray = format!("oifname != \"{TUNNEL}\" ct mark and {MARK_MASK} == {MARK}");
     let (ip, far_ends) = (family.nft(), family.subnet(FAR_ENDS, 18));
     line(
@@ -65,13 +69,13 @@ fn target_chain(protocol: Protocol, (address, port): Target) -> String {
 }
 
 /// Writes a chain for each target.
-fn targets(text: &mut String, ways: &Ways) {
-    let all = ways.clients.iter().chain(&ways.peers);
+fn targets(text: &mut String, table: &PortTargets) {
+    let all = table.clients.iter().chain(&table.peers);
     let targets = all.flat_map(|((protocol, _), targets)| targets.iter().map(|t| (*protocol, *t)));
     for (protocol, (address, port)) in targets.collect::<BTreeSet<_>>() {
         let (name, protocol) = (target_chain(protocol, (address, port)), protocol.name());
         let port = u16::try_from(port).unwrap_or_default();
-        let to = SocketAddr::new(ways.family.address(address), port);
+        let to = SocketAddr::new(table.family.address(address), port);
         line(
             text,
             format_args!("chain {name} {{ meta l4proto {protocol} dnat to {to}; }}"),
@@ -80,10 +84,10 @@ fn targets(text: &mut String, ways: &Ways) {
 }
 
 /// Writes a load balancing chain for each port, and returns the map from ports to chains.
-fn choices(
+fn balancing_chains(
     text: &mut String,
     (whose, first): (&str, &str),
-    ways: &BTreeMap<Port, Vec<Target>>,
+    table: &BTreeMap<Port, Vec<Target>>,
 ) -> String {
     let port = |((protocol, port), targets): (&Port, &Vec<Target>)| {
         let name = format!("{whose}_{}_{port}", protocol.name());
@@ -98,11 +102,11 @@ fn choices(
         line(text, format_args!("chain {name} {{ {first}{choice} }}"));
         format!("{} . {port} : goto {name}", protocol.name())
     };
-    list(ways.iter().map(port))
+    list(table.iter().map(port))
 }
 
 /// Returns a rule that matches a set, or nothing for an empty set, which nftables rejects.
-fn about(rule: &str, members: impl Iterator<Item = impl ToString>, then: &str) -> String {
+fn set_rule(rule: &str, members: impl Iterator<Item = impl ToString>, then: &str) -> String {
     match list(members.map(|member| member.to_string())) {
         none if none.is_empty() => none,
         members => format!("{rule} {{ {members} }} {then}; "),
@@ -111,16 +115,16 @@ fn about(rule: &str, members: impl Iterator<Item = impl ToString>, then: &str) -
 
 /// Returns the rules that skip bound ports on other addresses or interfaces. `unlike` builds the
 /// test for a mismatch.
-fn unbound(ways: &Ways, unlike: impl Fn(&Bind) -> Option<String>) -> String {
+fn unbound(table: &PortTargets, unlike: impl Fn(&Bind) -> Option<String>) -> String {
     let mut ports: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for ((protocol, port), bind) in &ways.bound {
+    for ((protocol, port), bind) in &table.bound {
         if let Some(test) = unlike(bind) {
             let member = format!("{} . {port}", protocol.name());
             ports.entry(test).or_default().push(member);
         }
     }
     let rule = |(test, ports): (String, Vec<String>)| {
-        about(
+        set_rule(
             &format!("{test} meta l4proto . th dport"),
             ports.iter(),
             "accept",
@@ -130,9 +134,9 @@ fn unbound(ways: &Ways, unlike: impl Fn(&Bind) -> Option<String>) -> String {
 }
 
 /// Returns the rules that exempt connections from the mesh by address.
-fn other_addresses(ways: &Ways) -> String {
-    let ip = ways.family.nft();
-    let spared = match ways.family {
+fn other_addresses(table: &PortTargets) -> String {
+    let ip = table.family.nft();
+    let spared = match table.family {
         Family::V4 => format!(
             "ip daddr 127.0.0.2-127.255.255.255 meta l4proto {{ tcp, udp }} th dport {DNS_PORT} \
              accept; "
@@ -144,37 +148,37 @@ fn other_addresses(ways: &Ways) -> String {
         Bind::Address(address) => Some(format!("{ip} daddr != {address}")),
         Bind::Any | Bind::Interface(_) => None,
     };
-    spared + &unbound(ways, unlike)
+    spared + &unbound(table, unlike)
 }
 
 /// Returns the rules that exempt connections from the mesh by input interface.
-fn other_interfaces(ways: &Ways) -> String {
-    unbound(ways, |bind| match bind {
+fn other_interfaces(table: &PortTargets) -> String {
+    unbound(table, |bind| match bind {
         Bind::Interface(name) => Some(format!("iifname != \"{name}\"")),
         Bind::Any | Bind::Address(_) => None,
     })
 }
 
 /// Writes the DNAT entry chains, which run before those of the engine.
-fn entrances(text: &mut String, ways: &Ways) {
+fn entry_chains(text: &mut String, table: &PortTargets) {
     let set_mark = format!("ct mark set {MARK}; ");
-    let clients = choices(text, ("client", &set_mark), &ways.clients);
+    let clients = balancing_chains(text, ("client", &set_mark), &table.clients);
     // Connections from peers keep the mark of their tunnel.
-    let peers = choices(text, ("peer", ""), &ways.peers);
+    let peers = balancing_chains(text, ("peer", ""), &table.peers);
     for (name, first, ports) in [
-        ("from_clients", other_addresses(ways), clients),
+        ("from_clients", other_addresses(table), clients),
         ("from_peers", String::new(), peers),
     ] {
         let ports = [ports].into_iter().filter(|ports| !ports.is_empty());
-        let ways = about("meta l4proto . th dport vmap", ports, "");
-        line(text, format_args!("chain {name} {{ {first}{ways}}}"));
+        let table = set_rule("meta l4proto . th dport vmap", ports, "");
+        line(text, format_args!("chain {name} {{ {first}{table}}}"));
     }
     line(
         text,
         format_args!(
             "chain arriving {{ type nat hook prerouting priority -101; \
              iifname \"{TUNNEL}\" goto from_peers; {}fib daddr type local goto from_clients; }}",
-            other_interfaces(ways)
+            other_interfaces(table)
         ),
     );
     line(
@@ -188,11 +192,11 @@ fn entrances(text: &mut String, ways: &Ways) {
 
 /// A SYN that arrives while the rules are replaced may miss both versions. Drop it instead of
 /// refusing it, so that the client retransmits.
-fn missed(text: &mut String, ways: &Ways) {
-    let ports = ways.clients.keys().filter(|port| port.0 == Protocol::Tcp);
+fn missed_syn_chain(text: &mut String, table: &PortTargets) {
+    let ports = table.clients.keys().filter(|port| port.0 == Protocol::Tcp);
     let first = "tcp flags & (syn | ack) == syn ct status & dnat == 0 tcp dport";
-    let drop = about(first, ports.map(|(_, port)| port), "drop");
-    let elsewhere = other_addresses(ways) + &other_interfaces(ways);
+    let drop = set_rule(first, ports.map(|(_, port)| port), "drop");
+    let elsewhere = other_addresses(table) + &other_interfaces(table);
     line(
         text,
         format_args!("chain missed {{ type filter hook input priority -2; {elsewhere}{drop}}}"),
@@ -201,13 +205,13 @@ fn missed(text: &mut String, ways: &Ways) {
 
 /// Drops replies outside the TCP window. They are not translated, so the client would reset the
 /// connection.
-fn untranslated(text: &mut String, ways: &Ways) {
-    let all = ways.clients.iter().chain(&ways.peers);
+fn invalid_reply_chain(text: &mut String, table: &PortTargets) {
+    let all = table.clients.iter().chain(&table.peers);
     let targets = all.filter(|(port, _)| port.0 == Protocol::Tcp);
     let targets: BTreeSet<_> = targets.flat_map(|(_, targets)| targets).collect();
-    let source = |(address, port): &Target| format!("{} . {port}", ways.family.address(*address));
-    let first = format!("ct state invalid {} saddr . tcp sport", ways.family.nft());
-    let drop = about(&first, targets.into_iter().map(source), "drop");
+    let source = |(address, port): &Target| format!("{} . {port}", table.family.address(*address));
+    let first = format!("ct state invalid {} saddr . tcp sport", table.family.nft());
+    let drop = set_rule(&first, targets.into_iter().map(source), "drop");
     line(
         text,
         format_args!("chain untranslated {{ type filter hook prerouting priority -151; {drop}}}"),
@@ -216,10 +220,14 @@ fn untranslated(text: &mut String, ways: &Ways) {
 
 /// Marks each connection with its tunnel, so that replies return through it. Packets to tasks are
 /// marked too, for engines that accept packets by mark.
-fn marking<'a>(text: &mut String, family: Family, peers: impl Iterator<Item = &'a Ipv4Addr>) {
+fn marking_chains<'a>(
+    text: &mut String,
+    family: Family,
+    peers: impl Iterator<Item = &'a Ipv4Addr>,
+) {
     let marks = peers.map(|peer| format!("{} : {}", mac(*peer), mark(*peer)));
     let new = format!("iifname \"{TUNNEL}\" ct state new ct mark set ether saddr map");
-    let (came_through, tasks) = (about(&new, marks, ""), towards_tasks(family));
+    let (came_through, tasks) = (set_rule(&new, marks, ""), towards_tasks(family));
     let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
     line(
         text,
@@ -238,36 +246,36 @@ fn marking<'a>(text: &mut String, family: Family, peers: impl Iterator<Item = &'
 }
 
 /// The addresses of the other machines.
-fn machines(told: &Told<'_>, family: Family) -> BTreeSet<IpAddr> {
-    let others = told
+fn machines(desired: &DesiredMesh<'_>, family: Family) -> BTreeSet<IpAddr> {
+    let others = desired
         .mesh
         .nodes
         .iter()
-        .filter(|(node, _)| **node != told.node);
-    let addresses = others.flat_map(|(_, gate)| {
-        let ipv6 = gate.ipv6_addresses.iter().copied().map(IpAddr::V6);
-        ipv6.chain(gate.host)
+        .filter(|(node, _)| **node != desired.node);
+    let addresses = others.flat_map(|(_, mesh_node)| {
+        let ipv6 = mesh_node.ipv6_addresses.iter().copied().map(IpAddr::V6);
+        ipv6.chain(mesh_node.host)
     });
     addresses.filter(|at| Family::of(*at) == family).collect()
 }
 
 /// Writes the SNAT rules for connections whose replies would otherwise be misrouted.
-fn leaving(text: &mut String, family: Family, told: &Told<'_>, local: &Local) {
-    let (ip, own) = (family.nft(), told.mesh.nodes.get(&told.node));
+fn snat_chain(text: &mut String, family: Family, desired: &DesiredMesh<'_>, local: &Local) {
+    let (ip, own) = (family.nft(), desired.mesh.nodes.get(&desired.node));
     // Masqueraded connections would end when the device is replaced to turn encryption on or off.
     let as_own = own.map(|own| format!("snat to {}", family.address(own.address)));
     let as_own = as_own.unwrap_or_else(|| "masquerade".to_owned());
     // A node drops packets that have its own address as their source.
     let to_peers = format!("oifname \"{TUNNEL}\" {ip} saddr");
-    let to_peers = about(&to_peers, machines(told, family).iter(), &as_own);
+    let to_peers = set_rule(&to_peers, machines(desired, family).iter(), &as_own);
     // A container would send replies for these subnets to its overlay network.
     let of_mesh = format!("ct mark and {MARK_MASK} == {MARK}");
     let look_alike = format!("oifname {} {of_mesh} {ip} saddr", towards_tasks(family));
-    let subnets = told
+    let subnets = desired
         .subnets
         .iter()
         .filter(|s| Family::of(s.base()) == family);
-    let look_alike = about(&look_alike, subnets, "masquerade");
+    let look_alike = set_rule(&look_alike, subnets, "masquerade");
     let (first, last) = match family {
         Family::V4 => (of_loopback(&as_own), between_containers(local)),
         // All that tasks send is masqueraded; see `uplink`.
@@ -293,7 +301,7 @@ fn between_containers(local: &Local) -> String {
     // A task drops packets from its own address. Bridged packets have no input device to match.
     let own: BTreeSet<_> = local.values().map(|(at, _)| *at).collect();
     let own = own.iter().map(|at| format!("{at} . {at}"));
-    let own = about("ct status dnat ip saddr . ip daddr", own, "masquerade");
+    let own = set_rule("ct status dnat ip saddr . ip daddr", own, "masquerade");
     // A container would reply directly to a neighbor on its bridge, bypassing NAT.
     let same = BRIDGES.map(|bridge| {
         format!("iifname \"{bridge}\" oifname \"{bridge}\" ct status dnat masquerade;")
@@ -302,7 +310,7 @@ fn between_containers(local: &Local) -> String {
 }
 
 /// Restricts the tunnels to published ports, and clamps the TCP segment size.
-fn guarded(text: &mut String) {
+fn guard_chains(text: &mut String) {
     for hook in ["input", "forward"] {
         line(
             text,

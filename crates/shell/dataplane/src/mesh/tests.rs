@@ -8,9 +8,9 @@ use overlay::{Attached, Backend, Gate, Mesh, MeshNews, News};
 use types::service::{Endpoint, PortConfig, Protocol};
 use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
-use super::Told;
+use super::DesiredMesh;
 use super::tunnel::{MARK, far_end, open};
-use super::ways::{Local, Ways};
+use super::ways::{Local, PortTargets};
 use crate::conntrack::Flow;
 use crate::family::Family;
 use crate::running::Stage;
@@ -23,7 +23,7 @@ fn task(n: u128) -> TaskId {
     TaskId::from_u128(n).unwrap()
 }
 
-fn gate(n: u8) -> Gate {
+fn mesh_node(n: u8) -> Gate {
     Gate {
         address: Ipv4Addr::new(169, 254, 64, n),
         host: Some([192, 0, 2, n].into()),
@@ -69,7 +69,7 @@ fn mesh() -> Mesh {
         vxlan_port: 4789,
     });
     attached.learn(News::Mesh(MeshNews {
-        nodes: vec![(node(1), Some(gate(1))), (node(2), Some(gate(2)))],
+        nodes: vec![(node(1), Some(mesh_node(1))), (node(2), Some(mesh_node(2)))],
         backends: vec![
             (task(10), backend(1, true)),
             (task(20), backend(2, true)),
@@ -81,15 +81,15 @@ fn mesh() -> Mesh {
 
 /// The IPv4 rules of node 1, on which nothing runs.
 fn rules(mesh: &Mesh) -> String {
-    let told = Told {
+    let desired = DesiredMesh {
         node: node(1),
         mesh,
         subnets: Vec::new(),
         underlay: overlay::Underlay::Plain,
         uplinks: BTreeSet::new(),
     };
-    let ways = Ways::find(mesh, node(1), &Local::new(), Family::V4);
-    super::rules::rules(&ways, (&told, mesh), &Local::new())
+    let table = PortTargets::find(mesh, node(1), &Local::new(), Family::V4);
+    super::rules::rules(&table, (&desired, mesh), &Local::new())
 }
 
 #[test]
@@ -100,12 +100,12 @@ fn one_task_with_a_narrow_scope_narrows_its_port_for_all_tasks() {
         mesh.backends.get_mut(&task(20)).unwrap().has_ipv6 = true;
         let idle = mesh.backends.get_mut(&task(30)).unwrap();
         Arc::make_mut(&mut idle.endpoint).ports[0].name = name.to_owned();
-        let ways = Ways::find(&mesh, node(1), &Local::new(), family);
-        let bind = ways
+        let table = PortTargets::find(&mesh, node(1), &Local::new(), family);
+        let bind = table
             .bound
             .get(&port)
             .map_or("*".to_owned(), ToString::to_string);
-        ways.clients.contains_key(&port).then_some(bind)
+        table.clients.contains_key(&port).then_some(bind)
     };
     for (name, ipv4, ipv6) in [
         ("web", Some("*"), Some("*")),
@@ -121,7 +121,7 @@ fn one_task_with_a_narrow_scope_narrows_its_port_for_all_tasks() {
 }
 
 #[test]
-fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
+fn clients_reach_all_serving_tasks_and_peers_only_local_ones() {
     let local = [
         (task(10), Ipv4Addr::new(172, 17, 0, 2)),
         (task(20), Ipv4Addr::new(172, 17, 0, 3)),
@@ -131,27 +131,27 @@ fn clients_are_led_to_every_task_that_serves_and_peers_to_those_here() {
     let port = (Protocol::Tcp, 8080);
     let here = (Ipv4Addr::new(172, 17, 0, 2), 80);
     let there = (Ipv4Addr::new(169, 254, 192, 3), 8080);
-    let ways = Ways::find(&mesh(), node(1), &local, Family::V4);
-    assert_eq!(ways.clients, [(port, vec![here, there])].into());
-    assert_eq!(ways.peers, [(port, vec![here])].into());
-    let ways = Ways::find(&mesh(), node(2), &local, Family::V4);
+    let table = PortTargets::find(&mesh(), node(1), &local, Family::V4);
+    assert_eq!(table.clients, [(port, vec![here, there])].into());
+    assert_eq!(table.peers, [(port, vec![here])].into());
+    let table = PortTargets::find(&mesh(), node(2), &local, Family::V4);
     assert_eq!(
-        ways.peers,
+        table.peers,
         [(port, vec![(Ipv4Addr::new(172, 17, 0, 3), 80)])].into()
     );
     // Other nodes may learn before this one that a local task serves.
-    let mut news = mesh();
-    news.backends.remove(&task(20));
-    let ways = Ways::find(&news, node(2), &local, Family::V4);
+    let mut stale = mesh();
+    stale.backends.remove(&task(20));
+    let table = PortTargets::find(&stale, node(2), &local, Family::V4);
     assert_eq!(
-        ways.peers,
+        table.peers,
         [(port, vec![(Ipv4Addr::new(172, 17, 0, 4), 80)])].into()
     );
-    assert_eq!(ways.clients, [(port, vec![there])].into());
+    assert_eq!(table.clients, [(port, vec![there])].into());
 }
 
 #[test]
-fn peers_that_are_late_are_led_to_the_task_that_still_listens() {
+fn stale_peers_fall_back_to_listening_task() {
     let mut mesh = mesh();
     mesh.backends.get_mut(&task(20)).unwrap().serves = false;
     let at = |n| Ipv4Addr::new(172, 17, 0, n);
@@ -160,15 +160,15 @@ fn peers_that_are_late_are_led_to_the_task_that_still_listens() {
             (task(20), (at(3), old)),
             (task(30), (at(4), Stage::Starting)),
         ];
-        let ways = Ways::find(&mesh, node(2), &local.into(), Family::V4);
-        assert_eq!(ways.peers[&(Protocol::Tcp, 8080)], [(at(expected), 80)]);
+        let table = PortTargets::find(&mesh, node(2), &local.into(), Family::V4);
+        assert_eq!(table.peers[&(Protocol::Tcp, 8080)], [(at(expected), 80)]);
     }
 }
 
 #[test]
 fn every_node_has_an_address_of_its_own_for_a_peer() {
-    let nodes = (1..16_383).map(|n| Ipv4Addr::from_bits(gate(0).address.to_bits() + n));
-    let peer = gate(7).address;
+    let nodes = (1..16_383).map(|n| Ipv4Addr::from_bits(mesh_node(0).address.to_bits() + n));
+    let peer = mesh_node(7).address;
     let ends: BTreeSet<_> = nodes.clone().map(|own| far_end(own, peer)).collect();
     assert_eq!(ends.len(), nodes.count());
     assert!(ends.iter().all(|end| end.octets() >= [169, 254, 192, 0]));
@@ -184,14 +184,18 @@ fn a_mesh_without_ports_lets_nothing_through_its_tunnels() {
 }
 
 #[test]
-fn answers_go_back_through_the_tunnel_that_the_question_came_through() {
+fn replies_return_through_the_same_tunnel() {
     let text = rules(&mesh());
     let mark = 0x5377_0000 + 64 * 256 + 2;
     assert!(
         text.contains(&format!("map {{ 02:0a:a9:fe:40:02 : {mark} }}")),
         "{text}"
     );
-    let tunnel = open(gate(1).address, gate(2).address, gate(2).host.unwrap());
+    let tunnel = open(
+        mesh_node(1).address,
+        mesh_node(2).address,
+        mesh_node(2).host.unwrap(),
+    );
     let back = format!("default via 169.254.64.2 dev vxmesh onlink table {mark}\n");
     assert!(tunnel.ip.contains(&back), "{}", tunnel.ip);
     assert!(tunnel.ip.contains(&format!(
@@ -200,12 +204,12 @@ fn answers_go_back_through_the_tunnel_that_the_question_came_through() {
 }
 
 #[test]
-fn only_flows_of_published_ports_that_lead_to_nobody_are_stale() {
-    let ways = Ways {
+fn only_flows_with_outdated_targets_are_stale() {
+    let table = PortTargets {
         clients: [((Protocol::Udp, 53), vec![(Ipv4Addr::new(172, 17, 0, 2), 5)])].into(),
-        ..Ways::none(Family::V4)
+        ..PortTargets::none(Family::V4)
     };
-    for (asked, target, mark, is_stale) in [
+    for (original, target, mark, is_stale) in [
         ("192.0.2.1:53", "172.17.0.2:5", MARK, false),
         ("192.0.2.1:53", "172.17.0.3:5", MARK, true),
         ("192.0.2.1:54", "172.17.0.2:5", MARK, true),
@@ -213,13 +217,13 @@ fn only_flows_of_published_ports_that_lead_to_nobody_are_stale() {
         ("192.0.2.9:53", "192.0.2.9:53", 0, false),
         ("192.0.2.1:54", "172.17.0.3:5", 0, false),
     ] {
-        let (asked, target) = (asked.parse().unwrap(), target.parse().unwrap());
+        let (original, target) = (original.parse().unwrap(), target.parse().unwrap());
         let flow = Flow {
-            asked,
+            original,
             target,
             mark,
         };
         let own = [Ipv4Addr::new(192, 0, 2, 1).into()];
-        assert_eq!(ways.is_stale(&flow, &own), is_stale, "{flow:?}");
+        assert_eq!(table.is_stale(&flow, &own), is_stale, "{flow:?}");
     }
 }

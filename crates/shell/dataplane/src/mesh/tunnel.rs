@@ -31,7 +31,7 @@ pub(crate) const MARK_MASK: u32 = 0xffff_0000;
 pub(crate) const RULE_PRIORITY: u32 = 5_377;
 
 /// The priorities of the rules that let other packets skip the mesh's two rules per node.
-const SHORT_CUT_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
+const SKIP_PRIORITIES: (u32, u32) = (RULE_PRIORITY - 1, RULE_PRIORITY + 1);
 
 /// The range of the far ends of tunnels, as large as that of the nodes' own addresses. It lies
 /// above those of clouds' metadata services.
@@ -64,13 +64,13 @@ pub(crate) fn far_end(own: Ipv4Addr, peer: Ipv4Addr) -> Ipv4Addr {
 pub(crate) fn tunnels(mesh: &Mesh, node: NodeId) -> Tunnels {
     let others = mesh.nodes.iter().filter(|(other, _)| **other != node);
     others
-        .filter_map(|(_, gate)| Some((gate.address, gate.host?)))
+        .filter_map(|(_, mesh_node)| Some((mesh_node.address, mesh_node.host?)))
         .collect()
 }
 
 /// Returns the rules that route replies through a tunnel. They use `protocol kernel`, because
 /// network managers delete other rules that they do not know.
-fn way_back(verb: &str, peer: Ipv4Addr) -> String {
+fn return_rules(verb: &str, peer: Ipv4Addr) -> String {
     let (mut text, mark) = (String::new(), mark(peer));
     for bridge in BRIDGES {
         let rule = format_args!("fwmark {mark} iif {bridge} lookup {mark} protocol kernel");
@@ -83,8 +83,8 @@ fn way_back(verb: &str, peer: Ipv4Addr) -> String {
 }
 
 /// Returns the rules that let unmarked packets skip the mesh's rules.
-pub(crate) fn short_cut(verb: &str) -> String {
-    let (from, to) = SHORT_CUT_PRIORITIES;
+pub(crate) fn skip_rules(verb: &str) -> String {
+    let (from, to) = SKIP_PRIORITIES;
     format!(
         "rule {verb} pref {to} nop protocol kernel\n\
          rule {verb} pref {from} not fwmark {MARK}/{MARK_MASK} goto {to} protocol kernel\n"
@@ -96,7 +96,7 @@ pub(crate) fn close(own: Ipv4Addr, peer: Ipv4Addr) -> Changes {
     let (mark, mac, far_end) = (mark(peer), mac(peer), far_end(own, peer));
     Changes {
         bridge: format!("fdb del {mac} dev {TUNNEL}\n"),
-        ip: way_back("del", peer)
+        ip: return_rules("del", peer)
             + &format!(
                 "route del default table {mark}\n\
                  route del {far_end}/32 dev {TUNNEL}\n\
@@ -108,7 +108,7 @@ pub(crate) fn close(own: Ipv4Addr, peer: Ipv4Addr) -> Changes {
 
 /// Removes the leftover rules of an earlier process, which [`open`] cannot replace.
 pub(crate) fn clear(peer: Ipv4Addr) -> String {
-    way_back("del", peer)
+    return_rules("del", peer)
 }
 
 /// Removes the return rules of all tunnels, given the output of `ip rule show`.
@@ -131,29 +131,29 @@ pub(crate) fn open(own: Ipv4Addr, peer: Ipv4Addr, host: IpAddr) -> Changes {
              route replace {peer}/32 dev {TUNNEL}\n\
              route replace {far_end}/32 via {peer} dev {TUNNEL} onlink\n\
              route replace default via {peer} dev {TUNNEL} onlink table {mark}\n"
-        ) + &way_back("add", peer),
+        ) + &return_rules("add", peer),
     }
 }
 
 /// Adds IPv6 to a tunnel that has none, for `ip -6`.
 pub(crate) fn open_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
     let (mark, mac, far_end) = (mark(peer), mac(peer), mapped(far_end(own, peer)));
-    let (way_back, peer) = (ipv6_way_back(peer), mapped(peer));
+    let (return_rules, peer) = (ipv6_return_rule(peer), mapped(peer));
     format!(
         "neigh replace {peer} lladdr {mac} dev {TUNNEL} nud permanent\n\
          route replace {peer}/128 dev {TUNNEL}\n\
          route replace {far_end}/128 via {peer} dev {TUNNEL}\n\
          route replace default via {peer} dev {TUNNEL} table {mark}\n\
-         rule add {way_back}\n"
+         rule add {return_rules}\n"
     )
 }
 
 /// Removes IPv6 from a tunnel. Each line may fail.
 pub(crate) fn close_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
     let (mark, far_end) = (mark(peer), mapped(far_end(own, peer)));
-    let (way_back, peer) = (ipv6_way_back(peer), mapped(peer));
+    let (return_rules, peer) = (ipv6_return_rule(peer), mapped(peer));
     format!(
-        "rule del {way_back}\n\
+        "rule del {return_rules}\n\
          route del default table {mark}\n\
          route del {far_end}/128 dev {TUNNEL}\n\
          route del {peer}/128 dev {TUNNEL}\n\
@@ -162,7 +162,7 @@ pub(crate) fn close_ipv6(own: Ipv4Addr, peer: Ipv4Addr) -> String {
 }
 
 /// Matches only the source addresses of tasks, because the outer VXLAN packet has the same mark.
-fn ipv6_way_back(peer: Ipv4Addr) -> String {
+fn ipv6_return_rule(peer: Ipv4Addr) -> String {
     let (tasks, mark) = (Family::V6.subnet(Ipv4Addr::UNSPECIFIED, 0), mark(peer));
     format!("pref {RULE_PRIORITY} from {tasks} fwmark {mark} lookup {mark} protocol kernel")
 }

@@ -26,7 +26,7 @@ pub(crate) type Local = BTreeMap<TaskId, (Ipv4Addr, Stage)>;
 
 /// The forwarding table of one node and address family.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Ways {
+pub(crate) struct PortTargets {
     pub(crate) family: Family,
     /// The targets for connections from clients.
     pub(crate) clients: BTreeMap<Port, Vec<Target>>,
@@ -69,7 +69,7 @@ fn key(port: &PortConfig) -> Port {
     (port.protocol, port.published_port)
 }
 
-impl Ways {
+impl PortTargets {
     /// No port is open.
     pub(crate) fn none(family: Family) -> Self {
         Self {
@@ -81,38 +81,40 @@ impl Ways {
     }
 
     pub(crate) fn find(mesh: &Mesh, node: NodeId, local: &Local, family: Family) -> Self {
-        let mut ways = Self::none(family);
+        let mut table = Self::none(family);
         // Fallback targets: peers may still send connections for a task that has just stopped
         // serving, or already for one that is about to serve.
-        let mut spare = BTreeMap::new();
+        let mut fallback = BTreeMap::new();
         let has_family = |(_, backend): &(_, &Backend)| family == Family::V4 || backend.has_ipv6;
         for (task, backend) in mesh.backends.iter().filter(has_family) {
             let here = local.get(task).filter(|_| backend.node == node);
             for port in backend.ports() {
                 let target = match backend.node == node {
                     true => here.map(|(at, _)| (*at, port.target_port)),
-                    false => way_to(mesh, node, backend.node).map(|at| (at, port.published_port)),
+                    false => {
+                        address_for(mesh, node, backend.node).map(|at| (at, port.published_port))
+                    }
                 };
                 let Some(target) = target else { continue };
                 if backend.serves {
-                    ways.clients.entry(key(port)).or_default().push(target);
+                    table.clients.entry(key(port)).or_default().push(target);
                 }
                 if let Some((_, stage)) = here {
-                    let way = match backend.serves {
-                        true => ways.peers.entry(key(port)).or_default(),
-                        false => spare
+                    let targets = match backend.serves {
+                        true => table.peers.entry(key(port)).or_default(),
+                        false => fallback
                             .entry((rank(*stage), key(port)))
                             .or_insert_with(Vec::new),
                     };
-                    way.push(target);
+                    targets.push(target);
                 }
             }
         }
-        for ((_, port), targets) in spare {
-            ways.peers.entry(port).or_insert(targets);
+        for ((_, port), targets) in fallback {
+            table.peers.entry(port).or_insert(targets);
         }
-        ways.narrow(scopes(mesh, node));
-        ways
+        table.narrow(scopes(mesh, node));
+        table
     }
 
     fn narrow(&mut self, scopes: BTreeMap<Port, Option<Bind>>) {
@@ -130,15 +132,18 @@ impl Ways {
 
     /// Keeps only the UDP ports.
     pub(crate) fn of_udp(mut self) -> Self {
-        for ways in [&mut self.clients, &mut self.peers] {
-            ways.retain(|(protocol, _), _| *protocol == Protocol::Udp);
+        for table in [&mut self.clients, &mut self.peers] {
+            table.retain(|(protocol, _), _| *protocol == Protocol::Udp);
         }
         self
     }
 
     /// Whether a flow has a target that a new flow would not get. `own` are the host's addresses.
     pub(crate) fn is_stale(&self, flow: &Flow, own: &[IpAddr]) -> bool {
-        let (address, port) = (flow.asked.ip(), (Protocol::Udp, flow.asked.port().into()));
+        let (address, port) = (
+            flow.original.ip(),
+            (Protocol::Udp, flow.original.port().into()),
+        );
         let is_bound_here = match self.bound.get(&port) {
             Some(Bind::Address(bound)) => address == *bound,
             _ => true,
@@ -149,7 +154,7 @@ impl Ways {
             let is_open = is_bound_here && own.contains(&address) && !is_spared;
             return self.clients.contains_key(&port) && is_open;
         }
-        let ways = match flow.mark {
+        let table = match flow.mark {
             MARK if !is_bound_here => return true,
             MARK => &self.clients,
             _ => &self.peers,
@@ -157,13 +162,16 @@ impl Ways {
         let is_its = |(at, port): &Target| {
             self.family.address(*at) == flow.target.ip() && *port == u32::from(flow.target.port())
         };
-        !ways.get(&port).is_some_and(|all| all.iter().any(is_its))
+        !table.get(&port).is_some_and(|all| all.iter().any(is_its))
     }
 }
 
 /// The address by which a node sends connections to another; `None` if it has no tunnel there.
-fn way_to(mesh: &Mesh, node: NodeId, other: NodeId) -> Option<Ipv4Addr> {
-    let other = mesh.nodes.get(&other).filter(|gate| gate.host.is_some())?;
+fn address_for(mesh: &Mesh, node: NodeId, other: NodeId) -> Option<Ipv4Addr> {
+    let other = mesh
+        .nodes
+        .get(&other)
+        .filter(|mesh_node| mesh_node.host.is_some())?;
     Some(far_end(mesh.nodes.get(&node)?.address, other.address))
 }
 

@@ -35,7 +35,7 @@ const ETHERNET_MTU: u16 = 1_500;
 const PEERS_PER_CALL: usize = 500;
 
 /// The current configuration of the interface.
-pub(super) struct Shown {
+pub(super) struct DeviceConfig {
     pub(super) key: KeyPair,
     pub(super) peers: Configured,
 }
@@ -93,7 +93,7 @@ pub(super) fn is_userspace() -> bool {
 }
 
 /// Takes over the interface, or creates it with `key` or a new one.
-pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<Shown, CommandError> {
+pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<DeviceConfig, CommandError> {
     let namespace = provide_namespace().await?;
     match namespace.within(move || show(port)).await {
         Ok(Some(shown)) => return Ok(shown),
@@ -107,7 +107,7 @@ pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<Shown, Comma
         Tool::Wg.run(&["set", NAME, "listen-port", &port.to_string()])?;
         set_key(&key)?;
         let peers = Configured::new();
-        Ok(Shown { key, peers })
+        Ok(DeviceConfig { key, peers })
     };
     let shown = namespace.within(configure).await?;
     tracing::info!(port, userspace = is_userspace(), "started WireGuard");
@@ -115,7 +115,7 @@ pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<Shown, Comma
 }
 
 /// Reads the configuration, or returns `None` if the setup is incomplete.
-fn show(port: u16) -> Result<Option<Shown>, CommandError> {
+fn show(port: u16) -> Result<Option<DeviceConfig>, CommandError> {
     let dump = Tool::Wg.run(&["show", NAME, "dump"])?;
     let mut lines = dump.lines();
     let own: Vec<_> = lines.next().unwrap_or_default().split('\t').collect();
@@ -124,7 +124,7 @@ fn show(port: u16) -> Result<Option<Shown>, CommandError> {
     };
     let is_here = host::mtu_of(NAME).is_some();
     let public = keys::parse(public).filter(|_| is_here && listens.parse() == Ok(port));
-    Ok(public.map(|public| Shown {
+    Ok(public.map(|public| DeviceConfig {
         key: KeyPair {
             private: private.to_owned(),
             public,
@@ -168,7 +168,7 @@ fn start_userspace() -> Result<(), CommandError> {
         .status()?;
     status.success().then_some(()).ok_or(CommandError::Failed {
         program: USERSPACE,
-        says: format!("{status}; check that /dev/net/tun exists"),
+        stderr: format!("{status}; check that /dev/net/tun exists"),
     })
 }
 
