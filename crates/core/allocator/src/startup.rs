@@ -9,7 +9,6 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use scheduler::constraint;
 use store::State;
 use types::options::{Dependency, DependencyCondition};
 use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};

@@ -54,9 +54,7 @@ pub(crate) fn entry_nodes(state: &State) -> impl Iterator<Item = NodeId> + '_ {
 
 pub(crate) fn is_entry(state: &State, node: NodeId) -> bool {
     let both = state.enabled_ingress().zip(state.nodes().get(node));
-    both.is_some_and(|(ingress, node)| {
-        scheduler::constraint::check_all(&ingress.settings.constraints, node)
-    })
+    both.is_some_and(|(ingress, node)| constraint::check_all(&ingress.settings.constraints, node))
 }
 
 fn has_route(state: &State, service: ServiceId, address: &str) -> bool {

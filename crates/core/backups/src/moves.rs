@@ -175,8 +175,7 @@ pub(crate) fn check_constraints(
     };
     for task in tasks_using(view, claims) {
         let mut all = task.spec().placement.iter().flat_map(|p| &p.constraints);
-        let holds =
-            |one: &String| scheduler::constraint::check_all(std::slice::from_ref(one), node);
+        let holds = |one: &String| constraint::check_all(std::slice::from_ref(one), node);
         if let Some(unmet) = all.find(|one| !holds(one)) {
             let (name, service) = (view.node_name(to), &task.service_annotations().name);
             return Err(Refusal::new(

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use scheduler::constraint;
 use store::State;
 use types::network::plain_address;
 use types::port_scope::Bind;

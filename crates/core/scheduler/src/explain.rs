@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use constraint::{affinity, images};
 use store::State;
 use types::network_status;
 use types::node::NETWORK_PLUGIN;
@@ -13,12 +14,10 @@ use types::options::Strategy;
 use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 
 use crate::account::NodeUsage;
-use crate::affinity;
+use crate::affinities::finds;
 use crate::candidates::{draw, seed_of};
-use crate::constraint;
 use crate::failures::{Failures, penalty, spec_key};
 use crate::filter::{self, Constraints, Counts, Filter, has_plugin};
-use crate::images;
 use crate::index::occupied;
 use crate::pinning;
 use crate::preempt;
@@ -357,7 +356,7 @@ impl<'a> Explainer<'a> {
         let affinities = self.constraints.affinities.iter().flatten();
         let without = Some(self.task.id);
         let affinities = affinities
-            .filter(|a| a.is_soft() && !a.holds(a.finds(self.view, node, without)))
+            .filter(|a| a.is_soft() && !a.holds(finds(a, self.view, node, without)))
             .map(ToString::to_string);
         constraints.chain(affinities).collect()
     }
@@ -367,7 +366,7 @@ impl<'a> Explainer<'a> {
         let without = Some(self.task.id);
         let affinities = self.constraints.affinities.iter().flatten();
         let mut hard = affinities.filter(|a| !a.is_soft());
-        hard.find(|a| !a.holds(a.finds(self.view, node, without)))
+        hard.find(|a| !a.holds(finds(a, self.view, node, without)))
     }
 
     /// Describes the first hard affinity that a node does not satisfy.

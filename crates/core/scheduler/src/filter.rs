@@ -3,12 +3,12 @@
 //! *Node filters* depend only on the node, and run first. Filters that depend on its tasks run
 //! last, so that "insufficient resources" counts only nodes that the task could otherwise use.
 
+use constraint::Constraint;
+use constraint::affinity::{self, Affinity};
 use types::node::NodeDescription;
 use types::{Availability, Node, NodeState};
 
 use crate::account::NodeUsage;
-use crate::affinity::{self, Affinity};
-use crate::constraint::{self, Constraint};
 use crate::requirements::{Plugin, Requirements, normal_arch};
 
 /// A filter. The variants are in evaluation order.

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use constraint::images;
 use types::{Node, NodeId, ServiceId, Task};
 
 use crate::account::NodeUsage;
-use crate::images;
 use crate::requirements::Load;
 
 /// The position of a node in the index. Positions are dense, and are reused after a removal.

@@ -7,16 +7,13 @@
 //! This crate reads no clock, does no I/O and never modifies the cluster state.
 
 mod account;
-pub mod affinity;
+mod affinities;
 mod anchors;
 mod candidates;
 mod classes;
-pub mod constraint;
 pub mod explain;
-pub mod expression;
 mod failures;
 mod filter;
-mod images;
 pub mod in_place;
 mod index;
 pub mod pinning;

@@ -4,7 +4,6 @@ use store::State;
 use types::{NodeId, Task};
 use volumes::{Binding, Conflict, Required};
 
-use crate::constraint;
 use crate::filter::Filter;
 
 /// Returns the nodes that a task's volumes require or prefer.

@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use constraint::affinity;
 use store::State;
 use types::options::Strategy;
 use types::{Node, NodeId, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp};
 
 use crate::account::NodeUsage;
-use crate::affinity;
+use crate::affinities;
 use crate::failures::{Failures, Tally, penalty};
 use crate::filter;
 use crate::index::occupied;
@@ -238,7 +239,7 @@ fn with_affinity(view: &State) -> BTreeSet<ServiceId> {
         let own = own.filter_map(|text| affinity::parse(text).ok());
         for affinity in own.filter(|a| !a.is_static()) {
             with_affinity.insert(service.id);
-            with_affinity.extend(affinity.services(view));
+            with_affinity.extend(affinities::services(&affinity, view));
             if affinity.selects_tasks() {
                 let named = view.tasks().iter().filter(|t| affinity.matches_task(t));
                 with_affinity.extend(named.filter_map(|t| t.service_id));

@@ -1,5 +1,6 @@
 //! Extracts a task's requirements and load from its spec.
 
+use constraint::Key;
 use run_options::{Gpus, Needs, RunOptions};
 use types::container::MountKind;
 use types::network_status::{SYSCTLS_OPTION, SYSCTLS_PLUGIN};
@@ -12,7 +13,6 @@ use types::task::RestartCondition;
 use types::{GenericResource, Task, TaskState, image, ingress, seed, standalone};
 use types::{dual_stack, port_scope};
 
-use crate::constraint::Key;
 use crate::spread::spread_keys;
 
 /// A port of a node.

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use constraint::affinity::Affinity;
 use store::State;
 use types::{Service, ServiceId, Task};
 
-use crate::affinity::Affinity;
+use crate::affinities;
 use crate::index::{NodeIndex, NodePos};
 
 /// Affinities to what runs on a node.
@@ -40,7 +41,7 @@ impl ResolvedAffinities {
     /// Looks up the matching services.
     pub(crate) fn resolve(&mut self, view: &State) {
         for resolved in &mut self.all {
-            resolved.services = resolved.affinity.services(view);
+            resolved.services = affinities::services(&resolved.affinity, view);
         }
     }
 
@@ -109,7 +110,7 @@ impl ResolvedAffinities {
 impl ResolvedAffinity {
     fn holds(&self, index: &NodeIndex, view: &State, pos: NodePos) -> bool {
         let found = if self.affinity.selects_tasks() {
-            self.affinity.finds_task(view, index.entry(pos).id, None)
+            affinities::finds_task(&self.affinity, view, index.entry(pos).id, None)
         } else {
             let mut services = self.services.iter();
             services.any(|id| index.service_tasks(Some(*id), pos) > 0)

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use constraint::images;
 use store::{Action, Change, Diff, Guard, Plan, State, Step};
 use types::ClusterOptions;
 use types::container::Mount;
@@ -23,7 +24,6 @@ use crate::anchors::PinnedTasks;
 use crate::candidates::{Search, seed_of};
 use crate::classes::{ClassId, Classes, Verdict};
 use crate::failures::{Failures, SpecKey};
-use crate::images;
 use crate::index::{NodeIndex, NodePos, ServiceKey, occupied};
 use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
 use crate::queue::{GroupKey, Priority, Queue};

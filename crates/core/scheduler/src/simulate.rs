@@ -16,7 +16,7 @@ use types::{
     Task, TaskId, TaskSpec, TaskState, Timestamp,
 };
 
-use crate::{Scheduler, constraint, in_place};
+use crate::{Scheduler, in_place};
 
 /// The maximum number of update batches. Larger updates are simulated with a higher parallelism, to
 /// bound the response time.

@@ -6,12 +6,11 @@ use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
+use constraint::Key;
 use types::Node;
 use types::options::Strategy;
 use types::task::PlacementPreference;
 
-use crate::constraint::Key;
-use crate::expression::label_key;
 use crate::index::NodePos;
 
 /// The rank of a node for a task. Lower is better.
@@ -87,7 +86,7 @@ pub(crate) type Candidate = (Rank, NodePos);
 pub(crate) fn spread_keys(preferences: &[PlacementPreference]) -> Vec<Key> {
     preferences
         .iter()
-        .filter_map(|PlacementPreference::Spread { descriptor }| label_key(descriptor))
+        .filter_map(|PlacementPreference::Spread { descriptor }| Key::parse_label(descriptor))
         .collect()
 }
 

@@ -338,7 +338,7 @@ fn standalone_containers_need_plugin_and_obey_label_anti_affinity() {
     );
     let mut old = world.task(tasks[0]).clone();
     let labels = &mut old.annotations.get_or_insert_default().labels;
-    labels.insert(crate::affinity::REPLACED_LABEL.into(), String::new());
+    labels.insert(constraint::affinity::REPLACED_LABEL.into(), String::new());
     let successor = types::Task {
         id: task_id(4),
         ..world.task(tasks[2]).clone()

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use constraint::affinity;
 use proptest::prelude::*;
 use store::State;
 use types::node::IMAGES_LABEL;
@@ -12,8 +13,6 @@ use types::options::Strategy as Ranking;
 use types::task::PlacementPreference;
 use types::{NodeId, Runtime, ServiceSpec, Task, TaskId, TaskState};
 
-use crate::affinity;
-use crate::constraint;
 use crate::requirements::host_ports;
 use crate::tests::fixtures::*;
 

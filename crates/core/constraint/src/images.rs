@@ -10,7 +10,7 @@ use types::node::IMAGES_LABEL;
 const IMPLIED: [&str; 3] = ["docker.io/library/", "docker.io/", "index.docker.io/"];
 
 /// Returns the images that a node reports, each with its tag or the digest that it was pulled by.
-pub(crate) fn held(node: &Node) -> impl Iterator<Item = &str> {
+pub fn held(node: &Node) -> impl Iterator<Item = &str> {
     let described = node.description.as_deref();
     let label = described.and_then(|d| d.engine.labels.get(IMAGES_LABEL));
     label
@@ -30,7 +30,7 @@ pub(crate) fn without_tag(image: &str) -> &str {
 }
 
 /// Returns the names under which a node may report an image: by digest first, then by tag.
-pub(crate) fn reported(reference: &str) -> impl Iterator<Item = String> {
+pub fn reported(reference: &str) -> impl Iterator<Item = String> {
     let pinned = reference.split_once('@');
     let by_digest =
         pinned.map(|(name, digest)| format!("{}@{digest}", without_tag(explicit(name))));

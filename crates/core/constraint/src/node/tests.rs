@@ -1,8 +1,33 @@
 //! Tests of the constraint language, including its compatibility with SwarmKit.
 
+use types::node::{NodeDescription, Platform};
+use types::{NodeId, NodeRole, NodeSpec};
+
 use super::*;
-use crate::tests::fixtures::{labelled, node};
-use types::NodeRole;
+
+fn node(n: u128) -> Node {
+    let description = NodeDescription {
+        hostname: format!("host-{n}"),
+        platform: Platform {
+            architecture: "x86_64".into(),
+            os: "linux".into(),
+        },
+        ..NodeDescription::default()
+    };
+    Node {
+        description: Some(description.into()),
+        ..Node::new(
+            NodeId::from_u128((1 << 127) + n).unwrap(),
+            NodeSpec::default(),
+        )
+    }
+}
+
+fn labelled(n: u128, key: &str, value: &str) -> Node {
+    let mut node = node(n);
+    node.spec.annotations.labels = [(key.into(), value.into())].into();
+    node
+}
 
 fn holds(text: &str, node: &Node) -> bool {
     matches(&parse(text).expect(text), node)

@@ -9,8 +9,9 @@ use std::fmt;
 
 use types::{Node, Subnet};
 
-use crate::expression::{self, Expression, ExpressionKey, LabelKeys, Pattern, Problem};
-pub use crate::expression::{Operator, ParseError, Strength};
+use crate::expression::{
+    self, Expression, ExpressionKey, LabelKeys, Operator, ParseError, Pattern, Problem,
+};
 
 /// The prefixes of keys that name a label.
 const NODE_LABEL: &str = "node.labels.";
@@ -149,6 +150,11 @@ impl Constraint {
 }
 
 impl Key {
+    /// Parses `node.labels.NAME` or `engine.labels.NAME`. Returns `None` for any other key.
+    pub fn parse_label(text: &str) -> Option<Self> {
+        expression::label_key(text)
+    }
+
     /// Returns a node's value for this key, or an empty string.
     pub fn read<'a>(&self, node: &'a Node) -> Cow<'a, str> {
         let described = node.description.as_deref();

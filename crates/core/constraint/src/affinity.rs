@@ -7,20 +7,16 @@
 //!
 //! This module matches single objects. The scheduler determines which of them are on a node.
 
-use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 
-use store::State;
 use types::container::MountKind;
 use types::naming::task_name;
-use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
+use types::{Node, Service, Task};
 
 use crate::expression::{
     self, Expression, ExpressionKey, LabelKeys, Operator, ParseError, Pattern, Strength,
 };
 use crate::images;
-use crate::index::occupied;
 
 /// A parsed affinity.
 pub type Affinity = Expression<Key, Pattern>;
@@ -113,27 +109,27 @@ impl Affinity {
     }
 
     /// Whether the result depends only on the node, and not on its tasks.
-    pub(crate) fn is_static(&self) -> bool {
+    pub fn is_static(&self) -> bool {
         self.key == Key::Image
     }
 
     /// Whether the key selects individual tasks rather than services.
-    pub(crate) fn selects_tasks(&self) -> bool {
+    pub fn selects_tasks(&self) -> bool {
         matches!(self.key, Key::Task | Key::ContainerLabel(_))
     }
 
     /// Whether the affinity is satisfied, given whether the node has a matching object.
-    pub(crate) fn holds(&self, found: bool) -> bool {
+    pub fn holds(&self, found: bool) -> bool {
         self.operator.holds(found)
     }
 
     /// Whether the node reports a matching image.
-    pub(crate) fn matches_node_images(&self, node: &Node) -> bool {
+    pub fn matches_node_images(&self, node: &Node) -> bool {
         images::held(node).any(|image| self.names_image(image))
     }
 
     /// Whether a service matches, by its name, ID, labels or volumes.
-    pub(crate) fn matches_service(&self, service: &Service) -> bool {
+    pub fn matches_service(&self, service: &Service) -> bool {
         let spec = &service.spec;
         match &self.key {
             Key::Service => {
@@ -155,24 +151,8 @@ impl Affinity {
         }
     }
 
-    /// Returns the services that an affinity matches.
-    pub(crate) fn services(&self, view: &State) -> BTreeSet<ServiceId> {
-        if self.is_static() || self.selects_tasks() {
-            return BTreeSet::new();
-        }
-        let all = view.services().iter();
-        all.filter(|s| self.matches_service(s))
-            .map(|s| s.id)
-            .collect()
-    }
-
-    /// Whether a matching task other than `without` is active on the node.
-    pub(crate) fn finds_task(&self, view: &State, node: NodeId, without: Option<TaskId>) -> bool {
-        there(view, node, without).any(|t| self.matches_task(t))
-    }
-
     /// Whether a task matches, by its name, ID or container labels.
-    pub(crate) fn matches_task(&self, task: &Task) -> bool {
+    pub fn matches_task(&self, task: &Task) -> bool {
         if let Key::ContainerLabel(name) = &self.key {
             let own = |name| task.labels().and_then(|labels| labels.get(name));
             let label = own(name.as_str()).or_else(|| task.spec().container()?.labels.get(name));
@@ -186,31 +166,6 @@ impl Affinity {
             || self.value.matches(&id)
             || short.is_some_and(|s| self.value.matches(s))
     }
-
-    /// Whether the node has a matching object, ignoring the task `without`. Needs no index.
-    pub(crate) fn finds(&self, view: &State, node: &Node, without: Option<TaskId>) -> bool {
-        match self.key {
-            Key::Image => self.matches_node_images(node),
-            Key::Task | Key::ContainerLabel(_) => self.finds_task(view, node.id, without),
-            Key::Service | Key::Volume | Key::ServiceLabel(_) => {
-                let there = there(view, node.id, without);
-                let services: BTreeSet<ServiceId> = there.filter_map(|t| t.service_id).collect();
-                let services = services.into_iter();
-                let mut services = services.filter_map(|id| view.services().get(id));
-                services.any(|s: &Arc<Service>| self.matches_service(s))
-            }
-        }
-    }
-}
-
-/// Returns the tasks that count for affinities: those that occupy the node and are not stopping.
-fn there(view: &State, node: NodeId, without: Option<TaskId>) -> impl Iterator<Item = &Arc<Task>> {
-    let counts = move |task: &&Arc<Task>| {
-        occupied(task).is_some()
-            && task.desired_state <= TaskState::Complete
-            && Some(task.id) != without
-    };
-    view.tasks().on_node(node).filter(counts)
 }
 
 impl fmt::Display for Key {
