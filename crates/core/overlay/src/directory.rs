@@ -5,12 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use types::{Network, NetworkId, NodeId, TaskId};
+use types::{Network, NodeId, TaskId};
 
-use crate::encryption::Encryption;
-use crate::mesh::{Mesh, MeshNews};
-use crate::names::NameKind;
-use crate::news::News;
+use crate::engine_names::{attached_network_name, engine_network_name};
 use crate::reserved::NetworkReservations;
 
 /// A task or standalone container on a network.
@@ -60,113 +57,6 @@ pub struct Directory {
     pub(crate) reserved: NetworkReservations,
 }
 
-/// All networks that the tasks of a node are on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: NodeNetworks
-pub struct Attached {
-    /// The node.
-    pub node: NodeId,
-    /// The [registry version](crate::Registry::version) of the last update, or 0 if unknown.
-    pub version: u64,
-    /// The networks, by ID.
-    pub networks: BTreeMap<NetworkId, Arc<Directory>>,
-    /// The routing mesh, if this node is part of it.
-    pub mesh: Option<Arc<Mesh>>,
-    /// Present while the cluster uses WireGuard.
-    pub encryption: Option<Encryption>,
-    /// The data path address of this node, once an update has included it.
-    pub(crate) host: Option<IpAddr>,
-}
-
-impl Attached {
-    /// A node that is on no network.
-    pub fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            version: 0,
-            networks: BTreeMap::new(),
-            mesh: None,
-            encryption: None,
-            host: None,
-        }
-    }
-
-    /// Extracts this node's data path address from an update.
-    fn own_host(&self, update: &News) -> Option<IpAddr> {
-        match update {
-            News::Changed { entries, .. } => {
-                let mut own = entries.iter().filter(|(_, entry)| entry.node == self.node);
-                own.find_map(|(_, entry)| entry.host)
-            }
-            News::Mesh(MeshNews { nodes, .. }) => {
-                let (_, mesh_node) = nodes.iter().find(|(node, _)| *node == self.node)?;
-                mesh_node.as_ref()?.host
-            }
-            _ => None,
-        }
-    }
-
-    /// Applies an update from the leader.
-    // RENAME: apply
-    pub fn learn(&mut self, update: News) {
-        self.host = self.own_host(&update).or(self.host);
-        match update {
-            News::Joined {
-                network,
-                vxlan_port,
-            } if network.spec.ingress => {
-                self.mesh = Some(Arc::new(Mesh::new(network, vxlan_port)));
-            }
-            News::Joined {
-                network,
-                vxlan_port,
-            } => {
-                let id = network.id;
-                let directory = Directory::new(network, vxlan_port);
-                self.networks.insert(id, Arc::new(directory));
-            }
-            News::Changed {
-                network,
-                entries,
-                gone,
-            } => {
-                let Some(directory) = self.networks.get_mut(&network) else {
-                    return;
-                };
-                let directory = Arc::make_mut(directory);
-                gone.iter().for_each(|address| directory.remove(*address));
-                for (address, entry) in entries {
-                    directory.insert(address, entry);
-                }
-            }
-            News::Reserved { network, services } => {
-                let Some(directory) = self.networks.get_mut(&network) else {
-                    return;
-                };
-                let reserved = &mut Arc::make_mut(directory).reserved;
-                for (service, names) in services {
-                    match names {
-                        Some(names) => reserved.insert(service, names),
-                        None => reserved.remove(&service),
-                    };
-                }
-            }
-            News::Mesh(update) => {
-                let mesh = self.mesh.as_mut();
-                mesh.into_iter()
-                    .for_each(|mesh| Arc::make_mut(mesh).apply(update.clone()));
-            }
-            News::Encryption(update) => {
-                self.encryption = Encryption::apply(self.encryption.take(), update);
-            }
-            News::Left(network) => {
-                self.networks.remove(&network);
-                self.mesh.take_if(|mesh| mesh.network.id == network);
-            }
-        }
-    }
-}
-
 impl Directory {
     /// Creates an empty directory.
     pub fn new(network: Arc<Network>, vxlan_port: u16) -> Self {
@@ -196,7 +86,7 @@ impl Directory {
         all
     }
 
-    fn insert(&mut self, address: Ipv4Addr, entry: Entry) {
+    pub(crate) fn insert(&mut self, address: Ipv4Addr, entry: Entry) {
         self.remove(address);
         for (name, kind) in entry.names(&self.network) {
             self.names.entry(name).or_default().insert(address, kind);
@@ -204,7 +94,7 @@ impl Directory {
         self.entries.insert(address, entry);
     }
 
-    fn remove(&mut self, address: Ipv4Addr) {
+    pub(crate) fn remove(&mut self, address: Ipv4Addr) {
         debug_assert!(
             !self.entries.is_empty() || self.names.is_empty(),
             "names go with their tasks"
@@ -220,5 +110,59 @@ impl Directory {
                 }
             }
         }
+    }
+}
+
+/// The kind of a DNS name, which determines the address that an endpoint contributes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NameKind {
+    Task,
+    Service,
+    AllTasks,
+    Host,
+}
+
+impl Entry {
+    /// Whether this is a standalone container.
+    pub fn is_attachment(&self) -> bool {
+        !self.endpoint.is_empty()
+    }
+
+    /// Returns the name of the network in this endpoint's engine.
+    pub fn engine_network_name(&self, network: &Network) -> String {
+        if self.is_attachment() {
+            return attached_network_name(network);
+        }
+        engine_network_name(network, &self.service, !self.hostname.is_empty())
+    }
+
+    pub(crate) fn reverse_name(&self, network: &Network) -> String {
+        format!("{}.{}", self.name, self.engine_network_name(network))
+    }
+
+    /// Returns all DNS names of the endpoint, in lowercase. A later duplicate takes precedence.
+    pub(crate) fn names(&self, network: &Network) -> Vec<(String, NameKind)> {
+        let mut names = Vec::new();
+        let mut add = |name: &str, kind| {
+            names.extend((!name.is_empty()).then(|| (name.to_lowercase(), kind)));
+        };
+        add(&self.hostname, NameKind::Host);
+        add(&self.container, NameKind::Host);
+        if self.is_attachment() {
+            for own in self.aliases.iter().chain([&self.name]) {
+                add(own, NameKind::Service);
+            }
+            add(&self.reverse_name(network), NameKind::Task);
+            return names;
+        }
+        for service in self.aliases.iter().chain([&self.service]) {
+            add(service, NameKind::Service);
+            add(&format!("tasks.{service}"), NameKind::AllTasks);
+        }
+        let slot = self.name.rsplit_once('.').map_or("", |(slot, _)| slot);
+        for own in [slot, &self.name, &self.reverse_name(network)] {
+            add(own, NameKind::Task);
+        }
+        names
     }
 }

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::State;
 use types::{NodeId, NodeState, Task};
 
-use crate::registry::{Registry, serves};
+use crate::data_path::serves;
+use crate::registry::Registry;
 
 /// The progress of one node.
 #[derive(Debug, Clone, Copy, Default)]

@@ -8,9 +8,8 @@ use store::State;
 use types::data_path::{PublicKey, TrafficEncryption, wireguard_port};
 use types::{Network, Node, NodeId, NodeState};
 
-use crate::directory::Attached;
-use crate::mesh::{differences, put};
-use crate::registry::data_path_port;
+use crate::data_path::data_path_port;
+use crate::diff::{differences, put};
 
 /// How a cluster uses WireGuard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,20 +152,6 @@ impl Encryption {
             put(&mut peers, node, peer);
         }
         update.settings.map(|settings| Self { settings, peers })
-    }
-}
-
-impl Attached {
-    /// Returns the underlay of a network or of the routing mesh.
-    pub fn underlay(&self, network: &Network) -> Underlay {
-        if !Encryption::covers(self.encryption.as_ref(), network) {
-            return match self.host {
-                Some(IpAddr::V6(_)) => Underlay::PlainIpv6,
-                _ => Underlay::Plain,
-            };
-        }
-        let peers = self.encryption.iter().flat_map(|known| &known.peers);
-        Underlay::Encrypted(peers.map(|(node, peer)| (*node, peer.address)).collect())
     }
 }
 

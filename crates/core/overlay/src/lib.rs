@@ -6,26 +6,35 @@
 //!
 //! This crate does no I/O. `allocator` assigns the addresses, and `dataplane` programs the kernel.
 
+mod data_path;
+mod diff;
 mod directory;
+mod dns;
 mod drain;
 mod encryption;
+mod engine_names;
 mod mesh;
-mod names;
-mod news;
+mod node_networks;
 mod registry;
 mod reserved;
+mod subscription;
+mod update;
 
 #[cfg(test)]
 mod tests;
 
-pub use directory::{Attached, Directory, Entry};
+pub use data_path::{VXLAN_PORT_DEFAULT, data_path_port};
+pub use directory::{Directory, Entry};
+pub use dns::Upstream;
 pub use drain::{Receipts, is_draining};
 pub use encryption::{Encryption, EncryptionNews, EncryptionSettings, KeyStep, Peer, Underlay};
-pub use mesh::{Backend, Gate, Mesh, MeshNews};
-pub use names::{
-    ATTACHED_SUFFIX, SHORT_ID_LEN, Upstream, attached_network_name, engine_network_name,
+pub use engine_names::{
+    ATTACHED_SUFFIX, SHORT_ID_LEN, attached_network_name, engine_network_name,
     read_attached_network_name,
 };
-pub use news::{News, Told, UPDATE_ENTRIES_MAX};
-pub use registry::{Registry, VXLAN_PORT_DEFAULT, data_path_port};
+pub use mesh::{Backend, Gate, Mesh, MeshNews};
+pub use node_networks::Attached;
+pub use registry::Registry;
 pub use reserved::{Reservation, ReservedNames};
+pub use subscription::{Told, UPDATE_ENTRIES_MAX};
+pub use update::News;

@@ -5,14 +5,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use store::State;
 use types::network::plain_address;
 use types::port_scope::Bind;
 use types::service::{Endpoint, PortConfig, PublishMode};
 use types::{Network, NetworkId, Node, NodeId, NodeState, Task, TaskId};
 
-use crate::registry::{answers_probes, host_of, serves};
+use crate::data_path::{answers_probes, host_of, serves};
+use crate::diff::{differences, put};
 
 /// The state of the routing mesh. Every participating node has a full copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,34 +168,4 @@ impl Gate {
 fn published(endpoint: &Endpoint) -> impl Iterator<Item = &PortConfig> {
     let ports = endpoint.ports.iter();
     ports.filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port != 0)
-}
-
-/// Inserts a value, or removes the key for `None`. Returns whether the map changed.
-pub(crate) fn put<K: Ord + Clone, V: Clone + PartialEq>(
-    map: &mut OrdMap<K, V>,
-    key: K,
-    value: Option<V>,
-) -> bool {
-    if map.get(&key) == value.as_ref() {
-        return false;
-    }
-    match value {
-        Some(value) => map.insert(key, value),
-        None => map.remove(&key),
-    };
-    true
-}
-
-pub(crate) fn differences<K: Ord + Clone, V: Clone + PartialEq>(
-    old: &OrdMap<K, V>,
-    new: &OrdMap<K, V>,
-) -> Vec<(K, Option<V>)> {
-    let difference = |difference: DiffItem<'_, '_, K, V>| match difference {
-        DiffItem::Add(key, value)
-        | DiffItem::Update {
-            new: (key, value), ..
-        } => (key.clone(), Some(value.clone())),
-        DiffItem::Remove(key, _) => (key.clone(), None),
-    };
-    old.diff(new).map(difference).collect()
 }

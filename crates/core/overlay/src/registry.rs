@@ -8,26 +8,17 @@ use store::{Change, State};
 use template::spec::{TemplateContext, expand_text};
 use types::naming::STACK_LABEL;
 use types::network::plain_address;
-use types::network_status;
 use types::{
     Attachment, Network, NetworkId, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp,
 };
 
+use crate::data_path::{answers_probes, data_path_port, host_of, serves};
+use crate::diff::put;
 use crate::directory::Entry;
 use crate::encryption::{Encryption, Peer};
-use crate::mesh::{Backend, Gate, Mesh, MeshNews, is_reachable, put};
-use crate::names::SHORT_ID_LEN;
+use crate::engine_names::SHORT_ID_LEN;
+use crate::mesh::{Backend, Gate, Mesh, MeshNews, is_reachable};
 use crate::reserved::Reservations;
-
-/// The default data path port, which is IANA's port for VXLAN.
-pub const VXLAN_PORT_DEFAULT: u16 = 4_789;
-
-/// The UDP port of the cluster's VXLAN traffic.
-pub fn data_path_port(view: &State) -> u16 {
-    let port = view.cluster().map(|cluster| cluster.vxlan_udp_port);
-    let port = port.and_then(|port| u16::try_from(port).ok());
-    port.filter(|port| *port != 0).unwrap_or(VXLAN_PORT_DEFAULT)
-}
 
 /// The endpoints of all networks. A clone is a cheap snapshot.
 #[derive(Debug, Clone)]
@@ -424,11 +415,6 @@ impl PartialEq for Member {
     }
 }
 
-/// Whether a task should get new connections: it is running and not asked to stop.
-pub(crate) fn serves(task: &Task) -> bool {
-    task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
-}
-
 /// Whether a task is on a network and on a node.
 fn is_placed(task: &Task) -> bool {
     !task.networks.is_empty() && task.is_active() && task.node_id.is_some()
@@ -456,15 +442,4 @@ fn reachability(node: &Node) -> Reachability {
         is_up: node.status.state != NodeState::Down,
         answers_probes: answers_probes(node),
     }
-}
-
-pub(crate) fn answers_probes(node: &Node) -> bool {
-    node.status.state != NodeState::Down && network_status::answers_probes(node)
-}
-
-/// Returns a node's data path address, if other nodes can reach it.
-pub(crate) fn host_of(node: &Node) -> Option<IpAddr> {
-    let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    let host = node.data_path_ip();
-    host.filter(|ip| !ip.is_loopback() && !is_link_local(ip))
 }

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use store::State;
 use types::naming::STACK_LABEL;
 use types::{NetworkId, Service, ServiceId};
@@ -78,16 +77,4 @@ fn names_of(service: &Service, view: &State) -> Vec<(NetworkId, Arc<ReservedName
         Some((network.id, Arc::new(names)))
     });
     on_network.collect()
-}
-
-/// Returns the difference between two sets of reserved names.
-pub(crate) fn changes(old: &NetworkReservations, new: &NetworkReservations) -> Vec<Reservation> {
-    let change = |difference: DiffItem<'_, '_, ServiceId, Arc<ReservedNames>>| match difference {
-        DiffItem::Add(id, names)
-        | DiffItem::Update {
-            new: (id, names), ..
-        } => (*id, Some(names.clone())),
-        DiffItem::Remove(id, _) => (*id, None),
-    };
-    old.diff(new).map(change).collect()
 }

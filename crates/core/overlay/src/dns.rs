@@ -17,52 +17,11 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use types::NetworkId;
 use types::dual_stack::DualStack;
-use types::{Network, NetworkId};
 
-use crate::directory::{Attached, Directory, Entry};
-
-/// The length of a short ID, as Docker prints it.
-pub const SHORT_ID_LEN: usize = 12;
-
-/// Returns the engine's name for an overlay network, for a task of `service`. It includes the ID,
-/// because the engine may have a local network of the same name.
-///
-/// The engine resolves the host names on its networks before it queries the cluster. A service that
-/// sets a host name therefore gets a separate engine network.
-pub fn engine_network_name(network: &Network, service: &str, has_hostname: bool) -> String {
-    let (name, id) = (&network.spec.annotations.name, network.id.to_string());
-    let shared = format!("{name}.{id:.SHORT_ID_LEN$}");
-    match has_hostname {
-        true => format!("{shared}.{service}"),
-        false => shared,
-    }
-}
-
-/// The suffix of the names from [`attached_network_name`].
-pub const ATTACHED_SUFFIX: &str = ".attached";
-
-/// Returns the engine's name for an overlay network, for standalone containers. They get a separate
-/// engine network, so that the engine does not resolve their names for tasks.
-pub fn attached_network_name(network: &Network) -> String {
-    let name = &network.spec.annotations.name;
-    format!("{name}.{}{ATTACHED_SUFFIX}", network.id)
-}
-
-/// Parses a name from [`attached_network_name`] into the network's name and ID.
-pub fn read_attached_network_name(of_engine: &str) -> Option<(&str, NetworkId)> {
-    let (name, id) = of_engine.strip_suffix(ATTACHED_SUFFIX)?.rsplit_once('.')?;
-    Some((name, id.parse().ok()?))
-}
-
-/// The kind of a DNS name, which determines the address that an endpoint contributes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NameKind {
-    Task,
-    Service,
-    AllTasks,
-    Host,
-}
+use crate::directory::{Directory, Entry, NameKind};
+use crate::node_networks::Attached;
 
 /// An endpoint that has the queried name.
 struct Match<'a> {
@@ -237,50 +196,5 @@ impl Match<'_> {
             NameKind::AllTasks => serving,
             NameKind::Service => serving.map(|own| self.entry.virtual_ip.unwrap_or(own)),
         }
-    }
-}
-
-impl Entry {
-    /// Whether this is a standalone container.
-    pub fn is_attachment(&self) -> bool {
-        !self.endpoint.is_empty()
-    }
-
-    /// Returns the name of the network in this endpoint's engine.
-    pub fn engine_network_name(&self, network: &Network) -> String {
-        if self.is_attachment() {
-            return attached_network_name(network);
-        }
-        engine_network_name(network, &self.service, !self.hostname.is_empty())
-    }
-
-    fn reverse_name(&self, network: &Network) -> String {
-        format!("{}.{}", self.name, self.engine_network_name(network))
-    }
-
-    /// Returns all DNS names of the endpoint, in lowercase. A later duplicate takes precedence.
-    pub(crate) fn names(&self, network: &Network) -> Vec<(String, NameKind)> {
-        let mut names = Vec::new();
-        let mut add = |name: &str, kind| {
-            names.extend((!name.is_empty()).then(|| (name.to_lowercase(), kind)));
-        };
-        add(&self.hostname, NameKind::Host);
-        add(&self.container, NameKind::Host);
-        if self.is_attachment() {
-            for own in self.aliases.iter().chain([&self.name]) {
-                add(own, NameKind::Service);
-            }
-            add(&self.reverse_name(network), NameKind::Task);
-            return names;
-        }
-        for service in self.aliases.iter().chain([&self.service]) {
-            add(service, NameKind::Service);
-            add(&format!("tasks.{service}"), NameKind::AllTasks);
-        }
-        let slot = self.name.rsplit_once('.').map_or("", |(slot, _)| slot);
-        for own in [slot, &self.name, &self.reverse_name(network)] {
-            add(own, NameKind::Task);
-        }
-        names
     }
 }

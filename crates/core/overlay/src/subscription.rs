@@ -1,4 +1,4 @@
-//! The network updates that the leader sends to nodes.
+//! Computes the updates for one node, by comparing the registry with what the node was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -7,72 +7,16 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use types::{Network, NetworkId, NodeId};
 
-use crate::directory::{Directory, Entry};
-use crate::encryption::{Encryption, EncryptionNews};
+use crate::diff::differences;
+use crate::directory::Entry;
+use crate::encryption::Encryption;
 use crate::mesh::{Mesh, MeshNews};
 use crate::registry::{Endpoints, Member, Registry};
-use crate::reserved::{self, NetworkReservations, Reservation};
+use crate::reserved::NetworkReservations;
+use crate::update::News;
 
 /// The maximum number of entries in one update. Each takes a few hundred bytes.
 pub const UPDATE_ENTRIES_MAX: usize = 1_000;
-
-/// A change of a node's networks.
-#[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: NetworkUpdate
-pub enum News {
-    /// The node has joined a network, or the routing mesh if this is the ingress network. The
-    /// endpoints follow in later updates.
-    Joined {
-        /// The network.
-        network: Arc<Network>,
-        /// UDP port of the traffic between nodes.
-        vxlan_port: u16,
-    },
-    /// Endpoints were added, changed or removed.
-    Changed {
-        /// The network.
-        network: NetworkId,
-        /// The new and changed endpoints, by address.
-        entries: Vec<(Ipv4Addr, Entry)>,
-        /// The removed addresses.
-        gone: Vec<Ipv4Addr>,
-    },
-    /// Services of stacks reserved or released DNS names.
-    Reserved {
-        /// The network.
-        network: NetworkId,
-        /// The services whose names changed.
-        services: Vec<Reservation>,
-    },
-    /// The mesh changed.
-    Mesh(MeshNews),
-    /// The WireGuard settings or peers changed.
-    Encryption(EncryptionNews),
-    /// The node is not on this network any more.
-    Left(NetworkId),
-}
-
-impl News {
-    /// Returns the updates that rebuild a directory from scratch.
-    pub fn of(directory: &Directory) -> [Self; 3] {
-        let entries = directory.entries().iter();
-        [
-            Self::Joined {
-                network: directory.network.clone(),
-                vxlan_port: directory.vxlan_port,
-            },
-            Self::Changed {
-                network: directory.network.id,
-                entries: entries.map(|(at, entry)| (*at, entry.clone())).collect(),
-                gone: Vec::new(),
-            },
-            Self::Reserved {
-                network: directory.network.id,
-                services: reserved::changes(&NetworkReservations::new(), &directory.reserved),
-            },
-        ]
-    }
-}
 
 /// The state that was last sent to one node.
 #[derive(Debug)]
@@ -167,7 +111,7 @@ impl Told {
         for network in self.endpoints.keys().copied() {
             let known = registry.reserved.on(network);
             let sent = self.reserved.insert(network, known.clone());
-            let changes = reserved::changes(&sent.unwrap_or_default(), &known);
+            let changes = differences(&sent.unwrap_or_default(), &known);
             updates.extend(
                 changes
                     .chunks(UPDATE_ENTRIES_MAX)
