@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 
 use crate::family::Family;
 use crate::host;
-use crate::mesh::TUNNEL;
 use crate::namespace::{CommandError, Tool, on_own_thread};
 use crate::probe::{PORT, VNI, inner_address};
+use crate::reserved::TUNNEL;
 use crate::script::Forwarding;
 use crate::segment::{device_of, namespace_of};
 

@@ -2,8 +2,8 @@
 //! block the routing mesh.
 
 use crate::host::word_after;
-use crate::mesh::{MARK, connection_mark};
 use crate::namespace::Tool;
+use crate::reserved::{MARK, connection_mark};
 
 const FLUSHED: &str = "the firewall rules of the Docker Engine were flushed, so tasks have no \
                        outside access and published ports may not work; restart the engine";

@@ -2,13 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr};
 
 use types::Subnet;
 use types::service::Protocol;
 
-use crate::namespace::{CommandError, Tool};
+use crate::namespace::{CommandError, Namespace, Tool};
+use crate::reserved::{TUNNEL, UPLINK_PREFIX};
+
+/// The DNS port.
+pub(crate) const DNS_PORT: u16 = 53;
+
+/// A documentation address (RFC 5737). The route to it reveals a container's outbound address.
+const EXTERNAL_ADDRESS: &str = "192.0.2.1";
 
 /// State of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
@@ -38,13 +45,7 @@ pub(crate) fn addresses() -> Result<Vec<IpAddr>, CommandError> {
 
 /// Whether an interface belongs to the host rather than to container networking.
 pub fn is_own_interface(name: &str) -> bool {
-    let others = [
-        "docker",
-        "br-",
-        "veth",
-        crate::mesh::TUNNEL,
-        crate::uplink::PREFIX,
-    ];
+    let others = ["docker", "br-", "veth", TUNNEL, UPLINK_PREFIX];
     !others.iter().any(|prefix| name.starts_with(prefix))
 }
 
@@ -123,6 +124,27 @@ fn listener(line: &str, protocol: Protocol) -> Option<(Ipv4Addr, u32)> {
         _ => state == UNCONNECTED,
     };
     listens.then_some((address, u32::from_str_radix(port, 16).ok()?))
+}
+
+/// Whether an address and port belong to the machine's own resolver, such as systemd's at
+/// 127.0.0.53. A published DNS server must not take the place of that on every node.
+pub(crate) fn is_local_resolver(address: Ipv4Addr, port: u32) -> bool {
+    port == u32::from(DNS_PORT) && address.is_loopback() && address != Ipv4Addr::LOCALHOST
+}
+
+/// Returns the address at which the host reaches a container, or `None` if the container has exited
+/// or has no default route.
+pub async fn address_of(pid: i32) -> Option<Ipv4Addr> {
+    let ask = || Tool::Ip.run(&["-4", "route", "get", EXTERNAL_ADDRESS]);
+    let route = Namespace::of_process(pid).within(ask).await.ok()?;
+    word_after(&route, "src")?.parse().ok()
+}
+
+/// Sets a sysctl below `net` in the current namespace.
+pub(crate) fn set_sysctl(setting: &str, value: &str) -> Result<(), CommandError> {
+    let written = fs::write(format!("/proc/sys/net/{setting}"), value);
+    let refused = |error| io::Error::other(format!("cannot set net/{setting}: {error}"));
+    Ok(written.map_err(refused)?)
 }
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ mod plane;
 mod plugin;
 mod ports;
 mod probe;
+mod reserved;
 mod resolver;
 mod running;
 mod script;
@@ -50,8 +51,7 @@ mod wireguard;
 
 pub use diagnosis::{KernelSettings, PathProbe, probe_paths};
 pub use family::has_ipv6;
-pub use host::{is_own_interface, routes};
-pub use mesh::address_of;
+pub use host::{address_of, is_own_interface, routes};
 pub use namespace::CommandError;
 pub use plane::{LazyPlane, Plane};
 pub use plugin::{

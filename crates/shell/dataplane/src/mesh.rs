@@ -15,22 +15,19 @@ use std::path::Path;
 use overlay::{Attached, Gate, Mesh, Underlay};
 use types::{NodeId, Subnet, TaskId};
 
-use self::tunnel::{BRIDGES, MARK_MASK, RULE_PRIORITY, Tunnels};
-pub(crate) use self::tunnel::{MARK, TUNNEL, connection_mark};
-pub(crate) use self::ways::is_local_resolver;
+use self::tunnel::{BRIDGES, RULE_PRIORITY, Tunnels};
 use self::ways::{Local, PortTargets};
 use crate::family::{Family, has_ipv6};
+use crate::host::{self, address_of, set_sysctl};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+use crate::reserved::{MARK, MARK_MASK, TUNNEL};
 use crate::running::Running;
 use crate::script::{Changes, Forwarding, mac};
-use crate::segment::{add_vxlan, family_of, set_sysctl};
-use crate::{conntrack, host, uplink, wireguard};
+use crate::segment::{add_vxlan, family_of};
+use crate::{conntrack, uplink, wireguard};
 
 /// Docker's chain for custom rules. Its other chains would drop mesh traffic.
 const USER_CHAIN: &str = "DOCKER-USER";
-
-/// A documentation address (RFC 5737). The route to it reveals a container's outbound address.
-const EXTERNAL_ADDRESS: &str = "192.0.2.1";
 
 /// The loose mode of reverse-path filtering.
 const LOOSE: &str = "2";
@@ -289,14 +286,6 @@ pub(crate) async fn forget_connections(pid: i32) {
         // A kernel that refuses this refuses the engine too.
         tracing::debug!(%error, "ended connections of a task stay in connection tracking");
     }
-}
-
-/// Returns the address at which the host reaches a container, or `None` if the container has exited
-/// or has no default route.
-pub async fn address_of(pid: i32) -> Option<Ipv4Addr> {
-    let ask = || Tool::Ip.run(&["-4", "route", "get", EXTERNAL_ADDRESS]);
-    let route = Namespace::of_process(pid).within(ask).await.ok()?;
-    host::word_after(&route, "src")?.parse().ok()
 }
 
 /// Enables hairpin mode on a container's bridge port. With `br_netfilter`, a connection that NAT

@@ -4,9 +4,12 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use nix::sched::{CloneFlags, setns};
 use tokio::sync::oneshot;
+
+use crate::reserved::WIREGUARD;
 
 /// Where `ip netns` keeps namespaces by name.
 const NAMESPACES_DIR: &str = "/run/netns";
@@ -190,4 +193,22 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
         .spawn(move || drop(done.send(work())))?;
     let lost = |_| io::Error::other("the thread that did it failed by a bug");
     result.await.map_err(lost)?
+}
+
+pub(crate) fn wireguard_namespace() -> Namespace {
+    Namespace::named(WIREGUARD)
+}
+
+/// Creates the WireGuard namespace unless it exists. It stays until the node leaves, because the
+/// VXLAN devices of encrypted networks would vanish with it.
+pub(crate) async fn ensure_wireguard_namespace() -> Result<Namespace, CommandError> {
+    static CREATING: Mutex<()> = Mutex::new(());
+    let provide = || {
+        let _one_at_a_time = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
+        if !wireguard_namespace().exists() {
+            Tool::Ip.run(&["netns", "add", WIREGUARD])?;
+        }
+        Ok(wireguard_namespace())
+    };
+    on_own_thread(provide).await
 }

@@ -1,7 +1,6 @@
 //! One network in this node's kernel: a namespace with a bridge, a VXLAN device, and a veth pair
 //! for each task.
 
-use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::sync::Arc;
@@ -13,9 +12,10 @@ use types::network::IpamConfig;
 use types::{Network, NodeId, Subnet};
 
 use crate::family::Family;
-use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+use crate::host::{DNS_PORT, set_sysctl};
+use crate::namespace::{CommandError, Namespace, Tool, ensure_wireguard_namespace, on_own_thread};
 use crate::script::{BRIDGE, Changes, Forwarding, Services, mac, rules};
-use crate::{answers, conntrack, wireguard};
+use crate::{answers, conntrack};
 
 /// The prefix of swarmd's namespaces.
 const PREFIX: &str = "swarmd-";
@@ -28,9 +28,6 @@ const INNER: &str = "si";
 
 /// Characters of an endpoint's id in those names.
 const ENDPOINT_CHARS: usize = 12;
-
-/// The DNS port.
-const DNS_PORT: u16 = 53;
 
 /// The TCP backlog of the DNS server, as in the standard library.
 const DNS_BACKLOG: i32 = 128;
@@ -94,7 +91,7 @@ fn encrypted_device_of(vni: u32) -> String {
 pub(crate) async fn add_vxlan(script: String, is_encrypted: bool) -> Result<(), CommandError> {
     let add = move || Tool::Ip.script(&script);
     match is_encrypted {
-        true => wireguard::provide_namespace().await?.within(add).await,
+        true => ensure_wireguard_namespace().await?.within(add).await,
         false => on_own_thread(add).await,
     }
 }
@@ -363,13 +360,6 @@ fn is_no_namespace(error: &CommandError) -> bool {
         _ => None,
     };
     code == Some(nix::libc::EINVAL)
-}
-
-/// Sets a sysctl below `net` in the current namespace.
-pub(crate) fn set_sysctl(setting: &str, value: &str) -> Result<(), CommandError> {
-    let written = fs::write(format!("/proc/sys/net/{setting}"), value);
-    let refused = |error| io::Error::other(format!("cannot set net/{setting}: {error}"));
-    Ok(written.map_err(refused)?)
 }
 
 fn addresses() -> Result<String, CommandError> {

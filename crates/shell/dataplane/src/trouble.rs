@@ -8,8 +8,7 @@ use overlay::{Attached, Backend};
 use types::Subnet;
 use types::service::{PortConfig, Protocol};
 
-use crate::host;
-use crate::mesh::is_local_resolver;
+use crate::host::{self, is_local_resolver};
 
 /// The maximum length of a message. Errors from `nft` quote whole scripts.
 const TEXT_CHARS_MAX: usize = 400;

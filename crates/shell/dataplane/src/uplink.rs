@@ -12,14 +12,10 @@ use overlay::Attached;
 use types::TaskId;
 
 use crate::family::{Family, mapped};
-use crate::host::word_after;
-use crate::mesh::{TUNNEL, address_of, connection_mark};
+use crate::host::{address_of, set_sysctl, word_after};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+use crate::reserved::{TUNNEL, UPLINK_PREFIX, connection_mark};
 use crate::running::Running;
-use crate::segment::set_sysctl;
-
-/// The prefix of the host's end of an IPv6 uplink.
-pub(crate) const PREFIX: &str = "swarmd6";
 
 /// The end in the container.
 const INNER: &str = "gw6";
@@ -94,7 +90,7 @@ async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     if word_after(&container.within(routes).await?, "dev") == Some(INNER) {
         return Ok(());
     }
-    let outer = format!("{PREFIX}{:08x}", address.to_bits());
+    let outer = format!("{UPLINK_PREFIX}{:08x}", address.to_bits());
     on_own_thread(move || {
         // Remove an incomplete pair, or that of a container whose namespace is still being removed.
         Tool::Ip.try_script(&format!("link del {outer}\n"));
@@ -144,13 +140,13 @@ fn rules() -> String {
     format!(
         "table ip6 {TABLE}\ndelete table ip6 {TABLE}\ntable ip6 {TABLE} {{\n\
          chain forward {{ type filter hook forward priority -1; \
-         iifname \"{PREFIX}*\" fib saddr . iif oif missing drop; \
-         oifname != \"{PREFIX}*\" accept; ct state established,related accept; \
+         iifname \"{UPLINK_PREFIX}*\" fib saddr . iif oif missing drop; \
+         oifname != \"{UPLINK_PREFIX}*\" accept; ct state established,related accept; \
          ct status dnat accept; drop; }}\n\
          chain leaving {{ type nat hook postrouting priority 100; \
          ip6 saddr {all} ip6 saddr != {tunnels} masquerade; }}\n\
          chain redirects {{ type filter hook output priority 0; \
-         oifname \"{PREFIX}*\" icmpv6 type nd-redirect drop; }}\n\
+         oifname \"{UPLINK_PREFIX}*\" icmpv6 type nd-redirect drop; }}\n\
          }}\n"
     )
 }
@@ -158,8 +154,8 @@ fn rules() -> String {
 /// Returns the matches that must be accepted if the `FORWARD` policy is `DROP`.
 fn passes() -> [String; 3] {
     [
-        format!("-i {PREFIX}+"),
-        format!("-o {PREFIX}+"),
+        format!("-i {UPLINK_PREFIX}+"),
+        format!("-o {UPLINK_PREFIX}+"),
         format!("-m connmark --mark {}", connection_mark()),
     ]
 }
@@ -172,7 +168,7 @@ fn iptables<'a>(verb: &'a str, rule: &'a str) -> Vec<&'a str> {
 /// Turns forwarding on without making the machine a router between its own links, and without
 /// costing it the default route that it has from router advertisements.
 fn start_forwarding() -> Result<(), CommandError> {
-    let ours = [&format!("{PREFIX}*"), TUNNEL, "docker*", "br-*"];
+    let ours = [&format!("{UPLINK_PREFIX}*"), TUNNEL, "docker*", "br-*"];
     let ours = ours.map(|name| format!("iifname \"{name}\" accept; oifname \"{name}\" accept;"));
     Tool::Nft.script(&format!(
         "table ip6 swarmd_no_router\ndelete table ip6 swarmd_no_router\n\

@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 use types::NodeId;
 use types::data_path::{TrafficEncryption, TunnelReport};
 
-pub(crate) use self::device::{OVERHEAD_BYTES, namespace, provide_namespace, remove_all};
+pub(crate) use self::device::{OVERHEAD_BYTES, remove_all};
 pub use self::device::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
 use self::keys::KeyPair;
 use self::peers::Endpoints;
-use crate::namespace::{CommandError, on_own_thread};
+use crate::namespace::{CommandError, on_own_thread, wireguard_namespace};
 use crate::probe::{self, Prober};
 use crate::trouble::{Problems, Topic};
 
@@ -221,7 +221,9 @@ async fn probe_peers(
         let due = prober.due(&peers.keys().map(|address| (*address, true)).collect());
         let probed = match due.is_empty() {
             true => Vec::new(),
-            false => probe::probe(&namespace(), due).await.unwrap_or_default(),
+            false => probe::probe(&wireguard_namespace(), due)
+                .await
+                .unwrap_or_default(),
         };
         for (address, has_answered) in probed {
             prober.note(address, has_answered);

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use super::tunnel::{self, RULE_PRIORITY, TUNNEL};
+use super::tunnel::{self, RULE_PRIORITY};
 use crate::family::{has_ipv6, mapped};
+use crate::host::set_sysctl;
 use crate::namespace::{CommandError, Tool};
-use crate::segment::set_sysctl;
+use crate::reserved::TUNNEL;
 
 /// The peers of the node at `own`.
 #[derive(Debug, Clone, PartialEq, Eq)]

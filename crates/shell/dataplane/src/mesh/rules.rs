@@ -8,11 +8,12 @@ use types::port_scope::Bind;
 use types::service::Protocol;
 
 use super::DesiredMesh;
-use super::tunnel::{BRIDGES, FAR_ENDS, MARK, MARK_MASK, TUNNEL, mark, tunnels};
-use super::ways::{DNS_PORT, Local, Port, PortTargets, Target};
+use super::tunnel::{BRIDGES, FAR_ENDS, mark, tunnels};
+use super::ways::{Local, Port, PortTargets, Target};
 use crate::family::Family;
+use crate::host::DNS_PORT;
+use crate::reserved::{MARK, MARK_MASK, TUNNEL, UPLINK_PREFIX};
 use crate::script::{line, list, mac};
-use crate::uplink;
 
 /// Returns the script that atomically replaces a node's rules for one family. `mesh` is the result
 /// of [`DesiredMesh::routed`].
@@ -343,7 +344,7 @@ fn towards_tasks(family: Family) -> String {
     let bridges = || list(BRIDGES.iter().map(|bridge| format!("\"{bridge}\"")));
     match family {
         Family::V4 => format!("{{ {} }}", bridges()),
-        Family::V6 => format!("\"{}*\"", uplink::PREFIX),
+        Family::V6 => format!("\"{}*\"", UPLINK_PREFIX),
     }
 }
 

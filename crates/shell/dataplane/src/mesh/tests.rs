@@ -9,10 +9,11 @@ use types::service::{Endpoint, PortConfig, Protocol};
 use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
 use super::DesiredMesh;
-use super::tunnel::{MARK, far_end, open};
+use super::tunnel::{far_end, open};
 use super::ways::{Local, PortTargets};
 use crate::conntrack::Flow;
 use crate::family::Family;
+use crate::reserved::MARK;
 use crate::running::Stage;
 
 fn node(n: u128) -> NodeId {

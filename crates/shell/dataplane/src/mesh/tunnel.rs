@@ -12,20 +12,11 @@ use types::NodeId;
 
 use crate::family::{Family, mapped};
 use crate::host::word_after;
+use crate::reserved::{MARK, MARK_MASK, TUNNEL};
 use crate::script::{Changes, line, mac};
-
-/// The VXLAN device of the routing mesh.
-pub(crate) const TUNNEL: &str = "vxmesh";
 
 /// The bridges that connect containers to the host.
 pub(crate) const BRIDGES: [&str; 2] = ["docker0", "docker_gwbridge"];
-
-/// The upper 16 bits of the mesh's connection marks, an arbitrary value. The lower 16 bits identify
-/// the tunnel.
-pub(crate) const MARK: u32 = 0x5377_0000;
-
-/// The mask of [`MARK`].
-pub(crate) const MARK_MASK: u32 = 0xffff_0000;
 
 /// The priority of the mesh's policy routing rules.
 pub(crate) const RULE_PRIORITY: u32 = 5_377;
@@ -40,11 +31,6 @@ const FAR_ENDS_MASK: u32 = (1 << 14) - 1;
 
 /// The underlay address of each peer, by its tunnel address.
 pub(crate) type Tunnels = BTreeMap<Ipv4Addr, IpAddr>;
-
-/// The marks of the mesh as `VALUE/MASK`.
-pub(crate) fn connection_mark() -> String {
-    format!("{MARK:#x}/{MARK_MASK:#x}")
-}
 
 /// Returns the connection mark of a peer's tunnel, which is also the number of its routing table.
 pub(crate) fn mark(peer: Ipv4Addr) -> u32 {

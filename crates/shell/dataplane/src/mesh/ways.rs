@@ -8,12 +8,12 @@ use types::port_scope::Bind;
 use types::service::{PortConfig, Protocol};
 use types::{NodeId, TaskId};
 
-use super::tunnel::{MARK, MARK_MASK, far_end};
+use super::tunnel::far_end;
 use crate::conntrack::Flow;
 use crate::family::Family;
+use crate::host::is_local_resolver;
+use crate::reserved::{MARK, MARK_MASK};
 use crate::running::Stage;
-
-pub(crate) const DNS_PORT: u32 = 53;
 
 /// A published port.
 pub(crate) type Port = (Protocol, u32);
@@ -34,12 +34,6 @@ pub(crate) struct PortTargets {
     pub(crate) peers: BTreeMap<Port, Vec<Target>>,
     /// Ports that are open at one address or interface.
     pub(crate) bound: BTreeMap<Port, Bind>,
-}
-
-/// Whether an address and port belong to the machine's own resolver, such as systemd's at
-/// 127.0.0.53. A published DNS server must not take the place of that on every node.
-pub(crate) fn is_local_resolver(address: Ipv4Addr, port: u32) -> bool {
-    port == DNS_PORT && address.is_loopback() && address != Ipv4Addr::LOCALHOST
 }
 
 /// Where a node opens each port that is not open everywhere; `None` for nowhere.

@@ -5,17 +5,16 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use overlay::Peer;
 
 use super::keys::{self, KeyPair};
 use super::peers::{self, Configured};
 use crate::host;
-use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
-
-/// The name of the WireGuard interface and of its namespace.
-const NAME: &str = "swarmd-wg";
+use crate::namespace::{
+    CommandError, Tool, ensure_wireguard_namespace, on_own_thread, wireguard_namespace,
+};
+use crate::reserved::WIREGUARD as NAME;
 
 const USERSPACE: &str = "wireguard-go";
 
@@ -38,24 +37,6 @@ const PEERS_PER_CALL: usize = 500;
 pub(super) struct DeviceConfig {
     pub(super) key: KeyPair,
     pub(super) peers: Configured,
-}
-
-pub(crate) fn namespace() -> Namespace {
-    Namespace::named(NAME)
-}
-
-/// Creates the WireGuard namespace unless it exists. It stays until the node leaves, because the
-/// VXLAN devices of encrypted networks would vanish with it.
-pub(crate) async fn provide_namespace() -> Result<Namespace, CommandError> {
-    static CREATING: Mutex<()> = Mutex::new(());
-    let provide = || {
-        let _one_at_a_time = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
-        if !namespace().exists() {
-            Tool::Ip.run(&["netns", "add", NAME])?;
-        }
-        Ok(namespace())
-    };
-    on_own_thread(provide).await
 }
 
 fn has_userspace() -> bool {
@@ -94,7 +75,7 @@ pub(super) fn is_userspace() -> bool {
 
 /// Takes over the interface, or creates it with `key` or a new one.
 pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<DeviceConfig, CommandError> {
-    let namespace = provide_namespace().await?;
+    let namespace = ensure_wireguard_namespace().await?;
     match namespace.within(move || show(port)).await {
         Ok(Some(shown)) => return Ok(shown),
         // Do not remove a working interface just because a program is missing.
@@ -189,7 +170,9 @@ fn set_peers(changes: &str) -> Result<(), CommandError> {
 
 /// Applies what [`peers::changes`] returns.
 pub(super) async fn set(changes: String) -> Result<(), CommandError> {
-    namespace().within(move || set_peers(&changes)).await
+    wireguard_namespace()
+        .within(move || set_peers(&changes))
+        .await
 }
 
 /// Replaces the key, which ends all sessions, and starts new ones.
@@ -199,7 +182,7 @@ pub(super) async fn switch_key(key: KeyPair, peers: &[Peer]) -> Result<(), Comma
         set_key(&key)?;
         handshakes.iter().try_for_each(|call| set_peers(call))
     };
-    namespace().within(switch).await
+    wireguard_namespace().within(switch).await
 }
 
 /// Brings the interface up with its address, and with an MTU that fits the link to a peer.
@@ -221,16 +204,16 @@ pub(super) async fn tune(
         }
         Tool::Ip.script(&script)
     };
-    namespace().within(tune).await
+    wireguard_namespace().within(tune).await
 }
 
 /// Removes the interface and its key, even if the setup is incomplete.
 pub(super) async fn remove() {
-    if !namespace().exists() {
+    if !wireguard_namespace().exists() {
         return;
     }
     let delete = || Tool::Ip.run(&["link", "del", NAME]);
-    let _not_there = namespace().within(delete).await;
+    let _not_there = wireguard_namespace().within(delete).await;
     let _not_there = on_own_thread(delete).await;
     let _not_there = std::fs::remove_file(SOCKET);
 }
