@@ -11,7 +11,7 @@ mod claims;
 mod mesh;
 mod ports;
 mod stage;
-mod startup;
+mod start_order;
 mod subnets;
 
 #[cfg(test)]
@@ -20,5 +20,5 @@ mod tests;
 pub use addresses::{AddressError, Holder};
 pub use ports::{DYNAMIC_PORTS, PortError};
 pub use stage::{ACTIONS_PER_PLAN_MAX, Allocator};
-pub use startup::{Missing, Unmet, unmet};
+pub use start_order::{Missing, Unmet, unmet};
 pub use subnets::{POOL_DEFAULT, SUBNET_SIZE_DEFAULT, SubnetError, settle};

@@ -16,7 +16,7 @@ use crate::attachments::{AddressPools, has_virtual_ips};
 use crate::claims::Claims;
 use crate::mesh;
 use crate::ports::{PortError, PortsInUse, has_ports, is_updating};
-use crate::startup::{has_started_before, unmet};
+use crate::start_order::{has_started_before, unmet};
 
 /// The number of steps at which a plan stops taking tasks, which bounds the size of a log entry.
 pub const ACTIONS_PER_PLAN_MAX: usize = 5_000;

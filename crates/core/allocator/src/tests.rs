@@ -1,7 +1,7 @@
 //! Tests of the stage as a whole.
 
 mod networks;
-mod startup;
+mod start_order;
 
 use std::sync::Arc;
 

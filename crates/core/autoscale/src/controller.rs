@@ -10,7 +10,7 @@ use types::autoscale::Autoscale;
 use types::service::UpdateState;
 use types::{NodeId, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
 
-use crate::errors::{ErrorRates, Outcomes};
+use crate::error_rate::{ErrorRates, Outcomes};
 use crate::scaler::{Decision, Load, Sample, Scaler};
 use crate::traffic::{Report, Traffic, is_entry};
 

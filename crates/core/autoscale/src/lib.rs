@@ -5,13 +5,13 @@
 //! `design/autoscaling.md`.
 
 mod controller;
-mod errors;
+mod error_rate;
 mod scaler;
 #[cfg(test)]
 mod tests;
 mod traffic;
 
 pub use controller::{Change, Controller, Order, PERIOD, is_watched};
-pub use errors::Outcomes;
+pub use error_rate::Outcomes;
 pub use scaler::Decision;
 pub use traffic::{Report, RouteTraffic};

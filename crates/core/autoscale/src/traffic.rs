@@ -6,7 +6,7 @@ use std::time::Duration;
 use store::State;
 use types::{NodeId, ServiceId, TaskId, Timestamp};
 
-use crate::errors::{Outcomes, Series};
+use crate::error_rate::{Outcomes, Series};
 
 /// Nodes report every two seconds. An older report says nothing about the present.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);

@@ -8,8 +8,8 @@ use types::task::Eviction;
 use types::{Entropy, Meta, NodeId, Operation, OperationId, Task, TaskState, Timestamp};
 
 use crate::history::{History, Latest};
-use crate::jobs::{Job, Scheduled, has_settings, jobs, manager};
 use crate::progress::fail;
+use crate::schedule::{Job, Scheduled, has_settings, jobs, manager};
 
 /// How long a node may take to accept an operation.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -7,7 +7,7 @@ use types::Timestamp;
 use types::operation::{Phase, Work};
 
 use crate::history::{History, Latest};
-use crate::jobs::{Scheduled, Subject, jobs};
+use crate::schedule::{Scheduled, Subject, jobs};
 
 /// A backup is overdue if it has not succeeded this long after it was due.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 3_600);

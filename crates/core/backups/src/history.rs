@@ -6,7 +6,7 @@ use store::State;
 use types::operation::{Phase, Work};
 use types::{Operation, OperationId};
 
-use crate::jobs::Subject;
+use crate::schedule::Subject;
 
 /// The latest backups of one subject to one target.
 #[derive(Debug, Clone, Copy, Default)]

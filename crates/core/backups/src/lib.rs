@@ -13,18 +13,18 @@
 mod controller;
 mod health;
 mod history;
-mod jobs;
 mod moves;
 mod progress;
 mod request;
+mod schedule;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 pub use controller::BackupController;
 pub use health::{Health, Problem, health, is_backed_up};
-pub use jobs::{calendar, users_of};
 pub use moves::{MoveRequest, start_move};
 pub use progress::{cancel, report};
 pub use request::{Refusal, Request, RestoreRequest, Wanted, start};
+pub use schedule::{calendar, users_of};
 pub use settings::Settings;

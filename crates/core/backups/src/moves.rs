@@ -10,9 +10,9 @@ use types::operation::{Move, Outcome, Phase, Work};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Task};
 
 use crate::history::History;
-use crate::jobs::{Subject, tasks_of};
 use crate::progress::fail;
 use crate::request::{Refusal, Result, busy, check_capacity, check_node, slot_of};
+use crate::schedule::{Subject, tasks_of};
 
 /// Maximum number of claims that move together.
 const CLAIMS_MAX: usize = 64;

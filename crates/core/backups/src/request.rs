@@ -8,8 +8,8 @@ use types::operation::{Outcome, Phase, Restore, Work};
 use types::{Claim, Meta, NodeId, Operation, OperationId, Target};
 
 use crate::history::History;
-use crate::jobs::{Subject, declared, manager};
 use crate::progress::fail;
+use crate::schedule::{Subject, declared, manager};
 use crate::settings::Settings;
 
 /// Maximum number of active operations beyond which requests are refused.

@@ -6,7 +6,7 @@ use types::backup::label::{ALL, COMMAND, CRON, HOW, KEEP, MAX_PAUSE, SERVICE, TA
 use types::backup::{Method, PAUSE_DEFAULT, PAUSE_MAX, Retention};
 use types::container::Mount;
 
-use crate::jobs::calendar;
+use crate::schedule::calendar;
 
 /// The backup settings of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,9 +17,9 @@ use croner::parser::CronParser;
 use types::Timestamp;
 use types::options::Schedule;
 
-pub use left_out::LeftOut;
+pub use skipped_runs::LeftOut;
 
-mod left_out;
+mod skipped_runs;
 
 /// The maximum length of a cron expression.
 pub const CRON_LEN_MAX: usize = 256;

@@ -13,7 +13,6 @@ use types::node::NETWORK_PLUGIN;
 use types::options::Strategy;
 use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 
-use crate::account::NodeUsage;
 use crate::affinities::finds;
 use crate::candidates::{draw, seed_of};
 use crate::failures::{Failures, penalty, spec_key};
@@ -23,6 +22,7 @@ use crate::pinning;
 use crate::preempt;
 use crate::requirements::{Load, Requirements};
 use crate::spread::{Rank, order, path};
+use crate::usage::NodeUsage;
 
 /// The maximum number of example nodes per filter.
 pub const EXAMPLES_MAX: usize = 3;

@@ -8,8 +8,8 @@ use constraint::affinity::{self, Affinity};
 use types::node::NodeDescription;
 use types::{Availability, Node, NodeState};
 
-use crate::account::NodeUsage;
 use crate::requirements::{Plugin, Requirements, normal_arch};
+use crate::usage::NodeUsage;
 
 /// A filter. The variants are in evaluation order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use constraint::images;
 use types::{Node, NodeId, ServiceId, Task};
 
-use crate::account::NodeUsage;
 use crate::requirements::Load;
+use crate::usage::NodeUsage;
 
 /// The position of a node in the index. Positions are dense, and are reused after a removal.
 pub(crate) type NodePos = u32;

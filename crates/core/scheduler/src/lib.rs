@@ -6,9 +6,7 @@
 //!
 //! This crate reads no clock, does no I/O and never modifies the cluster state.
 
-mod account;
 mod affinities;
-mod anchors;
 mod candidates;
 mod classes;
 pub mod explain;
@@ -16,6 +14,7 @@ mod failures;
 mod filter;
 pub mod in_place;
 mod index;
+mod pinned_tasks;
 pub mod pinning;
 mod preempt;
 mod queue;
@@ -27,6 +26,7 @@ mod resolved_affinities;
 mod scheduler;
 mod simulate;
 mod spread;
+mod usage;
 
 #[cfg(test)]
 mod tests;

@@ -16,13 +16,13 @@ use store::{Action, Guard, State, Step};
 use types::task::{DISPLACED, Eviction};
 use types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
-use crate::account::{NodeUsage, Share};
 use crate::failures::{Tally, penalty};
 use crate::filter;
 use crate::index::{NodeIndex, NodePos, occupied};
 use crate::queue::GroupKey;
 use crate::requirements::{Load, Requirements, preemptible};
 use crate::resolved_affinities::ResolvedAffinities;
+use crate::usage::{NodeUsage, Share};
 
 /// The maximum number of viable nodes that one search compares.
 const CHOICES_MAX: usize = 64;

@@ -17,13 +17,13 @@ use store::State;
 use types::options::Strategy;
 use types::{Node, NodeId, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp};
 
-use crate::account::NodeUsage;
 use crate::affinities;
 use crate::failures::{Failures, Tally, penalty};
 use crate::filter;
 use crate::index::occupied;
 use crate::requirements::{Load, Requirements};
 use crate::spread::path;
+use crate::usage::NodeUsage;
 
 /// The scope of a rebalance.
 #[derive(Debug, Clone)]

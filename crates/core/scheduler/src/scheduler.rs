@@ -3,8 +3,8 @@
 //! The index reflects only observed changes. While a plan is built, its assignments are charged to
 //! the index temporarily, and they are reverted at the end.
 
-mod anchored;
-mod made_for;
+mod pinned;
+mod preassigned;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use types::{
     Timestamp,
 };
 
-use crate::anchors::PinnedTasks;
 use crate::candidates::{Search, seed_of};
 use crate::classes::{ClassId, Classes, Verdict};
 use crate::failures::{Failures, SpecKey};
 use crate::index::{NodeIndex, NodePos, ServiceKey, occupied};
+use crate::pinned_tasks::PinnedTasks;
 use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
 use crate::queue::{GroupKey, Priority, Queue};
 use crate::ranking_cache::RankingCache;

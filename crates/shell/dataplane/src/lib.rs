@@ -25,31 +25,30 @@
 //!
 //! The kernel state outlives the process. Tasks keep communicating, and the next process adopts it.
 
-mod answers;
 mod conntrack;
 mod diagnosis;
+mod dns;
 mod drain;
 mod family;
 mod firewall;
 mod host;
 mod mesh;
-mod message;
 mod namespace;
 mod plane;
 mod plugin;
 mod ports;
 mod probe;
+mod problems;
+mod process;
 mod reserved;
-mod resolver;
-mod running;
+mod return_path;
 mod script;
-mod search;
 mod segment;
-mod trouble;
 mod uplink;
 mod wireguard;
 
 pub use diagnosis::{KernelSettings, PathProbe, probe_paths};
+pub use dns::{Names, name_servers};
 pub use family::has_ipv6;
 pub use host::{address_of, is_own_interface, routes};
 pub use namespace::CommandError;
@@ -60,7 +59,6 @@ pub use plugin::{
     TRY_AGAIN,
 };
 pub use ports::Ports;
-pub use resolver::{Names, name_servers};
-pub use running::Stage;
+pub use process::Stage;
 pub use script::MAC_PREFIX;
 pub use wireguard::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};

@@ -3,10 +3,10 @@
 
 mod ipv6;
 mod rules;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod tunnel;
-mod ways;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,13 +15,13 @@ use std::path::Path;
 use overlay::{Attached, Gate, Mesh, Underlay};
 use types::{NodeId, Subnet, TaskId};
 
+use self::targets::{Local, PortTargets};
 use self::tunnel::{BRIDGES, RULE_PRIORITY, Tunnels};
-use self::ways::{Local, PortTargets};
 use crate::family::{Family, has_ipv6};
 use crate::host::{self, address_of, set_sysctl};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+use crate::process::Running;
 use crate::reserved::{MARK, MARK_MASK, TUNNEL};
-use crate::running::Running;
 use crate::script::{Changes, Forwarding, mac};
 use crate::segment::{add_vxlan, family_of};
 use crate::{conntrack, uplink, wireguard};

@@ -24,11 +24,11 @@ use crate::mesh::{self, DesiredMesh, Gateway};
 use crate::namespace::{CommandError, on_own_thread};
 use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
-use crate::running::{Running, Stage};
+use crate::problems::{self, Problems, Topic};
+use crate::process::{Running, Stage};
 use crate::segment::{self, Segment};
-use crate::trouble::{self, Problems, Topic};
 use crate::uplink::{self, Uplinks};
-use crate::{drain, family, host, resolver, wireguard};
+use crate::{dns, drain, family, host, wireguard};
 
 /// The delay before a failed change is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -407,8 +407,8 @@ async fn check_host_conflicts(
     let attached = desired.borrow().clone();
     let check = move || {
         if let Some(attached) = &attached {
-            problems.set(Topic::Routes, trouble::route_conflict(attached));
-            problems.set(Topic::Ports, trouble::port_conflict(attached));
+            problems.set(Topic::Routes, problems::route_conflict(attached));
+            problems.set(Topic::Ports, problems::port_conflict(attached));
         }
         let has_mesh = attached.is_some_and(|attached| attached.mesh.is_some());
         problems.set(Topic::Firewall, firewall.check(has_mesh));
@@ -508,7 +508,7 @@ async fn apply_network(
     let mut segment = Segment::open(directory).await?;
     segment.apply(directory, node, underlay).await?;
     let sockets = segment::dns_sockets(&directory.network).await?;
-    let resolver = tokio::spawn(resolver::serve(sockets, id, desired.clone()));
+    let resolver = tokio::spawn(dns::serve(sockets, id, desired.clone()));
     let resolver = AbortOnDropHandle::new(resolver);
     open.insert(id, OpenNetwork { segment, resolver });
     Ok(())

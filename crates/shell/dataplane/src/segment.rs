@@ -15,7 +15,7 @@ use crate::family::Family;
 use crate::host::{DNS_PORT, set_sysctl};
 use crate::namespace::{CommandError, Namespace, Tool, ensure_wireguard_namespace, on_own_thread};
 use crate::script::{BRIDGE, Changes, Forwarding, Services, mac, rules};
-use crate::{answers, conntrack};
+use crate::{conntrack, return_path};
 
 /// The prefix of swarmd's namespaces.
 const PREFIX: &str = "swarmd-";
@@ -153,9 +153,9 @@ impl Segment {
              link set {BRIDGE} mtu {mtu} up\n",
             mac(self.gateway)
         );
-        let (gateway, of_machine) = (self.gateway, answers::bridge_filter());
+        let (gateway, of_machine) = (self.gateway, return_path::bridge_filter());
         let prepare = move || {
-            answers::install((gateway, prefix_len), of_machine.as_deref())?;
+            return_path::install((gateway, prefix_len), of_machine.as_deref())?;
             for (setting, value) in SETTINGS {
                 set_sysctl(setting, value)?;
             }
@@ -260,7 +260,7 @@ impl Segment {
             change(&gone, &new)?;
             if let Some(rules) = new_rules {
                 Tool::Nft.script(&rules)?;
-                answers::translate_outside_window()?;
+                return_path::translate_outside_window()?;
                 services
                     .iter()
                     .for_each(|(family, of)| forget_flows(*family, of));
@@ -303,7 +303,7 @@ pub(crate) fn family_of(underlay: &Underlay) -> Family {
 
 /// Gives the bridge in the thread's new namespace its IPv6 half.
 fn add_ipv6(gateway: Ipv4Addr, dual: DualStack) -> Result<(), CommandError> {
-    answers::install_ipv6(gateway, dual.subnet())?;
+    return_path::install_ipv6(gateway, dual.subnet())?;
     set_sysctl("ipv6/conf/all/disable_ipv6", "0")?;
     set_sysctl("ipv6/conf/all/forwarding", "1")?;
     let own = dual.cidr_of(gateway).unwrap_or_default();

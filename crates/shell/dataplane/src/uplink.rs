@@ -14,8 +14,8 @@ use types::TaskId;
 use crate::family::{Family, mapped};
 use crate::host::{address_of, set_sysctl, word_after};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
+use crate::process::Running;
 use crate::reserved::{TUNNEL, UPLINK_PREFIX, connection_mark};
-use crate::running::Running;
 
 /// The end in the container.
 const INNER: &str = "gw6";

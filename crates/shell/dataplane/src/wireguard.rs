@@ -26,7 +26,7 @@ use self::keys::KeyPair;
 use self::peers::Endpoints;
 use crate::namespace::{CommandError, on_own_thread, wireguard_namespace};
 use crate::probe::{self, Prober};
-use crate::trouble::{Problems, Topic};
+use crate::problems::{Problems, Topic};
 
 /// How often the interface is reconciled.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);

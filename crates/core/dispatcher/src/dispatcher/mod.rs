@@ -1,7 +1,7 @@
 //! The state machine: inputs in, effects out.
 
-mod absence;
 mod changes;
+mod keep_alive;
 mod reports;
 mod sessions;
 

@@ -1,7 +1,7 @@
 //! Tests of the dispatcher as a whole: sessions, timeouts and status reports.
 
-mod absence;
 mod assignments;
+mod keep_alive;
 mod labels;
 mod rig;
 mod sessions;

@@ -6,10 +6,10 @@ use proptest::prelude::*;
 use store::{Action, Key};
 use types::{Availability, NodeState, Task, TaskId, TaskState};
 
-use crate::account::NodeUsage;
 use crate::index::{Entry, NodeIndex};
 use crate::requirements::host_ports;
 use crate::tests::fixtures::*;
+use crate::usage::NodeUsage;
 use crate::{Scheduler, index::occupied};
 
 const NODES: u64 = 6;

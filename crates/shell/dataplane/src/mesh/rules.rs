@@ -8,8 +8,8 @@ use types::port_scope::Bind;
 use types::service::Protocol;
 
 use super::DesiredMesh;
+use super::targets::{Local, Port, PortTargets, Target};
 use super::tunnel::{BRIDGES, FAR_ENDS, mark, tunnels};
-use super::ways::{Local, Port, PortTargets, Target};
 use crate::family::Family;
 use crate::host::DNS_PORT;
 use crate::reserved::{MARK, MARK_MASK, TUNNEL, UPLINK_PREFIX};

@@ -9,12 +9,12 @@ use types::service::{Endpoint, PortConfig, Protocol};
 use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
 use super::DesiredMesh;
+use super::targets::{Local, PortTargets};
 use super::tunnel::{far_end, open};
-use super::ways::{Local, PortTargets};
 use crate::conntrack::Flow;
 use crate::family::Family;
+use crate::process::Stage;
 use crate::reserved::MARK;
-use crate::running::Stage;
 
 fn node(n: u128) -> NodeId {
     NodeId::from_u128(n).unwrap()

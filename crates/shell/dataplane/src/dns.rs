@@ -1,5 +1,8 @@
 //! The DNS server of a network. It forwards external names to the node's name servers.
 
+mod message;
+mod search;
+
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -13,8 +16,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::NetworkId;
 
-use crate::message::{Verdict, servfail, verdict};
-use crate::search::{EmptyAnswers, Search};
+use self::message::{Verdict, servfail, verdict};
+use self::search::{EmptyAnswers, Search};
 use crate::segment::{DnsSockets, dns_sockets};
 
 /// The host's resolver configuration.

@@ -12,8 +12,8 @@ use super::tunnel::far_end;
 use crate::conntrack::Flow;
 use crate::family::Family;
 use crate::host::is_local_resolver;
+use crate::process::Stage;
 use crate::reserved::{MARK, MARK_MASK};
-use crate::running::Stage;
 
 /// A published port.
 pub(crate) type Port = (Protocol, u32);

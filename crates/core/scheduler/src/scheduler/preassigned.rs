@@ -8,12 +8,12 @@ use std::sync::Arc;
 use types::{Node, NodeId, NodeState, SlotKey, Task, TaskState};
 
 use super::{Cycle, Scheduler};
-use crate::account::NodeUsage;
 use crate::filter::{self, Constraints, Filter};
 use crate::index::NodePos;
 use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
 use crate::requirements::{Load, Requirements, preemptible};
 use crate::resolved_affinities::ResolvedAffinities;
+use crate::usage::NodeUsage;
 
 /// A pending task with its parsed requirements.
 pub(super) struct PendingTask<'a> {

@@ -7,7 +7,7 @@ use simple_dns::rdata::{A, AAAA, OPT, PTR, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use types::NetworkId;
 
-use crate::search::Search;
+use super::search::Search;
 
 /// The TTL of records. It is short, because tasks change often.
 const TTL_SECS: u32 = 5;

@@ -9,11 +9,11 @@ use types::level::VOLUME_CLAIMS;
 use types::{NodeId, NodeState, ServiceId, Task};
 use volumes::{Binding, Required};
 
-use super::made_for::PendingTask;
+use super::preassigned::PendingTask;
 use super::{Cycle, Scheduler};
-use crate::anchors::Review;
 use crate::failures::{penalty, spec_key};
 use crate::filter::{Counts, Filter};
+use crate::pinned_tasks::Review;
 use crate::pinning;
 use crate::queue::VolumePin;
 
