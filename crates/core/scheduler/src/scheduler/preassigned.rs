@@ -124,7 +124,7 @@ impl Scheduler {
         let here = cycle.view.tasks().of_service_on_node(service, node.id);
         let capacity = || without(&entry.usage, Some(old));
         here.iter().any(is_stopping)
-            && filter::check_capacity(&pending.reqs, node, &find_best()).is_some()
+            && filter::check_capacity(&pending.reqs, node, &capacity()).is_some()
     }
 
     /// Returns the first filter that rejects the node.
