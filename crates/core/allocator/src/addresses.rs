@@ -1,14 +1,13 @@
-//! Addresses on cluster networks: each slot of a service keeps its own.
+//! IP address management (IPAM) for one overlay network. Each slot of a service keeps its address.
 //!
-//! What is held is read from the committed tasks and services and from nothing else, so a new
-//! leader, a migration or a restart of the task changes no address. An address belongs to the slot
-//! as long as a record of the slot names it: a slot's next task takes the address of the one
-//! before, also while that one is still stopping or its node is down, and a standby does so while
-//! it still runs. Only a task that runs beside another (start-first, runs of a job) gets one more.
-//! The address is free again when the slot is given up: when the last record that names it is gone,
-//! or when all of them are on their way out and have ended.
+//! Allocations are derived from the tasks, services and nodes in the cluster state, so they survive
+//! a leader change. An address belongs to a slot while any task of that slot lists it. The next
+//! task inherits it, even if its predecessor is still stopping or its node is down; a standby
+//! inherits it while the predecessor runs. Only a task that runs alongside another (start-first
+//! updates, job runs) gets a second address.
 //!
-//! A service keeps its virtual address as long as it is on the network.
+//! An address is released when every task that lists it is deleted, or has ended and is marked for
+//! removal. A service keeps its virtual IP for as long as it is on the network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,21 +24,21 @@ use types::{
 
 use crate::claims::{Claim, Claims, parse};
 
-/// Why there is no address.
+/// The reason why an address cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// The network's subnet cannot be read, or has no room for hosts.
+    /// The network's subnet is malformed, or has no host addresses.
     #[error("network {network} has no subnet to take addresses from: {subnet:?}")]
     NoSubnet {
         /// Name of the network.
         network: String,
-        /// What it has.
+        /// The unusable subnet.
         subnet: String,
     },
     /// The network is gone.
     #[error("network {network} was removed from the cluster")]
     Removed {
-        /// As the spec names it.
+        /// The network's name or ID in the spec.
         network: String,
     },
     /// Every address is in use.
@@ -50,34 +49,34 @@ pub enum AddressError {
         /// The subnet.
         subnet: String,
     },
-    /// The address that was asked for is none of the network's.
+    /// The requested address is not a host address of the subnet.
     #[error("{address} is not a host address in {subnet} of network {network}")]
     Outside {
-        /// As it was asked for.
+        /// The requested address.
         address: IpAddr,
         /// Name of the network.
         network: String,
         /// The subnet.
         subnet: String,
     },
-    /// Somebody else has the address that was asked for.
+    /// The requested address is in use.
     #[error("address {address} is already in use on network {network}")]
     Taken {
-        /// As it was asked for.
+        /// The requested address.
         address: IpAddr,
         /// Name of the network.
         network: String,
     },
 }
 
-/// Who holds an address.
+/// The owner of an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
-    /// The network itself: gateway or set aside.
+    /// The network itself: its gateway or a reserved address.
     Network,
     /// A node, in the mesh.
     Node(NodeId),
-    /// A service: its virtual address.
+    /// A service, as its virtual IP.
     Service(ServiceId),
     /// A slot of a service.
     Slot(ServiceId, SlotKey),
@@ -90,7 +89,7 @@ impl Holder {
         matches!(self, Self::Slot(..) | Self::Task(_))
     }
 
-    /// Who holds the addresses of a task.
+    /// Returns the owner of a task's addresses.
     pub fn of(task: &Task) -> Self {
         match task.service_id {
             Some(service) => Self::Slot(service, SlotKey::of(task)),
@@ -104,13 +103,13 @@ impl Holder {
 struct User {
     task: TaskId,
     holder: Holder,
-    /// It was told to stop, and all managers know what to make of an address that two tasks have.
+    /// Whether the task is stopping, and the feature level lets two tasks list one address.
     hands_over: bool,
     is_node_lost: bool,
 }
 
 impl User {
-    /// A task that is given its address now.
+    /// Describes a task that gets its address in this plan.
     fn new(task: &Task) -> Self {
         Self {
             task: task.id,
@@ -129,8 +128,8 @@ impl User {
         }
     }
 
-    /// Whether its address may go to this task: to a successor that is held back until it has
-    /// ended, or to any successor if its end is not waited for.
+    /// Whether `next` may inherit the address. A successor may if it waits for this task to end, or
+    /// if this task's node is lost.
     fn yields_to(&self, next: &Task) -> bool {
         let is_successor = self.hands_over && self.holder == Holder::of(next);
         let waits = next.desired_state < TaskState::Running;
@@ -143,33 +142,32 @@ fn is_node_lost(view: &State, task: &Task) -> bool {
     node.is_some_and(|node| node.is_none_or(|node| node.status.state == NodeState::Down))
 }
 
-/// The addresses of one network while a plan is made: those that records claim, and those that the
-/// plan has given out.
+/// The addresses of one network during one plan: the stored claims and the plan's allocations.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct AddressPool {
     view: State,
     claims: Arc<Claims>,
     id: NetworkId,
     network: String,
     subnet: Subnet,
     hosts: RangeInclusive<u128>,
-    /// Those of the network itself.
-    own: BTreeSet<u128>,
-    /// The same, with those outside the range.
-    set_aside: Vec<IpAddr>,
-    given: BTreeMap<u128, Holder>,
-    /// What services and nodes were given.
-    given_for: BTreeMap<Holder, u128>,
+    /// The gateway and the reserved addresses that are within the allocation range.
+    reserved_numbers: BTreeSet<u128>,
+    /// The gateway and all reserved addresses.
+    reserved: Vec<IpAddr>,
+    allocated: BTreeMap<u128, Holder>,
+    /// This plan's allocations to services and nodes.
+    allocated_to: BTreeMap<Holder, u128>,
     /// The tasks that were given an address.
     users: BTreeMap<u128, Vec<User>>,
-    /// None below is free.
+    /// All lower addresses are taken.
     searched: u128,
-    /// None is left: whoever asks next need not look.
+    /// Whether a search found the pool exhausted, so that later ones can be skipped.
     is_full: bool,
 }
 
-impl Held {
-    /// Begins with the claims of these tables.
+impl AddressPool {
+    /// Creates the pool of a network from the stored claims.
     ///
     /// # Errors
     /// If the network has no subnet.
@@ -191,8 +189,8 @@ impl Held {
                 subnet: config.subnet,
             });
         };
-        let own = config.reserved.values().chain([&config.gateway]);
-        let mut held = Self {
+        let reserved = config.reserved.values().chain([&config.gateway]);
+        let mut pool = Self {
             view: view.clone(),
             claims: claims.clone(),
             id: network.id,
@@ -200,16 +198,18 @@ impl Held {
             subnet,
             searched: *hosts.start(),
             hosts,
-            own: BTreeSet::new(),
-            set_aside: own.filter_map(|own| parse(own)).collect(),
-            given: BTreeMap::new(),
-            given_for: BTreeMap::new(),
+            reserved_numbers: BTreeSet::new(),
+            reserved: reserved.filter_map(|address| parse(address)).collect(),
+            allocated: BTreeMap::new(),
+            allocated_to: BTreeMap::new(),
             users: BTreeMap::new(),
             is_full: false,
         };
-        let own = held.set_aside.iter();
-        held.own = own.filter_map(|own| held.number(*own)).collect();
-        Ok(held)
+        let reserved = pool.reserved.iter();
+        pool.reserved_numbers = reserved
+            .filter_map(|address| pool.number(*address))
+            .collect();
+        Ok(pool)
     }
 
     fn number(&self, addr: IpAddr) -> Option<u128> {
@@ -221,26 +221,29 @@ impl Held {
         self.claims.to(self.id, self.subnet.address(number))
     }
 
-    /// The addresses that are claimed from this one on.
+    /// Returns the claimed addresses, starting at `from`.
     fn claimed(&self, from: u128) -> impl DoubleEndedIterator<Item = u128> {
         let addresses = self.subnet.address(from)..=self.subnet.address(*self.hosts.end());
         self.claims.within(self.id, addresses).map(number)
     }
 
-    /// The addresses that the records of a holder name.
-    fn had(&self, holder: Holder) -> impl Iterator<Item = u128> {
+    /// Returns the addresses that a holder claims.
+    fn claimed_by(&self, holder: Holder) -> impl Iterator<Item = u128> {
         let had = self.claims.of_holder(self.id, holder);
         had.filter_map(|address| self.number(address))
     }
 
-    /// Who holds an address: whoever uses it, else whoever has the first claim.
+    /// Returns the owner of an address: its current user, or else the first claimant.
     fn holder_of(&self, number: u128) -> Option<Holder> {
         let last = self.claims_to(number).next_back();
         let live = last.filter(|claim| matches!(claim, Claim::Live(..)));
-        let given = self.given.get(&number).copied();
-        given
+        let allocated = self.allocated.get(&number).copied();
+        allocated
             .or(live.map(Claim::holder))
-            .or(self.own.contains(&number).then_some(Holder::Network))
+            .or(self
+                .reserved_numbers
+                .contains(&number)
+                .then_some(Holder::Network))
             .or_else(|| self.claims_to(number).next().map(Claim::holder))
     }
 
@@ -253,23 +256,26 @@ impl Held {
         live.chain(self.users.get(&number).into_iter().flatten().copied())
     }
 
-    /// Gives a task its address, in CIDR notation: the lowest of its slot that no other task goes
-    /// on using, else a free one. Addresses are given out upwards, so the lowest is the slot's
-    /// first, whichever records are kept.
+    /// Allocates a task's address, in CIDR notation: the lowest available address of its slot, or
+    /// else a free one. Addresses are allocated in ascending order, so the lowest is the slot's
+    /// first.
     ///
     /// # Errors
     /// If every address is held.
     pub(crate) fn choose(&mut self, task: &Task) -> Result<String, AddressError> {
         let holder = Holder::of(task);
-        let kept = self.had(holder).find(|n| self.is_for(task, *n));
-        let number = self.give(holder, kept)?;
-        debug_assert!(self.is_for(task, number), "no other task goes on using it");
+        let kept = self.claimed_by(holder).find(|n| self.is_reusable(task, *n));
+        let number = self.allocate(holder, kept)?;
+        debug_assert!(
+            self.is_reusable(task, number),
+            "no other task goes on using it"
+        );
         self.users.entry(number).or_default().push(User::new(task));
-        Ok(self.write(number))
+        Ok(self.to_cidr(number))
     }
 
-    /// Gives a task the address that it asks for, in CIDR notation. That may lie outside the range,
-    /// which people set to keep such addresses from others.
+    /// Allocates a requested address, in CIDR notation. It may be outside the allocation range,
+    /// which users narrow to keep static addresses free.
     ///
     /// # Errors
     /// If it is not in the subnet, or is held.
@@ -285,55 +291,55 @@ impl Held {
             });
         }
         let is_kept = |holder| !matches!(holder, Holder::Task(_));
-        if self.set_aside.contains(&address)
+        if self.reserved.contains(&address)
             || self.holder_of(number).is_some_and(is_kept)
             || self.users_of(number).next().is_some()
         {
             return Err(AddressError::Taken { address, network });
         }
         if self.hosts.contains(&number) {
-            self.given.insert(number, Holder::of(task));
+            self.allocated.insert(number, Holder::of(task));
         }
         self.users.entry(number).or_default().push(User::new(task));
-        Ok(self.write(number))
+        Ok(self.to_cidr(number))
     }
 
-    /// Whether a task can have an address that its slot had: nobody else may have it by now.
-    fn is_for(&self, task: &Task, number: u128) -> bool {
+    /// Whether a task can reuse an earlier address of its slot.
+    fn is_reusable(&self, task: &Task, number: u128) -> bool {
         let predecessor = self.view.predecessor(task).map(|old| old.id);
         let yields = |user: User| user.yields_to(task) || Some(user.task) == predecessor;
         let is_idle = self.users_of(number).all(yields);
         is_idle && self.holder_of(number).is_none_or(Holder::is_of_tasks)
     }
 
-    /// Gives a service or a node its address, in CIDR notation: the one it has, else a free one.
+    /// Returns the address of a service or node in CIDR notation, and allocates one if necessary.
     ///
     /// # Errors
     /// If every address is held.
     pub(crate) fn choose_for(&mut self, holder: Holder) -> Result<String, AddressError> {
         let had = self
-            .had(holder)
+            .claimed_by(holder)
             .find(|n| self.holder_of(*n) == Some(holder));
-        let number = self.give(holder, had.or(self.given_for.get(&holder).copied()))?;
-        self.given_for.insert(holder, number);
-        Ok(self.write(number))
+        let number = self.allocate(holder, had.or(self.allocated_to.get(&holder).copied()))?;
+        self.allocated_to.insert(holder, number);
+        Ok(self.to_cidr(number))
     }
 
-    /// Takes back what was just given to a task.
-    pub(crate) fn take_back(&mut self, task: &Task, address: &str) {
+    /// Reverts an allocation of this plan.
+    pub(crate) fn release(&mut self, task: &Task, address: &str) {
         let Some(number) = parse(address).and_then(|address| self.number(address)) else {
             return;
         };
         let users = self.users.entry(number).or_default();
         users.retain(|user| user.task != task.id);
         if users.is_empty() {
-            self.given.remove(&number);
+            self.allocated.remove(&number);
         }
         self.searched = self.searched.min(number);
         self.is_full = false;
     }
 
-    fn give(&mut self, holder: Holder, kept: Option<u128>) -> Result<u128, AddressError> {
+    fn allocate(&mut self, holder: Holder, kept: Option<u128>) -> Result<u128, AddressError> {
         let number = kept.or_else(|| if self.is_full { None } else { self.free() });
         self.is_full |= number.is_none();
         let number = number.ok_or_else(|| AddressError::Exhausted {
@@ -349,15 +355,19 @@ impl Held {
                 .is_none_or(|by| by == holder || by.is_of_tasks()),
             "the address of a gateway, node or service goes to nobody else"
         );
-        self.given.insert(number, holder);
+        self.allocated.insert(number, holder);
         Ok(number)
     }
 
-    /// The address after the highest that is held, so that one that was given up is not used again
-    /// soon; else the lowest free one.
+    /// Picks the address after the highest one in use, which delays the reuse of released
+    /// addresses. Falls back to the lowest free address, then to that of an idle slot.
     fn free(&mut self) -> Option<u128> {
         let (first, last) = (*self.hosts.start(), *self.hosts.end());
-        let highest = self.own.last().max(self.given.keys().next_back()).copied();
+        let highest = self
+            .reserved_numbers
+            .last()
+            .max(self.allocated.keys().next_back())
+            .copied();
         let highest = highest.max(self.claimed(first).next_back());
         match highest {
             None => Some(first),
@@ -370,17 +380,17 @@ impl Held {
         }
     }
 
-    /// The lowest that nobody holds.
+    /// Returns the lowest free address.
     fn gap(&self) -> Option<u128> {
         let mut claimed = self.claimed(self.searched).peekable();
         (self.searched..=*self.hosts.end()).find(|number| {
             claimed.next_if_eq(number).is_none()
-                && !self.own.contains(number)
-                && !self.given.contains_key(number)
+                && !self.reserved_numbers.contains(number)
+                && !self.allocated.contains_key(number)
         })
     }
 
-    /// One that a slot keeps although nothing of it runs.
+    /// Returns the address of a slot whose tasks have all ended.
     fn idle(&self) -> Option<u128> {
         self.claimed(*self.hosts.start()).find(|number| {
             self.holder_of(*number).is_some_and(Holder::is_of_tasks)
@@ -388,13 +398,13 @@ impl Held {
         })
     }
 
-    fn write(&self, number: u128) -> String {
+    fn to_cidr(&self, number: u128) -> String {
         let addr = self.subnet.address(number);
         format!("{addr}/{}", self.subnet.prefix_len())
     }
 }
 
-/// The numbers of the addresses that a subnet gives out: those of its range, where it has one.
+/// Returns the allocation range as numbers: the configured IP range, or all host addresses.
 fn hosts(config: &IpamConfig) -> Option<RangeInclusive<u128>> {
     let all = config.subnet.parse::<Subnet>().ok()?.hosts()?;
     let Ok(range) = config.range.parse::<Subnet>() else {

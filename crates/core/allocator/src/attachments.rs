@@ -1,5 +1,4 @@
-//! What tasks and services have on the networks of the cluster: each task an address, each service
-//! that asks for one a virtual address.
+//! Allocates addresses to tasks, containers and nodes, and virtual IPs to services.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -10,33 +9,33 @@ use types::network::{NODE_NETWORKS, NetworkAttachment};
 use types::service::{ResolutionMode, VirtualIp};
 use types::{Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, Task};
 
-use crate::addresses::{AddressError, Held, Holder};
+use crate::addresses::{AddressError, AddressPool, Holder};
 use crate::claims::Claims;
 
-/// The addresses of networks while one plan is made.
+/// The address pools of all networks during one plan.
 #[derive(Debug)]
-pub(crate) struct Addresses {
+pub(crate) struct AddressPools {
     claims: Arc<Claims>,
-    held: BTreeMap<NetworkId, Held>,
+    pools: BTreeMap<NetworkId, AddressPool>,
 }
 
-impl Addresses {
-    /// Nothing is given out yet.
+impl AddressPools {
+    /// Starts a plan with the stored claims.
     pub(crate) fn new(claims: Arc<Claims>) -> Self {
         Self {
             claims,
-            held: BTreeMap::new(),
+            pools: BTreeMap::new(),
         }
     }
 
-    fn held(&mut self, view: &State, network: &Network) -> Result<&mut Held, AddressError> {
-        Ok(match self.held.entry(network.id) {
-            Entry::Occupied(held) => held.into_mut(),
-            Entry::Vacant(held) => held.insert(Held::new(view, &self.claims, network)?),
+    fn pool(&mut self, view: &State, network: &Network) -> Result<&mut AddressPool, AddressError> {
+        Ok(match self.pools.entry(network.id) {
+            Entry::Occupied(pool) => pool.into_mut(),
+            Entry::Vacant(pool) => pool.insert(AddressPool::new(view, &self.claims, network)?),
         })
     }
 
-    /// An address for a task on each network that its spec names.
+    /// Allocates an address for a task on each of its networks, or on none.
     ///
     /// # Errors
     /// If one of them has no address left, or was removed.
@@ -54,13 +53,13 @@ impl Addresses {
                 network: wanted.target.clone(),
             };
             let network = view.attached_network(&wanted.target).ok_or_else(removed);
-            let address = network.and_then(|n| Ok((n, self.held(view, n)?.choose(task)?)));
+            let address = network.and_then(|n| Ok((n, self.pool(view, n)?.choose(task)?)));
             match address {
                 Ok(address) => given.push(address),
                 Err(error) => {
-                    // Others may have what this task can do nothing with.
+                    // Release the partial allocation, so that other tasks can use it.
                     for (network, address) in given {
-                        self.held(view, network)?.take_back(task, &address);
+                        self.pool(view, network)?.release(task, &address);
                     }
                     return Err(error);
                 }
@@ -72,10 +71,10 @@ impl Addresses {
             .collect())
     }
 
-    /// An address for a container that is no task.
+    /// Allocates the address of a standalone container.
     ///
     /// # Errors
-    /// If it can have none, or not the one that it asks for.
+    /// If the network is gone or exhausted, or the requested address is unavailable.
     pub(crate) fn attach_container(
         &mut self,
         view: &State,
@@ -86,14 +85,14 @@ impl Addresses {
             network: wanted.network.to_string(),
         };
         let network = view.networks().get(wanted.network).ok_or_else(removed)?;
-        let held = self.held(view, network)?;
+        let pool = self.pool(view, network)?;
         match wanted.address {
-            Some(address) => held.grant(task, address.into()),
-            None => held.choose(task),
+            Some(address) => pool.grant(task, address.into()),
+            None => pool.choose(task),
         }
     }
 
-    /// The virtual addresses of a service, on the networks that its spec names.
+    /// Allocates a virtual IP for a service on each of its networks.
     ///
     /// # Errors
     /// If one of them has no address left.
@@ -107,13 +106,13 @@ impl Addresses {
             let holder = Holder::Service(service.id);
             Ok(VirtualIp {
                 network_id: network.id,
-                addr: self.held(view, network)?.choose_for(holder)?,
+                addr: self.pool(view, network)?.choose_for(holder)?,
             })
         };
         networks.map(choose).collect()
     }
 
-    /// The place of a node in the mesh.
+    /// Returns the node with an address on the ingress network.
     ///
     /// # Errors
     /// If there are more nodes than addresses.
@@ -126,7 +125,7 @@ impl Addresses {
         let holder = Holder::Node(node.id);
         let attachment = NetworkAttachment {
             network: mesh.clone(),
-            addresses: vec![self.held(view, mesh)?.choose_for(holder)?],
+            addresses: vec![self.pool(view, mesh)?.choose_for(holder)?],
             aliases: Vec::new(),
             driver_attachment_opts: Labels::new(),
         };
@@ -137,7 +136,7 @@ impl Addresses {
     }
 }
 
-/// The networks on which a service is to have a virtual address.
+/// Returns the networks on which a service needs a virtual IP.
 fn virtual_networks<'a>(
     view: &'a State,
     spec: &'a ServiceSpec,
@@ -147,7 +146,7 @@ fn virtual_networks<'a>(
     wanted.filter_map(|wanted| view.attached_network(&wanted.target))
 }
 
-/// Whether a service has the virtual addresses that it is to have, and no others.
+/// Whether a service has exactly the virtual IPs that it needs.
 pub(crate) fn has_virtual_ips(view: &State, service: &Service) -> bool {
     let has = service.endpoint.iter().flat_map(|e| &e.virtual_ips);
     let has = has.map(|ip| ip.network_id);

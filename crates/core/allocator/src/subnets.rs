@@ -1,4 +1,4 @@
-//! What a new network gets: a subnet that no other has, and a number of its own on the wire.
+//! Allocates the subnets and the VXLAN network identifier (VNI) of a new network.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -11,35 +11,34 @@ use types::network::{
 use types::subnet::number;
 use types::{Driver, Entropy, Meta, Network, NetworkId, NetworkSpec, Subnet, network_status};
 
-/// Where subnets are cut from, and how long their prefix is, where the cluster says nothing
-/// (SwarmKit's).
+/// The default address pool, as in SwarmKit.
 pub const POOL_DEFAULT: &str = "10.0.0.0/8";
-/// Prefix length of those subnets.
+/// The default prefix length of subnets from the pool.
 pub const SUBNET_SIZE_DEFAULT: u8 = 24;
 
-/// The first number that a network may have on the wire; Docker's own networks begin there too.
+/// The lowest VNI, as in Docker.
 const VNI_MIN: u32 = 4_096;
 
-/// Numbers have 24 bits (RFC 7348).
+/// A VNI has 24 bits (RFC 7348).
 const VNI_COUNT: u32 = (1 << 24) - VNI_MIN;
 
-/// Why a network cannot be made.
+/// The reason why a subnet cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubnetError {
-    /// Another network has addresses of the subnet that was asked for.
+    /// The requested subnet overlaps with another network.
     #[error("subnet {subnet} overlaps with {other} of network {network}, choose another")]
     Taken {
-        /// As asked for.
+        /// The requested subnet.
         subnet: Subnet,
         /// What it overlaps with.
         other: Subnet,
-        /// Who has that.
+        /// The name of the other network.
         network: String,
     },
-    /// The IPv6 subnet does not go with the IPv4 one.
+    /// The IPv6 subnet is reserved, or incompatible with the IPv4 subnet.
     #[error("cannot use subnet {subnet}: {why}")]
     Unfit {
-        /// As asked for.
+        /// The requested subnet.
         subnet: Subnet,
         /// What is wrong, and what to do.
         why: String,
@@ -52,39 +51,40 @@ pub enum SubnetError {
     },
 }
 
-/// A new network, with what its driver needs and its addresses. What is asked for is taken as it
-/// is; a subnet that is chosen holds no node and, while there is such a one, nothing that a node
-/// has a route to.
+/// Creates a network object with its subnets and driver options. A requested subnet is used as
+/// given. An automatic one contains no node address and, if possible, overlaps with no node's
+/// routes.
 ///
 /// # Errors
 /// If the subnet is taken, or none is left.
+// RENAME: allocate_network
 pub fn settle(
     view: &State,
     spec: NetworkSpec,
     entropy: &mut dyn Entropy,
 ) -> Result<Network, SubnetError> {
-    let asked = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
-    let (asked_ipv6, asked) = (
-        asked().find(|c| c.is_ipv6()),
-        asked().find(|c| !c.is_ipv6()),
+    let requested = || spec.ipam.iter().flat_map(|ipam| &ipam.configs);
+    let (requested_ipv6, requested) = (
+        requested().find(|c| c.is_ipv6()),
+        requested().find(|c| !c.is_ipv6()),
     );
-    let asked_subnet = asked.and_then(|config| config.subnet.parse::<Subnet>().ok());
-    let subnet = match asked_subnet {
-        Some(subnet) => free(view, subnet)?,
+    let requested_subnet = requested.and_then(|config| config.subnet.parse::<Subnet>().ok());
+    let subnet = match requested_subnet {
+        Some(subnet) => check_free(view, subnet)?,
         None => choose(view)?,
     };
-    debug_assert!(free(view, subnet).is_ok(), "subnets never overlap");
+    debug_assert!(check_free(view, subnet).is_ok(), "subnets never overlap");
     let gateway = subnet.hosts().map(|hosts| subnet.address(*hosts.start()));
     let mut config = IpamConfig {
         family: IpFamily::V4,
         subnet: subnet.to_string(),
         gateway: gateway.map_or_else(String::new, |gateway| gateway.to_string()),
-        ..asked.cloned().unwrap_or_default()
+        ..requested.cloned().unwrap_or_default()
     };
-    if let Some(asked) = asked.filter(|asked| !asked.gateway.is_empty()) {
-        config.gateway.clone_from(&asked.gateway);
+    if let Some(requested) = requested.filter(|requested| !requested.gateway.is_empty()) {
+        config.gateway.clone_from(&requested.gateway);
     }
-    let ipv6 = || settle_ipv6(view, (subnet, &config.gateway), asked_ipv6, entropy);
+    let ipv6 = || allocate_ipv6(view, (subnet, &config.gateway), requested_ipv6, entropy);
     let ipv6 = spec.ipv6_enabled.then(ipv6).transpose()?;
     let mut options = spec.driver.clone().unwrap_or_default().options;
     if let Some(mtu) = reduced_mtu(view, &spec) {
@@ -117,7 +117,7 @@ pub fn settle(
 fn reduced_mtu(view: &State, spec: &NetworkSpec) -> Option<u16> {
     let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
     let mut hosts = view.nodes().iter().filter_map(|node| node.data_path_ip());
-    // The mesh outlasts all of that, and fits its MTU to the tunnel by itself.
+    // The ingress network outlives these settings, so nodes adjust its MTU at run time.
     if spec.is_encrypted() || (mode == Some(TrafficEncryption::On) && !spec.ingress) {
         return Some(ENCRYPTED_MTU);
     }
@@ -125,14 +125,14 @@ fn reduced_mtu(view: &State, spec: &NetworkSpec) -> Option<u16> {
 }
 
 /// The IPv6 subnet of a network with this IPv4 subnet and gateway.
-fn settle_ipv6(
+fn allocate_ipv6(
     view: &State,
     (ipv4, gateway): (Subnet, &str),
-    asked: Option<&IpamConfig>,
+    requested: Option<&IpamConfig>,
     entropy: &mut dyn Entropy,
 ) -> Result<IpamConfig, SubnetError> {
-    let subnet = match asked.and_then(|config| config.subnet.parse().ok()) {
-        Some(subnet) => free(view, subnet)?,
+    let subnet = match requested.and_then(|config| config.subnet.parse().ok()) {
+        Some(subnet) => check_free(view, subnet)?,
         None => choose_ipv6(view, entropy),
     };
     let unfit = |why: String| SubnetError::Unfit { subnet, why };
@@ -142,9 +142,9 @@ fn settle_ipv6(
     let dual = DualStack::new(ipv4, subnet);
     let dual = dual.ok_or_else(|| unfit(format!("it is smaller than {ipv4}; use a /64")))?;
     let gateway = gateway.parse().ok().and_then(|ipv4| dual.ipv6_of(ipv4));
-    let asked_gateway = asked.and_then(|config| config.gateway.parse::<Ipv6Addr>().ok());
+    let requested_gateway = requested.and_then(|config| config.gateway.parse::<Ipv6Addr>().ok());
     let (is_other, gateway) = (
-        asked_gateway.is_some() && asked_gateway != gateway,
+        requested_gateway.is_some() && requested_gateway != gateway,
         gateway.map(|ip| ip.to_string()).unwrap_or_default(),
     );
     if is_other {
@@ -165,7 +165,7 @@ fn choose_ipv6(view: &State, entropy: &mut dyn Entropy) -> Subnet {
         let bits = (0xfd << 120) | (u128::from(entropy.below(1 << 40)) << 80);
         let drawn = Subnet::of(Ipv6Addr::from_bits(bits).into(), 64);
         // No network has more than a /32, so nearly every draw is free.
-        if let Some(Ok(subnet)) = drawn.map(|subnet| free(view, subnet)) {
+        if let Some(Ok(subnet)) = drawn.map(|subnet| check_free(view, subnet)) {
             return subnet;
         }
     }
@@ -179,7 +179,7 @@ fn taken(view: &State) -> impl Iterator<Item = (Subnet, &Network)> {
     })
 }
 
-fn free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
+fn check_free(view: &State, subnet: Subnet) -> Result<Subnet, SubnetError> {
     match taken(view).find(|(other, _)| other.overlaps(subnet)) {
         None => Ok(subnet),
         Some((other, network)) => Err(SubnetError::Taken {
@@ -207,7 +207,7 @@ fn choose(view: &State) -> Result<Subnet, SubnetError> {
         .collect();
     routes.sort_by_key(|route| (route.base(), route.prefix_len()));
     let parsed = || pools.iter().filter_map(|pool| pool.parse::<Subnet>().ok());
-    // A route to a whole pool speaks against none of its parts more than against another.
+    // A route that covers a whole pool does not help to choose among its subnets.
     routes.retain(|route| !parsed().any(|pool| route.includes(pool)));
     routes.dedup_by(|inner, outer| outer.includes(*inner));
     let is_routed = |part: &Subnet| {
@@ -228,8 +228,8 @@ fn choose(view: &State) -> Result<Subnet, SubnetError> {
         })
 }
 
-/// Drawn at random, so that a node that did not hear of a network's end does not take the next one
-/// for it.
+/// Picks a random VNI, so that a node that missed a network's removal does not confuse it with the
+/// next network.
 fn choose_vni(view: &State, entropy: &mut dyn Entropy) -> u32 {
     let is_taken = |vni: u32| view.networks().iter().any(|n| n.vni() == Some(vni));
     loop {

@@ -1,4 +1,4 @@
-//! Joins the reports of nodes with the cluster state, and says what to change.
+//! Combines traffic reports with the cluster state into scaling and rollback decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use types::autoscale::Autoscale;
 use types::service::UpdateState;
 use types::{NodeId, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
 
-use crate::errors::{Outcomes, Trial};
+use crate::error_rate::{ErrorRates, Outcomes};
 use crate::scaler::{Decision, Load, Sample, Scaler};
 use crate::traffic::{Report, Traffic, is_entry};
 
@@ -20,18 +20,19 @@ pub const PERIOD: Duration = Duration::from_secs(1);
 /// Programs use much CPU while they start, which more replicas would not relieve.
 const WARM_UP: Duration = Duration::from_secs(30);
 
-/// What one leadership knows about load.
+/// The autoscaler. Its state lasts for one leadership.
 #[derive(Debug, Default)]
 pub struct Controller {
     traffic: Traffic,
     scalers: BTreeMap<ServiceId, Scaler>,
-    trials: BTreeMap<ServiceId, Trial>,
+    error_rates: BTreeMap<ServiceId, ErrorRates>,
 }
 
 /// A change of a service.
 #[derive(Debug, Clone)]
+// RENAME: ServiceChange
 pub struct Order {
-    /// The service as it was judged.
+    /// The version of the service that the decision is based on.
     pub service: Arc<Service>,
     /// What to do.
     pub change: Change,
@@ -39,6 +40,7 @@ pub struct Order {
 
 /// What to do with a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: ChangeKind
 pub enum Change {
     /// Set its number of replicas.
     Scale(Decision),
@@ -46,7 +48,7 @@ pub enum Change {
     RollBack(String),
 }
 
-/// Whether a service gives the controller any work.
+/// Whether a service uses autoscaling or automatic rollback on errors.
 pub fn is_watched(service: &Service) -> bool {
     service.spec.options.autoscale.is_some() || service.spec.options.error_margin > 0
 }
@@ -65,14 +67,14 @@ impl Order {
     }
 }
 
-/// When the update began that is under way.
+/// Returns the start time of the update in progress.
 fn update_of(service: &Service) -> Option<Timestamp> {
     let status = service.update_status.as_ref()?;
     (status.state == UpdateState::Updating).then_some(status.started_at)
 }
 
 impl Controller {
-    /// Takes the report of a node. Returns whether a service waits to be woken.
+    /// Records a node's report. Returns whether a service must scale up from zero.
     pub fn record(&mut self, state: &State, node: NodeId, now: Timestamp, report: &Report) -> bool {
         if !is_entry(state, node) {
             return false;
@@ -98,16 +100,16 @@ impl Controller {
         let Some(service) = service.filter(|service| service.spec.options.error_margin > 0) else {
             return;
         };
-        let (update, trial) = (
+        let (update, rates) = (
             update_of(service),
-            self.trials.entry(service.id).or_default(),
+            self.error_rates.entry(service.id).or_default(),
         );
-        trial.follow(update);
+        rates.set_update(update);
         let is_outdated = Judge::new(state, service, &[]).is_outdated(task);
         let is_over = service.update_status.iter().all(|s| s.state.is_over());
         // The errors of a version that is paused or rolled back must not excuse the next one.
         if update.is_some() || (is_over && !is_outdated) {
-            trial.add(now, update.is_some() && !is_outdated, outcomes);
+            rates.add(now, update.is_some() && !is_outdated, outcomes);
         }
     }
 
@@ -116,7 +118,8 @@ impl Controller {
         known.or_insert_with(|| Scaler::new(now))
     }
 
-    /// What to change now. `cpu` gives the use of a task in billionths of a core, if it is known.
+    /// Returns the changes to make now. `cpu` gives a task's usage in billionths of a core, if
+    /// known.
     pub fn plan(
         &mut self,
         state: &State,
@@ -126,7 +129,7 @@ impl Controller {
         let options = |id: &ServiceId| Some(&state.services().get(*id)?.spec.options);
         self.scalers
             .retain(|id, _| options(id).is_some_and(|o| o.autoscale.is_some()));
-        self.trials
+        self.error_rates
             .retain(|id, _| options(id).is_some_and(|o| o.error_margin > 0));
         let is_complete = self.traffic.is_complete(state, now);
         let mut orders = Vec::new();
@@ -135,9 +138,9 @@ impl Controller {
             .iter()
             .filter(|service| is_watched(service))
         {
-            let rollback = self.trials.get_mut(&service.id).and_then(|trial| {
-                trial.follow(update_of(service));
-                trial.verdict(service.spec.options.error_margin)
+            let rollback = self.error_rates.get_mut(&service.id).and_then(|rates| {
+                rates.set_update(update_of(service));
+                rates.rollback_reason(service.spec.options.error_margin)
             });
             let scale = service.spec.options.autoscale.and_then(|policy| {
                 let mut sample = sample(state, (service, &policy), now, cpu)?;
@@ -156,7 +159,7 @@ impl Controller {
         orders
     }
 
-    /// Notes that an order was carried out.
+    /// Records that a change was committed.
     pub fn confirm(&mut self, order: Order) {
         if let Change::Scale(decision) = order.change {
             self.scaler(order.service.id, decision.at)
@@ -176,7 +179,7 @@ impl Controller {
     }
 }
 
-/// What the tasks of a service say about it.
+/// Samples the replica count and the CPU usage of a service.
 fn sample(
     state: &State,
     (service, policy): (&Service, &Autoscale),

@@ -1,4 +1,4 @@
-//! What the entry nodes have reported about requests.
+//! Aggregates the traffic reports of entry nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,16 +6,17 @@ use std::time::Duration;
 use store::State;
 use types::{NodeId, ServiceId, TaskId, Timestamp};
 
-use crate::errors::{Outcomes, Series};
+use crate::error_rate::{Outcomes, Series};
 
 /// Nodes report every two seconds. An older report says nothing about the present.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The time over which the responses of a route are summed up for people.
+/// The window of the response counts that are displayed for a route.
 const ROUTE_WINDOW: Duration = Duration::from_secs(60);
 
 /// What an entry node has seen since its last report.
 #[derive(Debug, Clone, Default)]
+// RENAME: NodeTraffic
 pub struct Report {
     /// The routes that had traffic.
     pub routes: Vec<RouteTraffic>,
@@ -53,9 +54,7 @@ pub(crate) fn entry_nodes(state: &State) -> impl Iterator<Item = NodeId> + '_ {
 
 pub(crate) fn is_entry(state: &State, node: NodeId) -> bool {
     let both = state.enabled_ingress().zip(state.nodes().get(node));
-    both.is_some_and(|(ingress, node)| {
-        scheduler::constraint::check_all(&ingress.settings.constraints, node)
-    })
+    both.is_some_and(|(ingress, node)| constraint::check_all(&ingress.settings.constraints, node))
 }
 
 fn has_route(state: &State, service: ServiceId, address: &str) -> bool {

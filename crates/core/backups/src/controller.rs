@@ -8,8 +8,8 @@ use types::task::Eviction;
 use types::{Entropy, Meta, NodeId, Operation, OperationId, Task, TaskState, Timestamp};
 
 use crate::history::{History, Latest};
-use crate::jobs::{Job, Scheduled, has_settings, jobs, manager};
 use crate::progress::fail;
+use crate::schedule::{Job, Scheduled, has_settings, jobs, manager};
 
 /// How long a node may take to accept an operation.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,15 +24,15 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
 
 /// How long the record of an ended operation stays, unless it is the latest backup.
-const RECORD_LIFE: Duration = Duration::from_secs(10 * 60);
+const RECORD_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// How long the record of a restore stays. It names the volume with the previous data.
-const RESTORE_RECORD_LIFE: Duration = Duration::from_secs(7 * 24 * 3_600);
+const RESTORE_RECORD_TTL: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Maximum number of steps in one plan.
 const STEPS_MAX: usize = 1_000;
 
-/// Starts scheduled backups and advances operations. It remembers only whether to look again.
+/// Starts scheduled backups and advances operations. It keeps no state except when to run next.
 #[derive(Debug)]
 pub struct BackupController {
     is_stale: bool,
@@ -44,7 +44,7 @@ pub struct BackupController {
 }
 
 impl BackupController {
-    /// A stage that has everything to look at.
+    /// Creates the stage, which reconciles everything in its first plan.
     pub fn new(_view: &State, _now: Timestamp) -> Self {
         Self {
             is_stale: true,
@@ -54,7 +54,7 @@ impl BackupController {
         }
     }
 
-    /// Notes whether to look again.
+    /// Marks the stage as stale if a change affects it.
     pub fn observe(&mut self, change: &Change) {
         self.is_stale |= match change {
             Change::Target(_) | Change::Operation(_) | Change::Claim(_) => true,
@@ -67,7 +67,7 @@ impl BackupController {
         };
     }
 
-    /// What to change now.
+    /// Advances active operations, deletes expired ones, and starts the backups that are due.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
         let is_due = self.wake_at.is_some_and(|at| at <= now);
@@ -91,15 +91,15 @@ impl BackupController {
         let operations = || view.operations().iter();
         self.is_busy = operations().any(|operation| operation.is_active());
         self.awaits_tasks = operations().any(|operation| operation.phase == Phase::Stopping);
-        // A step may be dropped, so the stage looks again until nothing is left to do.
+        // A step may be dropped, so reconcile again until the plan is empty.
         self.is_stale = !plan.steps.is_empty();
         self.wake_at = plan.wake_at;
         plan
     }
 }
 
-/// Whether a moment has come. If not, the plan asks to be woken then.
-fn has_come(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
+/// Whether `at` has passed. If not, schedules a wake-up for it.
+fn has_passed(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
     if at > now {
         plan.wake(at);
     }
@@ -108,17 +108,17 @@ fn has_come(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
 
 fn expire(operation: &Operation, now: Timestamp, plan: &mut Plan) {
     let life = match operation.work.replaces_data() {
-        true => RESTORE_RECORD_LIFE,
-        false => RECORD_LIFE,
+        true => RESTORE_RECORD_TTL,
+        false => RECORD_TTL,
     };
-    if has_come(operation.meta.updated_at.plus(life), now, plan) {
+    if has_passed(operation.meta.updated_at.plus(life), now, plan) {
         let remove = Action::Remove(Key::Operation(operation.id));
         plan.push(Step::unguarded(remove));
     }
 }
 
 fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
-    match obstacle(view, operation, now, plan) {
+    match failure_reason(view, operation, now, plan) {
         Some(why) => plan.push(Step::unguarded(fail(operation, why))),
         None if operation.phase == Phase::Stopping => stop_tasks(view, operation, plan),
         None => {}
@@ -126,7 +126,7 @@ fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan)
 }
 
 /// Why an operation cannot finish.
-fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Option<String> {
+fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Option<String> {
     let name = view.node_name(op.node);
     let Some(node) = view.nodes().get(op.node) else {
         return Some(format!("node {name} was removed"));
@@ -136,7 +136,7 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
     if op.phase == Phase::Swapping && moved.is_none() {
         return None;
     }
-    if let Some(why) = moved.and_then(|moved| crate::moves::obstacle(view, op, moved)) {
+    if let Some(why) = moved.and_then(|moved| crate::moves::failure_reason(view, op, moved)) {
         return Some(why);
     }
     let source = moved.and_then(|moved| view.nodes().get(moved.from));
@@ -145,7 +145,7 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
             Phase::Running => node.meta.updated_at.plus(ABSENCE_MAX),
             _ => Timestamp::ZERO,
         };
-        if view.is_node_lost(node.id) && has_come(absence, now, plan) {
+        if view.is_node_lost(node.id) && has_passed(absence, now, plan) {
             return Some(format!("node {} is down", view.node_name(node.id)));
         }
     }
@@ -155,10 +155,10 @@ fn obstacle(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Op
     }
     let since = op.meta.updated_at;
     match op.phase {
-        Phase::Assigned => has_come(since.plus(ACCEPT_TIMEOUT), now, plan).then(|| {
+        Phase::Assigned => has_passed(since.plus(ACCEPT_TIMEOUT), now, plan).then(|| {
             format!("node {name} did not respond\nhint: it must run swarmd 0.3.0 or later")
         }),
-        _ => has_come(since.plus(PHASE_TIMEOUT), now, plan)
+        _ => has_passed(since.plus(PHASE_TIMEOUT), now, plan)
             .then(|| "it did not finish within 24 hours".to_owned()),
     }
 }
@@ -189,18 +189,18 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
         Work::Restore(restore) => restore.abandoned,
         _ => None,
     };
-    let is_written_off = |node: NodeId| {
+    let is_abandoned = |node: NodeId| {
         view.is_node_lost(node) && (abandoned == Some(node) || !view.nodes().contains(node))
     };
     let users: Vec<_> = users(view, operation).collect();
     let nodes = || users.iter().filter_map(|task| task.node_id);
-    if let Some(node) = nodes().find(|node| view.is_node_lost(*node) && !is_written_off(*node)) {
+    if let Some(node) = nodes().find(|node| view.is_node_lost(*node) && !is_abandoned(*node)) {
         let node = view.node_name(node);
         let why = format!("node {node} is down, and its task may still use the volume");
         return plan.push(Step::unguarded(fail(operation, why)));
     }
     let running: Vec<_> = users.iter().filter(|task| task.is_runnable()).collect();
-    // With an update of the operation, so that no task is stopped for one that has just failed.
+    // Updating the operation guards the step, so no task stops for an operation that just failed.
     let mut step = Step::unguarded(Action::Update(operation.clone().into()));
     for task in &running {
         // An eviction does not count against the restart policy.
@@ -211,7 +211,7 @@ fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
     }
     if !running.is_empty() {
         plan.push(step);
-    } else if nodes().all(is_written_off) {
+    } else if nodes().all(is_abandoned) {
         let next = Operation {
             phase: Phase::Swapping,
             ..operation.clone()
@@ -239,7 +239,7 @@ fn start_due(
             continue;
         };
         let latest = history.latest(&subject, &target);
-        let is_due = next_run(&schedule, latest).is_some_and(|at| has_come(at, now, plan));
+        let is_due = next_run(&schedule, latest).is_some_and(|at| has_passed(at, now, plan));
         let failed = latest.failure.map(|failure| failure.node);
         let node = schedule.claim.map(|c| c.node);
         let node = node.or_else(|| manager(view, failed)).filter(|_| is_due);

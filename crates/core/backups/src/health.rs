@@ -7,13 +7,14 @@ use types::Timestamp;
 use types::operation::{Phase, Work};
 
 use crate::history::{History, Latest};
-use crate::jobs::{Scheduled, Subject, jobs};
+use crate::schedule::{Scheduled, Subject, jobs};
 
 /// A backup is overdue if it has not succeeded this long after it was due.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 3_600);
 
 /// The state of the backups of one volume, or of the cluster state, on one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: BackupStatus
 pub struct Health {
     /// The volume; empty for the cluster state.
     pub volume: String,
@@ -31,14 +32,15 @@ pub struct Health {
 
 /// What is wrong with backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: BackupProblem
 pub struct Problem {
-    /// For programs: `invalid`, `failed`, `overdue` or `retention`.
+    /// The machine-readable kind: `invalid`, `failed`, `overdue` or `retention`.
     pub kind: &'static str,
-    /// For people. It may end with a `hint:` line.
+    /// The message for users, which may end with a `hint:` line.
     pub message: String,
 }
 
-/// Everything that has a schedule or was backed up.
+/// Returns the health of everything that has a backup schedule or was backed up.
 pub fn health(view: &State, now: Timestamp) -> Vec<Health> {
     let mut history = History::of(view);
     let mut all = Vec::new();
@@ -46,10 +48,10 @@ pub fn health(view: &State, now: Timestamp) -> Vec<Health> {
         let key = (job.subject, job.target);
         let latest = history.latest.remove(&key).unwrap_or_default();
         let schedule = job.schedule.as_ref().map(Some).map_err(String::as_str);
-        all.push(judge(key, schedule, latest, now));
+        all.push(evaluate(key, schedule, latest, now));
     }
     let on_demand = history.latest.into_iter();
-    all.extend(on_demand.map(|(key, latest)| judge(key, Ok(None), latest, now)));
+    all.extend(on_demand.map(|(key, latest)| evaluate(key, Ok(None), latest, now)));
     all
 }
 
@@ -61,7 +63,7 @@ pub fn is_backed_up(view: &State, volume: &str) -> bool {
     })
 }
 
-fn judge(
+fn evaluate(
     ((volume, slot), target): (Subject, String),
     schedule: Result<Option<&Scheduled<'_>>, &str>,
     latest: Latest<'_>,

@@ -1,4 +1,4 @@
-//! What an operator may ask for, and which node does it.
+//! Validates requests for backups and restores, and picks the node that carries them out.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use types::operation::{Outcome, Phase, Restore, Work};
 use types::{Claim, Meta, NodeId, Operation, OperationId, Target};
 
 use crate::history::History;
-use crate::jobs::{Subject, declared, manager};
 use crate::progress::fail;
+use crate::schedule::{Subject, declared, manager};
 use crate::settings::Settings;
 
 /// Maximum number of active operations beyond which requests are refused.
@@ -35,6 +35,7 @@ pub(crate) type Result<T> = std::result::Result<T, Refusal>;
 
 /// An operation that an operator asks for.
 #[derive(Debug, Clone)]
+// RENAME: OperationRequest
 pub struct Request {
     /// The volume whose repository is meant; empty for the cluster state.
     pub volume: String,
@@ -43,11 +44,13 @@ pub struct Request {
     /// Name of the target; `None` for the volume's own, or the only one.
     pub target: Option<String>,
     /// What is to be done.
+    // RENAME: kind
     pub wanted: Wanted,
 }
 
 /// The kinds of requests.
 #[derive(Debug, Clone)]
+// RENAME: RequestKind
 pub enum Wanted {
     /// Test the target.
     Check,
@@ -122,7 +125,7 @@ pub(crate) fn check_capacity(view: &State) -> Result<()> {
     Ok(())
 }
 
-/// Work on a lost node does not stand in the way of recovery.
+/// Fails a conflicting operation on a lost node, so that it does not block recovery.
 fn supersede(view: &State, other: &Operation) -> Result<Action> {
     let mut nodes = other
         .as_move()
@@ -209,11 +212,11 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
             hint,
         )
     })?;
-    capable(view, claim.node, "bring the node back")
+    check_node(view, claim.node, "bring the node back")
 }
 
-/// A node that is up, and whose agent can work on volumes.
-pub(crate) fn capable(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
+/// Checks that a node is up, and that its agent supports volume operations.
+pub(crate) fn check_node(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
     let name = view.node_name(node);
     if view.is_node_lost(node) {
         return Err(Refusal::new(format!("node {name} is unavailable"), hint));
@@ -239,7 +242,7 @@ fn restore(
         Refusal::new(cause, elsewhere)
     };
     let node = request.node.or(claim.map(|claim| claim.node));
-    let node = capable(view, node.ok_or_else(unclaimed)?, elsewhere)?;
+    let node = check_node(view, node.ok_or_else(unclaimed)?, elsewhere)?;
     let subject = match request.new_name {
         Some(name) if !volumes::holders(view, &name).is_empty() => {
             let cause = format!("volume {name:?} already exists");

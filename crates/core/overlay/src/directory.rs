@@ -1,38 +1,36 @@
-//! What a node knows of the networks that its tasks are on.
+//! The endpoints and DNS names of one network, as a node knows them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use types::{Network, NetworkId, NodeId, TaskId};
+use types::{Network, NodeId, TaskId};
 
-use crate::encryption::Encryption;
-use crate::mesh::{Mesh, MeshNews};
-use crate::names::Meaning;
-use crate::news::News;
-use crate::reserved::OnNetwork;
+use crate::engine_names::{attached_network_name, engine_network_name};
+use crate::reserved::NetworkReservations;
 
-/// A task on a network, as nodes are told of it.
+/// A task or standalone container on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: DirectoryEntry
 pub struct Entry {
     /// The node that runs it.
     pub node: NodeId,
-    /// Where packets to it are sent; `None` while nobody knows.
+    /// The data path address of its node, if known.
     pub host: Option<IpAddr>,
     /// Task.
     pub task: TaskId,
-    /// Its name, such as `web.1.9glogtc6m7sbjzd`; without the id it is that of its slot.
+    /// Its name, such as `web.1.9glogtc6m7sbjzd`. Without the ID, this names its slot.
     pub name: String,
     /// Name of its service.
     pub service: String,
     /// Other names of the service on this network.
     pub aliases: Vec<String>,
-    /// The address that stands for the service on this network, if it has one.
+    /// The virtual IP of its service on this network, if any.
     pub virtual_ip: Option<Ipv4Addr>,
-    /// Whether its service sends it work.
+    /// Whether load balancing sends it new connections.
     pub serves: bool,
-    /// Whether its spec names servers that it asks about all other names.
+    /// Whether its spec sets upstream DNS servers.
     pub has_nameservers: bool,
     /// The host name that its spec gives it; empty if there is none.
     pub hostname: String,
@@ -42,7 +40,7 @@ pub struct Entry {
     pub stack: String,
     /// Whether its node is up and answers probes of the UDP port.
     pub answers_probes: bool,
-    /// The engine's id of the endpoint of a container that is no task; empty for tasks.
+    /// The engine's endpoint ID for a standalone container; empty for tasks.
     pub endpoint: String,
 }
 
@@ -54,118 +52,13 @@ pub struct Directory {
     /// UDP port of the traffic between nodes.
     pub vxlan_port: u16,
     pub(crate) entries: OrdMap<Ipv4Addr, Entry>,
-    /// Addresses that go by a name, in lower case.
-    pub(crate) names: OrdMap<String, OrdMap<Ipv4Addr, Meaning>>,
-    pub(crate) reserved: OnNetwork,
-}
-
-/// All networks that the tasks of a node are on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attached {
-    /// The node.
-    pub node: NodeId,
-    /// The [version](crate::Registry::version) that this was told from; 0 if that is unknown.
-    pub version: u64,
-    /// By id.
-    pub networks: BTreeMap<NetworkId, Arc<Directory>>,
-    /// The ports that every node opens, if this one takes part.
-    pub mesh: Option<Arc<Mesh>>,
-    /// Present while the cluster uses WireGuard.
-    pub encryption: Option<Encryption>,
-    /// Where others send packets to this node, as far as it has heard.
-    pub(crate) host: Option<IpAddr>,
-}
-
-impl Attached {
-    /// A node that is on no network.
-    pub fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            version: 0,
-            networks: BTreeMap::new(),
-            mesh: None,
-            encryption: None,
-            host: None,
-        }
-    }
-
-    /// The address that news give for this node, if they do.
-    fn own_host(&self, news: &News) -> Option<IpAddr> {
-        match news {
-            News::Changed { entries, .. } => {
-                let mut own = entries.iter().filter(|(_, entry)| entry.node == self.node);
-                own.find_map(|(_, entry)| entry.host)
-            }
-            News::Mesh(MeshNews { nodes, .. }) => {
-                let (_, gate) = nodes.iter().find(|(node, _)| *node == self.node)?;
-                gate.as_ref()?.host
-            }
-            _ => None,
-        }
-    }
-
-    /// Learns what managers tell.
-    pub fn learn(&mut self, news: News) {
-        self.host = self.own_host(&news).or(self.host);
-        match news {
-            News::Joined {
-                network,
-                vxlan_port,
-            } if network.spec.ingress => {
-                self.mesh = Some(Arc::new(Mesh::new(network, vxlan_port)));
-            }
-            News::Joined {
-                network,
-                vxlan_port,
-            } => {
-                let id = network.id;
-                let directory = Directory::new(network, vxlan_port);
-                self.networks.insert(id, Arc::new(directory));
-            }
-            News::Changed {
-                network,
-                entries,
-                gone,
-            } => {
-                let Some(directory) = self.networks.get_mut(&network) else {
-                    return;
-                };
-                let directory = Arc::make_mut(directory);
-                gone.iter().for_each(|address| directory.remove(*address));
-                for (address, entry) in entries {
-                    directory.insert(address, entry);
-                }
-            }
-            News::Reserved { network, services } => {
-                let Some(directory) = self.networks.get_mut(&network) else {
-                    return;
-                };
-                let reserved = &mut Arc::make_mut(directory).reserved;
-                for (service, names) in services {
-                    match names {
-                        Some(names) => reserved.insert(service, names),
-                        None => reserved.remove(&service),
-                    };
-                }
-            }
-            News::Mesh(news) => {
-                let mesh = self.mesh.as_mut();
-                mesh.into_iter()
-                    .for_each(|mesh| Arc::make_mut(mesh).learn(news.clone()));
-            }
-            News::Encryption(news) => {
-                self.encryption = Encryption::learn(self.encryption.take(), news);
-            }
-            News::Left(network) => {
-                self.networks.remove(&network);
-                self.mesh.take_if(|mesh| mesh.network.id == network);
-            }
-        }
-    }
+    /// The addresses of each lowercase DNS name.
+    pub(crate) names: OrdMap<String, OrdMap<Ipv4Addr, NameKind>>,
+    pub(crate) reserved: NetworkReservations,
 }
 
 impl Directory {
-    /// A network on which nobody is.
+    /// Creates an empty directory.
     pub fn new(network: Arc<Network>, vxlan_port: u16) -> Self {
         Self {
             network,
@@ -176,12 +69,12 @@ impl Directory {
         }
     }
 
-    /// Who is on it, by address.
+    /// Returns the endpoints, by address.
     pub fn entries(&self) -> &OrdMap<Ipv4Addr, Entry> {
         &self.entries
     }
 
-    /// The addresses that stand for services, each with those of the tasks that serve.
+    /// Returns each virtual IP with the addresses of its serving tasks.
     pub fn virtual_ips(&self) -> BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> {
         let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (address, entry) in &self.entries {
@@ -193,15 +86,15 @@ impl Directory {
         all
     }
 
-    fn insert(&mut self, address: Ipv4Addr, entry: Entry) {
+    pub(crate) fn insert(&mut self, address: Ipv4Addr, entry: Entry) {
         self.remove(address);
-        for (name, meaning) in entry.names(&self.network) {
-            self.names.entry(name).or_default().insert(address, meaning);
+        for (name, kind) in entry.names(&self.network) {
+            self.names.entry(name).or_default().insert(address, kind);
         }
         self.entries.insert(address, entry);
     }
 
-    fn remove(&mut self, address: Ipv4Addr) {
+    pub(crate) fn remove(&mut self, address: Ipv4Addr) {
         debug_assert!(
             !self.entries.is_empty() || self.names.is_empty(),
             "names go with their tasks"
@@ -217,5 +110,59 @@ impl Directory {
                 }
             }
         }
+    }
+}
+
+/// The kind of a DNS name, which determines the address that an endpoint contributes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NameKind {
+    Task,
+    Service,
+    AllTasks,
+    Host,
+}
+
+impl Entry {
+    /// Whether this is a standalone container.
+    pub fn is_attachment(&self) -> bool {
+        !self.endpoint.is_empty()
+    }
+
+    /// Returns the name of the network in this endpoint's engine.
+    pub fn engine_network_name(&self, network: &Network) -> String {
+        if self.is_attachment() {
+            return attached_network_name(network);
+        }
+        engine_network_name(network, &self.service, !self.hostname.is_empty())
+    }
+
+    pub(crate) fn reverse_name(&self, network: &Network) -> String {
+        format!("{}.{}", self.name, self.engine_network_name(network))
+    }
+
+    /// Returns all DNS names of the endpoint, in lowercase. A later duplicate takes precedence.
+    pub(crate) fn names(&self, network: &Network) -> Vec<(String, NameKind)> {
+        let mut names = Vec::new();
+        let mut add = |name: &str, kind| {
+            names.extend((!name.is_empty()).then(|| (name.to_lowercase(), kind)));
+        };
+        add(&self.hostname, NameKind::Host);
+        add(&self.container, NameKind::Host);
+        if self.is_attachment() {
+            for own in self.aliases.iter().chain([&self.name]) {
+                add(own, NameKind::Service);
+            }
+            add(&self.reverse_name(network), NameKind::Task);
+            return names;
+        }
+        for service in self.aliases.iter().chain([&self.service]) {
+            add(service, NameKind::Service);
+            add(&format!("tasks.{service}"), NameKind::AllTasks);
+        }
+        let slot = self.name.rsplit_once('.').map_or("", |(slot, _)| slot);
+        for own in [slot, &self.name, &self.reverse_name(network)] {
+            add(own, NameKind::Task);
+        }
+        names
     }
 }

@@ -1,51 +1,54 @@
-//! Decides when no node sends new connections to a task that is to stop.
+//! Connection draining: determines when no node sends new connections to a stopping task.
 //!
-//! Each [`Registry`] has a version. The leader notes which version it has told each node, and nodes
-//! confirm the version that their kernel holds. See decision 0188.
+//! The leader records which [`Registry`] version it has sent to each node, and nodes confirm the
+//! version that they have applied to their kernel. See decision 0188.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use store::State;
 use types::{NodeId, NodeState, Task};
 
-use crate::registry::{Registry, serves};
+use crate::data_path::serves;
+use crate::registry::Registry;
 
-/// How far one node has followed the registry.
+/// The progress of one node.
 #[derive(Debug, Clone, Copy, Default)]
-struct Receipt {
+struct Progress {
     /// The latest version that was compared with what the node knows.
     compared: u64,
-    /// The latest version that had news for the node.
+    /// The latest version that had updates for the node.
     sent: u64,
-    /// The latest version that the node's kernel holds.
+    /// The latest version that the node has confirmed.
     applied: u64,
 }
 
-/// How far each node has followed the registry of one manager.
+/// The registry versions that each node was sent and has applied.
 #[derive(Debug, Default)]
-pub struct Receipts(BTreeMap<NodeId, Receipt>);
+// RENAME: Confirmations
+pub struct Receipts(BTreeMap<NodeId, Progress>);
 
 impl Receipts {
-    /// Notes that a node has been told all of a version, and whether that was anything.
-    pub fn told(&mut self, node: NodeId, version: u64, had_news: bool) {
-        let receipt = self.0.entry(node).or_default();
-        receipt.compared = receipt.compared.max(version);
-        if had_news {
-            receipt.sent = receipt.sent.max(version);
+    /// Records that a node was sent all updates up to `version`, and whether there were any.
+    // RENAME: record_sent
+    pub fn told(&mut self, node: NodeId, version: u64, had_updates: bool) {
+        let progress = self.0.entry(node).or_default();
+        progress.compared = progress.compared.max(version);
+        if had_updates {
+            progress.sent = progress.sent.max(version);
         }
     }
 
-    /// Notes that a node's kernel holds a version. A version that was never sent is from another
+    /// Records that a node has applied a version. A version that was never sent belongs to another
     /// history, such as the one before a restore, and is ignored.
     pub fn confirm(&mut self, node: NodeId, version: u64) {
-        if let Some(receipt) = self.0.get_mut(&node).filter(|r| version <= r.sent) {
-            receipt.applied = receipt.applied.max(version);
+        if let Some(progress) = self.0.get_mut(&node).filter(|r| version <= r.sent) {
+            progress.applied = progress.applied.max(version);
         }
     }
 
-    /// Whether a node's kernel holds all that concerns it of a version.
+    /// Whether a node has applied all of its updates up to `version`.
     pub fn has_applied(&self, node: NodeId, version: u64) -> bool {
-        let holds = |r: &Receipt| r.compared >= version && r.applied >= r.sent.min(version);
+        let holds = |r: &Progress| r.compared >= version && r.applied >= r.sent.min(version);
         self.0.get(&node).is_some_and(holds)
     }
 
@@ -55,8 +58,8 @@ impl Receipts {
     }
 }
 
-/// Whether a task has been taken out of load balancing in favour of another one. If no other task
-/// takes its clients, waiting would only keep them from its successor.
+/// Whether a task has left load balancing while another task of its service serves. Without such a
+/// task, draining would only delay the successor.
 pub fn is_draining(view: &State, task: &Task) -> bool {
     let mut others = task
         .service_id
@@ -66,16 +69,16 @@ pub fn is_draining(view: &State, task: &Task) -> bool {
 }
 
 impl Registry {
-    /// The nodes that may have sent connections to a task and are not down. `None` while this
-    /// version still leads connections to the task.
+    /// Returns the live nodes that may have sent connections to a task, or `None` while this
+    /// version still routes connections to it.
     pub fn senders(&self, view: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
         let mut nodes = BTreeSet::new();
         let networks = task.networks.iter();
-        for roster in networks.filter_map(|one| self.rosters.get(&one.network.id)) {
-            if roster.leads_to(task) {
+        for endpoints in networks.filter_map(|one| self.endpoints.get(&one.network.id)) {
+            if endpoints.routes_to(task) {
                 return None;
             }
-            nodes.extend(roster.nodes.keys());
+            nodes.extend(endpoints.nodes.keys());
         }
         if let Some(mesh) = &self.mesh
             && let Some(backend) = mesh.backends.get(&task.id)
@@ -100,32 +103,35 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_applied_once_all_news_up_to_it_are_confirmed() {
-        let mut receipts = Receipts::default();
-        assert!(!receipts.has_applied(node(), 5), "it has no stream");
-        receipts.told(node(), 5, true);
-        receipts.told(node(), 7, false);
-        assert!(!receipts.has_applied(node(), 7));
-        receipts.confirm(node(), 5);
-        assert!(receipts.has_applied(node(), 7));
-        assert!(!receipts.has_applied(node(), 8), "it was not compared yet");
-        receipts.told(node(), 9, true);
-        receipts.told(node(), 12, true);
-        receipts.confirm(node(), 9);
-        assert!(receipts.has_applied(node(), 9));
-        assert!(!receipts.has_applied(node(), 12));
+    fn version_is_applied_once_its_updates_are_confirmed() {
+        let mut confirmations = Receipts::default();
+        assert!(!confirmations.has_applied(node(), 5), "it has no stream");
+        confirmations.told(node(), 5, true);
+        confirmations.told(node(), 7, false);
+        assert!(!confirmations.has_applied(node(), 7));
+        confirmations.confirm(node(), 5);
+        assert!(confirmations.has_applied(node(), 7));
+        assert!(
+            !confirmations.has_applied(node(), 8),
+            "it was not compared yet"
+        );
+        confirmations.told(node(), 9, true);
+        confirmations.told(node(), 12, true);
+        confirmations.confirm(node(), 9);
+        assert!(confirmations.has_applied(node(), 9));
+        assert!(!confirmations.has_applied(node(), 12));
     }
 
     #[test]
     fn late_confirmations_and_those_of_another_history_change_nothing() {
-        let mut receipts = Receipts::default();
-        receipts.told(node(), 5, true);
-        receipts.confirm(node(), 900);
-        assert!(!receipts.has_applied(node(), 5));
-        receipts.confirm(node(), 5);
-        receipts.confirm(node(), 3);
-        assert!(receipts.has_applied(node(), 5));
-        receipts.prune(&State::default());
-        assert!(!receipts.has_applied(node(), 5));
+        let mut confirmations = Receipts::default();
+        confirmations.told(node(), 5, true);
+        confirmations.confirm(node(), 900);
+        assert!(!confirmations.has_applied(node(), 5));
+        confirmations.confirm(node(), 5);
+        confirmations.confirm(node(), 3);
+        assert!(confirmations.has_applied(node(), 5));
+        confirmations.prune(&State::default());
+        assert!(!confirmations.has_applied(node(), 5));
     }
 }

@@ -8,14 +8,13 @@ use store::State;
 use types::data_path::{PublicKey, TrafficEncryption, wireguard_port};
 use types::{Network, Node, NodeId, NodeState};
 
-use crate::directory::Attached;
-use crate::mesh::{differences, put};
-use crate::registry::data_path_port;
+use crate::data_path::data_path_port;
+use crate::diff::{differences, put};
 
 /// How a cluster uses WireGuard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncryptionSettings {
-    /// Whether that is for all traffic.
+    /// Whether all traffic is encrypted.
     pub mode: TrafficEncryption,
     /// Its UDP port on every node.
     pub port: u16,
@@ -32,7 +31,7 @@ pub struct Peer {
     pub endpoint: Option<IpAddr>,
     /// Whether it is expected to answer.
     pub is_up: bool,
-    /// Whether it is to rotate its key.
+    /// Whether its key is due for rotation.
     pub is_key_due: bool,
 }
 
@@ -47,6 +46,7 @@ pub struct Encryption {
 
 /// A change of [`Encryption`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: EncryptionUpdate
 pub struct EncryptionNews {
     /// `None` when the cluster stops using WireGuard.
     pub settings: Option<EncryptionSettings>,
@@ -60,16 +60,16 @@ pub enum Underlay {
     /// The machine's own network, over IPv4.
     #[default]
     Plain,
-    /// The same over IPv6. A VXLAN device sends in one family.
+    /// The machine's own network, over IPv6. A VXLAN device uses only one family.
     PlainIpv6,
     /// WireGuard, in which nodes have these addresses.
     Encrypted(BTreeMap<NodeId, Ipv4Addr>),
 }
 
-/// What a node does about its key.
+/// A node's next step in key rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyStep {
-    /// Nothing.
+    /// Keep the current key.
     Keep,
     /// Generate the next key and report it.
     Propose,
@@ -134,37 +134,24 @@ impl Encryption {
             || known.is_some_and(|known| known.settings.mode == TrafficEncryption::On)
     }
 
-    /// What turns `told` into `known`, if they differ.
-    pub(crate) fn news(told: Option<&Self>, known: Option<&Self>) -> Option<EncryptionNews> {
+    /// Returns the difference from `sent` to `known`, if any.
+    pub(crate) fn diff(sent: Option<&Self>, known: Option<&Self>) -> Option<EncryptionNews> {
         let none = OrdMap::new();
-        let before = told.map_or(&none, |told| &told.peers);
-        let news = EncryptionNews {
+        let before = sent.map_or(&none, |sent| &sent.peers);
+        let update = EncryptionNews {
             settings: known.map(|known| known.settings),
             peers: known.map_or_else(Vec::new, |known| differences(before, &known.peers)),
         };
-        (news.settings != told.map(|told| told.settings) || !news.peers.is_empty()).then_some(news)
+        (update.settings != sent.map(|sent| sent.settings) || !update.peers.is_empty())
+            .then_some(update)
     }
 
-    pub(crate) fn learn(known: Option<Self>, news: EncryptionNews) -> Option<Self> {
+    pub(crate) fn apply(known: Option<Self>, update: EncryptionNews) -> Option<Self> {
         let mut peers = known.map(|known| known.peers).unwrap_or_default();
-        for (node, peer) in news.peers {
+        for (node, peer) in update.peers {
             put(&mut peers, node, peer);
         }
-        news.settings.map(|settings| Self { settings, peers })
-    }
-}
-
-impl Attached {
-    /// What carries the traffic of a network, or of the routing mesh.
-    pub fn underlay(&self, network: &Network) -> Underlay {
-        if !Encryption::covers(self.encryption.as_ref(), network) {
-            return match self.host {
-                Some(IpAddr::V6(_)) => Underlay::PlainIpv6,
-                _ => Underlay::Plain,
-            };
-        }
-        let peers = self.encryption.iter().flat_map(|known| &known.peers);
-        Underlay::Encrypted(peers.map(|(node, peer)| (*node, peer.address)).collect())
+        update.settings.map(|settings| Self { settings, peers })
     }
 }
 
@@ -174,7 +161,8 @@ impl Underlay {
         matches!(self, Self::Encrypted(_))
     }
 
-    /// Where packets for a node with the address `host` go. Encrypted ones never go to `host`.
+    /// Returns the VXLAN destination for a node with the address `host`. It is never `host` if the
+    /// underlay is encrypted.
     pub fn destination(&self, node: NodeId, host: Option<IpAddr>) -> Option<IpAddr> {
         match self {
             Self::Plain => host.filter(IpAddr::is_ipv4),

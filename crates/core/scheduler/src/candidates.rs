@@ -1,10 +1,11 @@
-//! Finds the nodes among which a group of equal tasks is spread.
+//! Finds the candidate nodes for a group of identical tasks.
 //!
-//! Two ways to the same answer: a few tasks look at nodes in the order that is kept for their
-//! class and stop as soon as there are enough; many tasks look at every node that passes the rules
-//! about itself, once. Nodes that the group sees differently than its class (those with tasks of
-//! the service, or of services that affinities name) are looked at apart; where they are many, a
-//! group that comes back has an order of its own.
+//! There are two methods with the same result. A large group scans all feasible nodes once. A small
+//! group walks the sorted ranking of its class and stops when it has enough nodes.
+//!
+//! Nodes that run the group's service, or a service that its affinities match, rank differently for
+//! the group than for its class. These *exceptions* are evaluated separately. A recurring group
+//! with many exceptions gets its own ranking in the [`RankingCache`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,237 +18,244 @@ use types::{Entropy, GenericResource, NodeId, TaskId};
 use crate::classes::Class;
 use crate::failures::{Tally, penalty};
 use crate::filter;
-use crate::index::{NodeIndex, Place};
+use crate::index::{NodeIndex, NodePos};
 use crate::queue::GroupKey;
-use crate::ranking::{Filed, LeafId, Ranking};
+use crate::ranking::{LeafId, RankEntry, Ranking};
 use crate::ranking_cache::RankingCache;
 use crate::requirements::Load;
 use crate::spread::{Candidate, Leaf, Order, Rank, Tree, order};
 
-/// Looking at a node in the order kept costs about four times as much as in place order.
-const ORDERED_LOOK_COST: usize = 4;
+/// Visiting a node through the ranking costs about four times as much as in a sequential scan.
+const RANKED_VISIT_COST: usize = 4;
 
-/// Nodes with the image that are looked at on their own, besides one for each task. Where more
-/// hold it, some of them are soon found among the least loaded.
+/// Nodes that have the image are treated as exceptions up to this number, plus one per task. If
+/// more nodes have it, the ranking soon reaches some of them.
 const HOLDERS_FEW: usize = 64;
 
-/// Draws for each task until enough nodes are found; beyond it every node is looked at.
+/// Random draws per task before the search falls back to a full scan.
 const DRAWS_PER_TASK_MAX: usize = 8;
 
-/// A group of equal tasks and what is known for it.
+/// The candidate search for one group.
 pub(crate) struct Search<'a> {
-    /// The state the plan is made on.
+    /// The cluster state that the plan is based on.
     pub(crate) view: &'a State,
     /// The group.
     pub(crate) key: GroupKey,
-    /// What its tasks ask.
+    /// The equivalence class of its tasks.
     pub(crate) class: &'a mut Class,
-    /// Orders of nodes of groups that come back.
+    /// The rankings of recurring groups.
     pub(crate) ranking_cache: &'a mut RankingCache,
     /// Recent failures of its spec, by node.
     pub(crate) failed: Option<&'a BTreeMap<NodeId, Tally>>,
     /// How nodes are ranked.
     pub(crate) strategy: Strategy,
-    /// What draws follow from.
+    /// The seed of the `random` strategy.
     pub(crate) seed: u64,
-    /// Nodes that hold the image, if any says so.
-    pub(crate) holders: Option<Arc<BTreeSet<Place>>>,
+    /// The nodes that report the image, if any.
+    pub(crate) holders: Option<Arc<BTreeSet<NodePos>>>,
 }
 
 impl Search<'_> {
     /// Nodes for `tasks` tasks, by preference and rank.
     pub(crate) fn tree(&mut self, index: &mut NodeIndex, tasks: usize) -> Tree {
         let found = self.first_ranked(index, tasks);
-        if !self.class.asked.spread.is_empty() {
+        if !self.class.reqs.spread.is_empty() {
             let found = found.unwrap_or_else(|| self.all(index));
             return self.by_preference(index, found);
         }
         Tree::flat(found.unwrap_or_else(|| best(self.all(index), tasks)))
     }
 
-    /// Puts one task on a node that ranked so: its new rank and what the task takes, if there is
-    /// room.
+    /// Charges one task to a candidate. Returns the node's new rank and the task's load, or `None`
+    /// if the node is full.
     pub(crate) fn place(
         &self,
         index: &mut NodeIndex,
-        (before, place): Candidate,
+        (before, pos): Candidate,
     ) -> Option<(Rank, Load)> {
-        let (asked, service) = (&self.class.asked, self.key.service);
-        if !self.has_room(index, place) || !self.is_below_most(index, place) {
+        let (reqs, service) = (&self.class.reqs, self.key.service);
+        if !self.has_capacity(index, pos) || !self.is_below_max_replicas(index, pos) {
             return None;
         }
         let load = Load {
-            nano_cpus: asked.nano_cpus,
-            memory_bytes: asked.memory_bytes,
-            ports: asked.ports.clone(),
-            generic: self.claim(index, place),
+            nano_cpus: reqs.nano_cpus,
+            memory_bytes: reqs.memory_bytes,
+            ports: reqs.ports.clone(),
+            generic: self.claim(index, pos),
             active: true,
-            promised: false,
-            displaceable: service.map(|_| self.key.urgency.0),
+            nominated: false,
+            preemptible: service.map(|_| self.key.priority.0),
         };
-        let service_tasks = index.charge(place, service, &load);
-        Some((self.rank(index, place, service_tasks, before.order.0), load))
+        let service_tasks = index.charge(pos, service, &load);
+        Some((self.rank(index, pos, service_tasks, before.order.0), load))
     }
 
-    /// The node at a place with its rank, if there is room.
-    fn candidate(&self, index: &NodeIndex, place: Place) -> Option<Candidate> {
-        let service_tasks = index.service_tasks(self.key.service, place);
-        self.counted(index, place, service_tasks)
+    /// Ranks a node, if it has capacity.
+    fn candidate(&self, index: &NodeIndex, pos: NodePos) -> Option<Candidate> {
+        let service_tasks = index.service_tasks(self.key.service, pos);
+        self.counted(index, pos, service_tasks)
     }
 
-    /// The same where the service's active tasks there are known.
-    fn counted(&self, index: &NodeIndex, place: Place, service_tasks: u32) -> Option<Candidate> {
-        let most = self.class.asked.max_replicas;
-        let below = most == 0 || u64::from(service_tasks) < most;
-        let room = below && self.has_room(index, place);
-        room.then(|| (self.rank(index, place, service_tasks, 0), place))
+    /// Like [`Self::candidate`], given the number of the service's active tasks on the node.
+    fn counted(&self, index: &NodeIndex, pos: NodePos, service_tasks: u32) -> Option<Candidate> {
+        let limit = self.class.reqs.max_replicas;
+        let below = limit == 0 || u64::from(service_tasks) < limit;
+        let fits = below && self.has_capacity(index, pos);
+        fits.then(|| (self.rank(index, pos, service_tasks, 0), pos))
     }
 
-    /// Every node that has room, in the order of places. The service's counts are in that order
-    /// too and are read along with it.
+    /// Scans all feasible nodes. The service's task counts are also sorted by position, so one
+    /// merge pass reads both.
     fn all(&self, index: &NodeIndex) -> Vec<Candidate> {
         let counts = index.service(self.key.service);
         let mut counts = counts.into_iter().flatten().peekable();
         let mut found = Vec::with_capacity(self.class.fitting().len());
-        for place in self.class.fitting() {
-            while counts.next_if(|(at, _)| *at < place).is_some() {}
-            let here = counts.next_if(|(at, _)| *at == place);
+        for pos in self.class.fitting() {
+            while counts.next_if(|(at, _)| *at < pos).is_some() {}
+            let here = counts.next_if(|(at, _)| *at == pos);
             let service_tasks = here.map_or(0, |(_, count)| *count);
-            found.extend(self.counted(index, *place, service_tasks));
+            found.extend(self.counted(index, *pos, service_tasks));
         }
         found
     }
 
-    fn has_room(&self, index: &NodeIndex, place: Place) -> bool {
-        let entry = index.entry(place);
-        let room = |node| filter::check_room(&self.class.asked, node, &entry.account).is_none();
-        entry.node.as_deref().is_some_and(room)
-            && self.class.affinities.hold(index, self.view, place)
+    fn has_capacity(&self, index: &NodeIndex, pos: NodePos) -> bool {
+        let entry = index.entry(pos);
+        let fits = |node| filter::check_capacity(&self.class.reqs, node, &entry.usage).is_none();
+        entry.node.as_deref().is_some_and(fits) && self.class.affinities.hold(index, self.view, pos)
     }
 
-    fn is_below_most(&self, index: &NodeIndex, place: Place) -> bool {
-        let most = self.class.asked.max_replicas;
-        most == 0 || u64::from(index.service_tasks(self.key.service, place)) < most
+    fn is_below_max_replicas(&self, index: &NodeIndex, pos: NodePos) -> bool {
+        let limit = self.class.reqs.max_replicas;
+        limit == 0 || u64::from(index.service_tasks(self.key.service, pos)) < limit
     }
 
-    fn rank(&self, index: &NodeIndex, place: Place, service_tasks: u32, rang: u32) -> Rank {
-        let entry = index.entry(place);
+    fn rank(&self, index: &NodeIndex, pos: NodePos, service_tasks: u32, last_draw: u32) -> Rank {
+        let entry = index.entry(pos);
         let weight = || {
             let node = entry.node.as_ref();
-            node.map_or(0, |n| entry.account.weight(&self.class.asked, n))
+            node.map_or(0, |n| entry.usage.weight(&self.class.reqs, n))
         };
-        let tasks = entry.account.active;
+        let tasks = entry.usage.active;
         Rank {
             failures: penalty(self.failed, entry.id),
-            misses: self.class.misses(place, index, self.view),
+            misses: self.class.misses(pos, index, self.view),
             order: order(self.strategy, (service_tasks, tasks), weight, || {
-                draw(self.seed, entry.id, rang)
+                draw(self.seed, entry.id, last_draw)
             }),
-            pulls: self.pulls(place),
+            pulls: self.pulls(pos),
         }
     }
 
-    fn pulls(&self, place: Place) -> bool {
+    fn pulls(&self, pos: NodePos) -> bool {
         let holders = self.holders.as_ref();
-        holders.is_some_and(|places| !places.contains(&place))
+        holders.is_some_and(|positions| !positions.contains(&pos))
     }
 
-    fn claim(&self, index: &NodeIndex, place: Place) -> Vec<GenericResource> {
-        let entry = index.entry(place);
+    fn claim(&self, index: &NodeIndex, pos: NodePos) -> Vec<GenericResource> {
+        let entry = index.entry(pos);
         let node = entry.node.as_ref();
-        node.map_or_else(Vec::new, |n| entry.account.claim(&self.class.asked, n))
+        node.map_or_else(Vec::new, |n| entry.usage.claim(&self.class.reqs, n))
     }
 
-    /// Of each branch as many of the best nodes as there are tasks, besides those that are looked
-    /// at anyway: no task can rank any further node first. Nodes that are ranked last because
-    /// tasks failed there come on top. `None` if every node had better be looked at.
+    /// Returns the exceptions and the best `tasks` nodes of each branch; no other node can win.
+    /// Nodes with a failure penalty do not count toward that number. Returns `None` if a full scan
+    /// is cheaper.
     fn first_ranked(&mut self, index: &mut NodeIndex, tasks: usize) -> Option<Vec<Candidate>> {
-        let looks = tasks.saturating_mul(self.class.leaf_count() as usize);
-        let left = (self.class.fitting().len() / ORDERED_LOOK_COST).checked_sub(looks + 1)?;
-        match self.apart(index, tasks, left) {
-            Some(apart) if self.class.affinities.bind() => Some(self.looked_at(index, &apart)),
-            Some(apart) => {
+        let visits = tasks.saturating_mul(self.class.leaf_count() as usize);
+        let left = (self.class.fitting().len() / RANKED_VISIT_COST).checked_sub(visits + 1)?;
+        match self.exceptions(index, tasks, left) {
+            Some(exceptions) if self.class.affinities.requires_match() => {
+                Some(self.rank_exceptions(index, &exceptions))
+            }
+            Some(exceptions) => {
                 self.class.rank(self.strategy, index);
-                self.by_ranking(index, self.class.ranking()?, tasks, &apart)
+                self.by_ranking(index, self.class.ranking()?, tasks, &exceptions)
             }
             None => {
                 let mut ranking = self.ranking_cache.take(self.key, index, left)?;
-                Ranking::follow(&mut ranking, self.strategy, index, |place, index| {
-                    self.file(index, place)
+                Ranking::refresh(&mut ranking, self.strategy, index, |pos, index| {
+                    self.rank_entry(index, pos)
                 });
                 let ranking = ranking?;
-                let apart = self.few_holders(tasks).cloned().unwrap_or_default();
-                let found = self.by_ranking(index, &ranking, tasks, &apart);
+                let exceptions = self.few_holders(tasks).cloned().unwrap_or_default();
+                let found = self.by_ranking(index, &ranking, tasks, &exceptions);
                 self.ranking_cache.put(self.key, ranking, index);
                 found
             }
         }
     }
 
-    /// Nodes whose rank for the group is another than for its class; `None` if they are more than
-    /// `most`, or not known.
-    fn apart(&self, index: &NodeIndex, tasks: usize, most: usize) -> Option<BTreeSet<Place>> {
-        let own = self.strategy == Strategy::Spread || self.class.asked.max_replicas > 0;
+    /// Returns the nodes that rank differently for the group than for its class, or `None` if they
+    /// are unknown or exceed `limit`.
+    fn exceptions(
+        &self,
+        index: &NodeIndex,
+        tasks: usize,
+        limit: usize,
+    ) -> Option<BTreeSet<NodePos>> {
+        let own = self.strategy == Strategy::Spread || self.class.reqs.max_replicas > 0;
         let own = own.then_some(self.key.service);
         let named = self.class.affinities.services()?.map(Some);
-        let mut left = most;
-        let mut apart = BTreeSet::new();
+        let mut left = limit;
+        let mut exceptions = BTreeSet::new();
         for service in own.into_iter().chain(named) {
-            let places = index.service(service);
-            left = left.checked_sub(places.map_or(0, BTreeMap::len))?;
-            apart.extend(places.into_iter().flat_map(BTreeMap::keys));
+            let positions = index.service(service);
+            left = left.checked_sub(positions.map_or(0, BTreeMap::len))?;
+            exceptions.extend(positions.into_iter().flat_map(BTreeMap::keys));
         }
         if let Some(holders) = self.few_holders(tasks) {
-            apart.extend(holders.iter());
+            exceptions.extend(holders.iter());
         }
-        Some(apart)
+        Some(exceptions)
     }
 
-    /// Where the group files the node at a place, if it takes a task.
-    fn file(&self, index: &NodeIndex, place: Place) -> Option<Filed> {
-        if !self.class.fits(place) {
+    /// Returns a node's entry in the group's own ranking, if the node can take a task.
+    fn rank_entry(&self, index: &NodeIndex, pos: NodePos) -> Option<RankEntry> {
+        if !self.class.fits(pos) {
             return None;
         }
-        let (rank, _) = self.candidate(index, place)?;
+        let (rank, _) = self.candidate(index, pos)?;
         let order = match self.strategy {
             Strategy::Random => (0, 0),
             Strategy::Spread | Strategy::Binpack => rank.order,
         };
-        Some(Filed {
-            leaf: self.class.leaf(place)?,
+        Some(RankEntry {
+            leaf: self.class.leaf(pos)?,
             misses: u8::try_from(rank.misses).unwrap_or(u8::MAX),
             order,
-            place,
+            pos,
         })
     }
 
-    /// Nodes that can take a task, of those that are looked at whatever their rank.
-    fn looked_at(&self, index: &NodeIndex, apart: &BTreeSet<Place>) -> Vec<Candidate> {
-        let fitting = apart.iter().filter(|place| self.class.fits(**place));
+    /// Ranks the exceptions that can take a task.
+    fn rank_exceptions(&self, index: &NodeIndex, exceptions: &BTreeSet<NodePos>) -> Vec<Candidate> {
+        let fitting = exceptions.iter().filter(|pos| self.class.fits(**pos));
         fitting
-            .filter_map(|place| self.candidate(index, *place))
+            .filter_map(|pos| self.candidate(index, *pos))
             .collect()
     }
 
-    /// The nodes apart, and the best of the others in each branch; `None` if draws find too few.
+    /// Returns the exceptions and the best other nodes of each branch, or `None` if random draws
+    /// find too few.
     fn by_ranking(
         &self,
         index: &NodeIndex,
         ranking: &Ranking,
         tasks: usize,
-        apart: &BTreeSet<Place>,
+        exceptions: &BTreeSet<NodePos>,
     ) -> Option<Vec<Candidate>> {
-        let mut found = self.looked_at(index, apart);
+        let mut found = self.rank_exceptions(index, exceptions);
         let by_image = self.holders.is_some() && self.few_holders(tasks).is_none();
         let mut entropy = SeededEntropy::new(self.seed);
         for leaf in 0..self.class.leaf_count() {
             let more = match self.strategy {
                 Strategy::Random => {
-                    self.drawn(index, ranking.lists(leaf), tasks, apart, &mut entropy)?
+                    self.drawn(index, ranking.lists(leaf), tasks, exceptions, &mut entropy)?
                 }
                 Strategy::Spread | Strategy::Binpack => {
-                    let enough = Enough::new(tasks, by_image);
-                    self.sorted(index, ranking.sorted(leaf), enough, apart)
+                    let stop = StopCondition::new(tasks, by_image);
+                    self.sorted(index, ranking.sorted(leaf), stop, exceptions)
                 }
             };
             found.extend(more);
@@ -256,7 +264,7 @@ impl Search<'_> {
     }
 
     /// Nodes that hold the image, if they are few.
-    fn few_holders(&self, tasks: usize) -> Option<&BTreeSet<Place>> {
+    fn few_holders(&self, tasks: usize) -> Option<&BTreeSet<NodePos>> {
         let holders = self.holders.as_deref();
         holders.filter(|h| h.len() <= tasks + HOLDERS_FEW)
     }
@@ -265,53 +273,52 @@ impl Search<'_> {
     fn sorted<'f>(
         &self,
         index: &NodeIndex,
-        ranking: impl Iterator<Item = &'f Filed>,
-        mut enough: Enough,
-        apart: &BTreeSet<Place>,
+        ranking: impl Iterator<Item = &'f RankEntry>,
+        mut stop: StopCondition,
+        exceptions: &BTreeSet<NodePos>,
     ) -> Vec<Candidate> {
         let mut found = Vec::new();
-        for filed in ranking {
-            let level = (filed.misses, filed.order);
-            if enough.is_reached(level) {
+        for entry in ranking {
+            let level = (entry.misses, entry.order);
+            if stop.is_reached(level) {
                 break;
             }
-            if apart.contains(&filed.place) {
+            if exceptions.contains(&entry.pos) {
                 continue;
             }
-            if let Some(candidate) = self.candidate(index, filed.place) {
-                enough.count(level, candidate.0);
+            if let Some(candidate) = self.candidate(index, entry.pos) {
+                stop.count(level, candidate.0);
                 found.push(candidate);
             }
         }
         found
     }
 
-    /// A node at random, again and again, until there are as many as tasks; `None` if that takes
-    /// too long. Nodes for which more soft expressions fail are not drawn before the others are
-    /// used up.
+    /// Draws random nodes until there is one per task, or returns `None` after too many draws.
+    /// Nodes that satisfy more soft expressions are used up first.
     fn drawn<'f>(
         &self,
         index: &NodeIndex,
-        lists: impl Iterator<Item = &'f [Place]>,
+        lists: impl Iterator<Item = &'f [NodePos]>,
         tasks: usize,
-        apart: &BTreeSet<Place>,
+        exceptions: &BTreeSet<NodePos>,
         entropy: &mut SeededEntropy,
     ) -> Option<Vec<Candidate>> {
         let mut found = Vec::new();
         let mut good = 0;
-        let mut look = |place: Place, found: &mut Vec<Candidate>| {
-            let open = !apart.contains(&place);
-            if let Some(candidate) = open.then(|| self.candidate(index, place)).flatten() {
+        let mut visit = |pos: NodePos, found: &mut Vec<Candidate>| {
+            let open = !exceptions.contains(&pos);
+            if let Some(candidate) = open.then(|| self.candidate(index, pos)).flatten() {
                 good += usize::from(candidate.0.failures == 0);
                 found.push(candidate);
             }
             good >= tasks
         };
-        for places in lists {
-            if places.len() <= tasks.saturating_mul(DRAWS_PER_TASK_MAX) {
-                if places
+        for positions in lists {
+            if positions.len() <= tasks.saturating_mul(DRAWS_PER_TASK_MAX) {
+                if positions
                     .iter()
-                    .fold(false, |_, place| look(*place, &mut found))
+                    .fold(false, |_, pos| visit(*pos, &mut found))
                 {
                     break;
                 }
@@ -320,8 +327,8 @@ impl Search<'_> {
             let mut seen = BTreeSet::new();
             let mut draws = tasks * DRAWS_PER_TASK_MAX;
             loop {
-                let at = usize::try_from(entropy.below(places.len() as u64)).ok()?;
-                if seen.insert(at) && look(places[at], &mut found) {
+                let at = usize::try_from(entropy.below(positions.len() as u64)).ok()?;
+                if seen.insert(at) && visit(positions[at], &mut found) {
                     return Some(found);
                 }
                 draws = draws.checked_sub(1)?;
@@ -330,8 +337,7 @@ impl Search<'_> {
         Some(found)
     }
 
-    /// Candidates by branch. Tasks of the service count for their branch also where the node takes
-    /// no more.
+    /// Groups candidates by branch. The service's tasks on full nodes also count for their branch.
     fn by_preference(&self, index: &NodeIndex, candidates: Vec<Candidate>) -> Tree {
         let mut leaves: BTreeMap<LeafId, Leaf> = BTreeMap::new();
         for candidate in candidates {
@@ -339,25 +345,25 @@ impl Search<'_> {
                 leaves.entry(leaf).or_default().candidates.push(candidate);
             }
         }
-        for (place, tasks) in index.service(self.key.service).into_iter().flatten() {
-            if let Some(leaf) = self.class.leaf(*place) {
+        for (pos, tasks) in index.service(self.key.service).into_iter().flatten() {
+            if let Some(leaf) = self.class.leaf(*pos) {
                 leaves.entry(leaf).or_default().tasks += u64::from(*tasks);
             }
         }
         let paths = self.class.paths().iter();
         let leaves = paths.filter_map(|(path, id)| Some((path.clone(), leaves.remove(id)?)));
-        Tree::new(leaves.collect(), self.class.asked.spread.len())
+        Tree::new(leaves.collect(), self.class.reqs.spread.len())
     }
 }
 
-/// What nodes are sorted by that a group sees as its class does.
+/// The sort key of a class's ranking: unsatisfied soft expressions, then the strategy's order.
 type Level = (u8, Order);
 
-/// When enough nodes have been looked at in order.
-struct Enough {
+/// Decides when a walk through the ranking can stop.
+struct StopCondition {
     tasks: usize,
-    /// Of equally good nodes those with the image come first, so that all of a level are looked
-    /// at until enough of them have it.
+    /// Whether the image breaks ties. If so, the walk continues through a level until enough of its
+    /// nodes have the image.
     by_image: bool,
     good: usize,
     /// The level at which there were as many nodes as tasks.
@@ -368,7 +374,7 @@ struct Enough {
     last: Option<Level>,
 }
 
-impl Enough {
+impl StopCondition {
     fn new(tasks: usize, by_image: bool) -> Self {
         Self {
             tasks,
@@ -402,11 +408,11 @@ impl Enough {
     }
 }
 
-/// When a node's clock rings next, after it rang at `before`; 0 is the start. The node whose clock
-/// rings first gets the task.
+/// Returns a node's next time in a race of random clocks, given its previous time (initially 0).
+/// The node with the earliest time gets the task.
 ///
-/// The times between two rings are distributed exponentially (piecewise linear between powers of
-/// two), so whichever clocks rang before, each is as likely as any other to be the next.
+/// Intervals are exponentially distributed (piecewise linear between powers of two). That
+/// distribution is memoryless, so every node is equally likely to be next.
 pub(crate) fn draw(seed: u64, node: NodeId, before: u32) -> u32 {
     let bytes = node.to_bytes();
     let (high, low) = bytes.split_at(8);
@@ -422,14 +428,13 @@ pub(crate) fn draw(seed: u64, node: NodeId, before: u32) -> u32 {
     before.saturating_add(pause)
 }
 
-/// What the draws for a group follow from: its first task.
+/// Derives a group's random seed from the ID of its first task.
 pub(crate) fn seed_of(first: Option<&TaskId>) -> u64 {
     let id = first.map_or(0, |id| id.get());
     u64::try_from((id >> 64) ^ (id & u128::from(u64::MAX))).unwrap_or(0)
 }
 
-/// The best candidates, as many as there are tasks. Each has room for a task, so that no task can
-/// go to a worse one.
+/// Keeps the best `tasks` candidates. Each can take at least one task, so no worse one is needed.
 fn best(mut candidates: Vec<Candidate>, tasks: usize) -> Vec<Candidate> {
     if (1..candidates.len()).contains(&tasks) {
         candidates.select_nth_unstable(tasks);

@@ -1,7 +1,6 @@
-//! Classes of tasks that ask the same of a node, each with the nodes that can take them.
+//! Equivalence classes: tasks with identical requirements share their filter results.
 //!
-//! The verdict on every node is worked out once per class and then kept current as nodes change,
-//! so that placing a task asks no rule about nodes that are out anyway.
+//! The node filters run once per class and node, and again only when the node changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,76 +11,76 @@ use types::service::Endpoint;
 use types::{Service, ServiceId, ServiceSpec, Task, Timestamp};
 
 use crate::filter::{self, Constraints, Counts, Filter};
-use crate::index::{Entry, NodeIndex, Place};
+use crate::index::{Entry, NodeIndex, NodePos};
 use crate::queue::GroupKey;
 #[cfg(test)]
 use crate::ranking::Content;
-use crate::ranking::{Filed, LeafId, Ranking};
+use crate::ranking::{LeafId, RankEntry, Ranking};
 use crate::requirements::Requirements;
 use crate::resolved_affinities::ResolvedAffinities;
 use crate::spread::{order, path};
 
-/// Classes kept although no task waits in them, so that the next restart of a service finds its
-/// class worked out. 64 verdict lists of 100,000 nodes are 32 MiB.
+/// The number of classes without pending tasks that stay cached for the next restart of their
+/// service. 64 verdict lists of 100,000 nodes take 32 MiB.
 const IDLE_CLASSES_MAX: usize = 64;
 
-/// Idle classes, the latest ones, whose order of nodes is kept too: 5 MiB each at 100,000 nodes.
+/// The number of recent idle classes that also keep their ranking: 5 MiB each at 100,000 nodes.
 const IDLE_RANKINGS_MAX: usize = 8;
 
-/// The branch of a place without a node.
+/// The branch of a vacant position.
 const NO_LEAF: LeafId = LeafId::MAX;
 
-/// Names a class; never used again.
+/// Identifies a class. IDs are not reused.
 pub(crate) type ClassId = u32;
 
-/// What the rules about a node say.
+/// The result of filtering a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// There is no node at this place.
+    /// The position is vacant.
     Absent,
     /// The node passes.
     Fits,
-    /// The first rule that it fails.
+    /// The first filter that rejects the node.
     Fails(Filter),
 }
 
-/// Tasks that ask the same of a node.
+/// Tasks with identical requirements.
 #[derive(Debug)]
 pub(crate) struct Class {
-    /// What they ask.
-    pub(crate) asked: Requirements,
+    /// Their requirements.
+    pub(crate) reqs: Requirements,
     constraints: Constraints,
     /// Affinities to what runs on a node.
     pub(crate) affinities: ResolvedAffinities,
-    /// How many soft expressions about the node itself do not hold, by place, if there are any.
+    /// The number of unsatisfied static soft expressions per position. Empty if the class has none.
     misses: Vec<u8>,
     tasks: usize,
     verdicts: Vec<Verdict>,
-    fitting: Vec<Place>,
+    fitting: Vec<NodePos>,
     /// The branch of each node, if there are placement preferences.
     leaves: Vec<LeafId>,
-    /// Branches that nodes are in or were in.
+    /// The branches that have or once had a node.
     paths: BTreeMap<Vec<String>, LeafId>,
     ranking: Option<Ranking>,
     known: bool,
-    /// What its groups wait for, while some do.
-    pub(crate) waiting: Option<Waiting>,
+    /// The unschedulable groups, if any.
+    pub(crate) waiting: Option<Unschedulable>,
 }
 
-/// Groups of a class that found no room.
+/// The groups of a class that fit on no node.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct Unschedulable {
     /// The groups.
     pub(crate) groups: BTreeSet<GroupKey>,
-    /// The whole verdict on every node, as far as it was looked at.
+    /// The latest verdict of all filters, per position.
     pub(crate) verdicts: Vec<Verdict>,
-    /// When the reason was last worked out.
-    pub(crate) told_at: Timestamp,
+    /// When the pending reason was last computed.
+    pub(crate) reported_at: Timestamp,
     /// Whether the reason has changed since.
     pub(crate) stale: bool,
 }
 
-/// All classes that tasks wait in, and some that tasks waited in lately.
+/// All classes with pending tasks, and a cache of recently used ones.
 #[derive(Debug, Default)]
 pub(crate) struct Classes {
     ids: BTreeMap<Arc<Requirements>, ClassId>,
@@ -94,8 +93,8 @@ pub(crate) struct Classes {
     last: Option<Recent>,
 }
 
-/// The class of the task asked about last. Tasks come in runs of one spec, and what they share
-/// tells that they ask the same without a look at it.
+/// The most recent class lookup. Consecutive tasks usually share a spec, so comparing pointers
+/// avoids computing their requirements.
 #[derive(Debug)]
 struct Recent {
     spec: Arc<ServiceSpec>,
@@ -105,13 +104,13 @@ struct Recent {
 }
 
 impl Class {
-    fn new(asked: Requirements) -> Self {
-        let constraints = filter::read_constraints(&asked);
+    fn new(reqs: Requirements) -> Self {
+        let constraints = filter::parse_constraints(&reqs);
         Self {
             affinities: ResolvedAffinities::of(constraints.affinities.as_ref()),
             constraints,
             misses: Vec::new(),
-            asked,
+            reqs,
             tasks: 0,
             verdicts: Vec::new(),
             fitting: Vec::new(),
@@ -123,25 +122,25 @@ impl Class {
         }
     }
 
-    /// Places of nodes that pass all rules about the node itself, in order.
-    pub(crate) fn fitting(&self) -> &[Place] {
+    /// Returns the sorted positions of the nodes that pass the node filters.
+    pub(crate) fn fitting(&self) -> &[NodePos] {
         &self.fitting
     }
 
-    /// Whether the node at a place passes all rules about the node itself.
-    pub(crate) fn fits(&self, place: Place) -> bool {
-        self.verdicts.get(place as usize) == Some(&Verdict::Fits)
+    /// Whether a node passes the node filters.
+    pub(crate) fn fits(&self, pos: NodePos) -> bool {
+        self.verdicts.get(pos as usize) == Some(&Verdict::Fits)
     }
 
-    /// The first rule that a node fails now, what runs there included.
-    pub(crate) fn verdict(&self, place: Place, index: &NodeIndex, view: &State) -> Verdict {
-        let entry = index.entry(place);
-        match (self.verdicts.get(place as usize), &entry.node) {
-            (Some(Verdict::Fits), Some(_)) if !self.affinities.hold(index, view, place) => {
+    /// Returns the verdict on a node, including the filters that depend on its tasks.
+    pub(crate) fn verdict(&self, pos: NodePos, index: &NodeIndex, view: &State) -> Verdict {
+        let entry = index.entry(pos);
+        match (self.verdicts.get(pos as usize), &entry.node) {
+            (Some(Verdict::Fits), Some(_)) if !self.affinities.hold(index, view, pos) => {
                 Verdict::Fails(Filter::Affinity)
             }
             (Some(Verdict::Fits), Some(node)) => {
-                match filter::check_room(&self.asked, node, &entry.account) {
+                match filter::check_capacity(&self.reqs, node, &entry.usage) {
                     None => Verdict::Fits,
                     Some(failed) => Verdict::Fails(failed),
                 }
@@ -151,25 +150,21 @@ impl Class {
         }
     }
 
-    /// The whole verdict on every node.
+    /// Returns [`Class::verdict`] for every position.
     pub(crate) fn verdicts(&self, index: &NodeIndex, view: &State) -> Vec<Verdict> {
         index
             .entries()
-            .map(|(place, _)| self.verdict(place, index, view))
+            .map(|(pos, _)| self.verdict(pos, index, view))
             .collect()
     }
 
-    /// How many soft expressions do not hold at a place.
-    pub(crate) fn misses(&self, place: Place, index: &NodeIndex, view: &State) -> u32 {
-        let of_node = self
-            .misses
-            .get(place as usize)
-            .copied()
-            .map_or(0, u32::from);
-        of_node + self.affinities.misses(index, view, place)
+    /// Counts the soft expressions that a node does not satisfy.
+    pub(crate) fn misses(&self, pos: NodePos, index: &NodeIndex, view: &State) -> u32 {
+        let of_node = self.misses.get(pos as usize).copied().map_or(0, u32::from);
+        of_node + self.affinities.misses(index, view, pos)
     }
 
-    /// Branches of the placement preferences that nodes are in or were in.
+    /// Returns the branches of the placement preferences that have or once had a node.
     pub(crate) fn paths(&self) -> &BTreeMap<Vec<String>, LeafId> {
         &self.paths
     }
@@ -180,25 +175,25 @@ impl Class {
         paths.max(1)
     }
 
-    /// The branch of the node at a place, if there is one.
-    pub(crate) fn leaf(&self, place: Place) -> Option<LeafId> {
-        if self.asked.spread.is_empty() {
+    /// Returns the branch of a node, or `None` for a vacant position.
+    pub(crate) fn leaf(&self, pos: NodePos) -> Option<LeafId> {
+        if self.reqs.spread.is_empty() {
             return Some(0);
         }
-        let leaf = self.leaves.get(place as usize).copied();
+        let leaf = self.leaves.get(pos as usize).copied();
         leaf.filter(|leaf| *leaf != NO_LEAF)
     }
 
-    /// Brings the order of nodes with room up to date.
+    /// Brings the ranking up to date.
     pub(crate) fn rank(&mut self, strategy: Strategy, index: &mut NodeIndex) {
         let mut ranking = self.ranking.take();
-        Ranking::follow(&mut ranking, strategy, index, |place, index| {
-            self.file(place, strategy, index)
+        Ranking::refresh(&mut ranking, strategy, index, |pos, index| {
+            self.rank_entry(pos, strategy, index)
         });
         self.ranking = ranking;
     }
 
-    /// Nodes with room in order, as of the last [`Class::rank`].
+    /// Returns the ranking as of the last [`Class::rank`].
     pub(crate) fn ranking(&self) -> Option<&Ranking> {
         self.ranking.as_ref()
     }
@@ -219,22 +214,22 @@ impl Class {
         self.ranking.as_ref().map(Ranking::content)
     }
 
-    /// Where the node at a place is filed, if it has room.
-    fn file(&self, place: Place, strategy: Strategy, index: &NodeIndex) -> Option<Filed> {
-        if !self.fits(place) {
+    /// Returns a node's entry in the ranking, if the node has capacity.
+    fn rank_entry(&self, pos: NodePos, strategy: Strategy, index: &NodeIndex) -> Option<RankEntry> {
+        if !self.fits(pos) {
             return None;
         }
-        let entry = index.entry(place);
+        let entry = index.entry(pos);
         let node = entry.node.as_deref()?;
-        if filter::check_room(&self.asked, node, &entry.account).is_some() {
+        if filter::check_capacity(&self.reqs, node, &entry.usage).is_some() {
             return None;
         }
-        let weight = || entry.account.weight(&self.asked, node);
-        Some(Filed {
-            leaf: self.leaf(place)?,
-            misses: self.misses.get(place as usize).copied().unwrap_or(0),
-            order: order(strategy, (0, entry.account.active), weight, || 0),
-            place,
+        let weight = || entry.usage.weight(&self.reqs, node);
+        Some(RankEntry {
+            leaf: self.leaf(pos)?,
+            misses: self.misses.get(pos as usize).copied().unwrap_or(0),
+            order: order(strategy, (0, entry.usage.active), weight, || 0),
+            pos,
         })
     }
 
@@ -242,13 +237,13 @@ impl Class {
         let Some(node) = &entry.node else {
             return Verdict::Absent;
         };
-        match filter::check_node(&self.asked, &self.constraints, node) {
+        match filter::check_node(&self.reqs, &self.constraints, node) {
             None => Verdict::Fits,
             Some(failed) => Verdict::Fails(failed),
         }
     }
 
-    fn learn_all(&mut self, index: &NodeIndex) {
+    fn filter_all(&mut self, index: &NodeIndex) {
         self.verdicts = index
             .entries()
             .map(|(_, entry)| self.check(entry))
@@ -256,7 +251,7 @@ impl Class {
         self.fitting = (0..)
             .zip(&self.verdicts)
             .filter(|(_, v)| **v == Verdict::Fits)
-            .map(|(place, _)| place)
+            .map(|(pos, _)| pos)
             .collect();
         if self.constraints.ranks() {
             let missed = |entry: &Entry| {
@@ -265,7 +260,7 @@ impl Class {
             };
             self.misses = index.entries().map(|(_, entry)| missed(entry)).collect();
         }
-        if !self.asked.spread.is_empty() {
+        if !self.reqs.spread.is_empty() {
             self.leaves = index
                 .entries()
                 .map(|(_, entry)| self.leaf_of(entry))
@@ -280,13 +275,13 @@ impl Class {
             return NO_LEAF;
         };
         let next = LeafId::try_from(self.paths.len()).unwrap_or(NO_LEAF);
-        let path = path(&self.asked.spread, node);
+        let path = path(&self.reqs.spread, node);
         *self.paths.entry(path).or_insert(next)
     }
 
-    fn learn(&mut self, place: Place, entry: &Entry) {
+    fn filter_node(&mut self, pos: NodePos, entry: &Entry) {
         let verdict = self.check(entry);
-        let at = place as usize;
+        let at = pos as usize;
         if self.verdicts.len() <= at {
             self.verdicts.resize(at + 1, Verdict::Absent);
         }
@@ -297,13 +292,13 @@ impl Class {
             let node = entry.node.as_ref();
             self.misses[at] = node.map_or(0, |n| self.constraints.misses(n));
         }
-        if !self.asked.spread.is_empty() {
+        if !self.reqs.spread.is_empty() {
             let leaf = self.leaf_of(entry);
             self.leaves.resize(self.verdicts.len(), NO_LEAF);
             self.leaves[at] = leaf;
         }
-        match (verdict == Verdict::Fits, self.fitting.binary_search(&place)) {
-            (true, Err(before)) => self.fitting.insert(before, place),
+        match (verdict == Verdict::Fits, self.fitting.binary_search(&pos)) {
+            (true, Err(before)) => self.fitting.insert(before, pos),
             (false, Ok(here)) => {
                 self.fitting.remove(here);
             }
@@ -312,17 +307,18 @@ impl Class {
     }
 }
 
-impl Waiting {
-    /// Takes note of the verdict on a node. Returns whether it is another than before.
-    pub(crate) fn note(&mut self, place: Place, verdict: Verdict) -> bool {
-        let at = place as usize;
+impl Unschedulable {
+    /// Records the verdict on a node, and returns whether it changed.
+    pub(crate) fn note(&mut self, pos: NodePos, verdict: Verdict) -> bool {
+        let at = pos as usize;
         if self.verdicts.len() <= at {
             self.verdicts.resize(at + 1, Verdict::Absent);
         }
         std::mem::replace(&mut self.verdicts[at], verdict) != verdict
     }
 
-    /// How many nodes fail each rule; nodes that pass all others are at the service's maximum.
+    /// Counts the nodes that each filter rejects. A node without a rejection must be at its replica
+    /// limit.
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for verdict in &self.verdicts {
@@ -337,7 +333,7 @@ impl Waiting {
 }
 
 impl Classes {
-    /// The class of a task that waits, made if it is new.
+    /// Adds a pending task to its class, which is created if necessary.
     pub(crate) fn enter(&mut self, task: &Task) -> ClassId {
         let id = self.id_of(task);
         let class = self.classes.get_mut(&id).expect("a named class is kept");
@@ -348,7 +344,7 @@ impl Classes {
         id
     }
 
-    /// A task of a class waits no more. The class is kept for a while.
+    /// Removes a pending task from a class. An empty class stays cached for a while.
     pub(crate) fn leave(&mut self, id: ClassId) {
         let Some(class) = self.classes.get_mut(&id) else {
             return;
@@ -368,7 +364,7 @@ impl Classes {
             let oldest = self.idle.remove(0);
             self.bound.remove(&oldest);
             if let Some(class) = self.classes.remove(&oldest) {
-                self.ids.remove(&class.asked);
+                self.ids.remove(&class.reqs);
             }
             self.last = None;
         }
@@ -380,10 +376,10 @@ impl Classes {
         if let Some(recent) = self.last.as_ref().filter(|r| shared && r.is_like(task)) {
             return recent.id;
         }
-        let asked = Requirements::of(task);
-        let id = match self.ids.get(&asked) {
+        let reqs = Requirements::of(task);
+        let id = match self.ids.get(&reqs) {
             Some(id) => *id,
-            None => self.add(asked),
+            None => self.add(reqs),
         };
         if shared {
             self.last = Some(Recent {
@@ -396,7 +392,7 @@ impl Classes {
         id
     }
 
-    /// A class with the verdict on every node.
+    /// Returns a class, after filtering all nodes if this is its first use.
     pub(crate) fn known(
         &mut self,
         id: ClassId,
@@ -405,8 +401,8 @@ impl Classes {
     ) -> Option<&mut Class> {
         let class = self.classes.get_mut(&id)?;
         if !class.known {
-            class.learn_all(index);
-            class.affinities.learn(view);
+            class.filter_all(index);
+            class.affinities.resolve(view);
         }
         debug_assert!(
             class.verdicts.len() <= index.entries().len(),
@@ -415,26 +411,26 @@ impl Classes {
         Some(class)
     }
 
-    /// Every class that is kept.
+    /// Iterates over all classes.
     #[cfg(test)]
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Class> {
         self.classes.values_mut()
     }
 
-    /// A class that is kept.
+    /// Returns a class, unless it was evicted.
     pub(crate) fn get_mut(&mut self, id: ClassId) -> Option<&mut Class> {
         self.classes.get_mut(&id)
     }
 
-    /// The node at a place changed.
-    pub(crate) fn node_changed(&mut self, place: Place, entry: &Entry) {
+    /// Filters a changed node again for every class.
+    pub(crate) fn node_changed(&mut self, pos: NodePos, entry: &Entry) {
         for class in self.classes.values_mut().filter(|c| c.known) {
-            class.learn(place, entry);
+            class.filter_node(pos, entry);
         }
     }
 
-    /// A service changed, appeared or went. Returns the classes whose affinities name other
-    /// services now.
+    /// Applies a service change, and returns the classes whose affinities now match different
+    /// services.
     pub(crate) fn service_changed(&mut self, id: ServiceId, new: Option<&Service>) -> Vec<ClassId> {
         let mut moved = Vec::new();
         for class_id in &self.bound {
@@ -446,23 +442,23 @@ impl Classes {
         moved
     }
 
-    /// Classes with hard affinities to single tasks.
-    pub(crate) fn careful(&self) -> BTreeSet<ClassId> {
+    /// Returns the classes with hard affinities to individual tasks.
+    pub(crate) fn serial(&self) -> BTreeSet<ClassId> {
         let bound = self.bound.iter().copied();
         bound
             .filter(|id| {
                 self.classes
                     .get(id)
-                    .is_some_and(|c| c.affinities.is_careful())
+                    .is_some_and(|c| c.affinities.is_serial())
             })
             .collect()
     }
 
-    fn add(&mut self, asked: Requirements) -> ClassId {
+    fn add(&mut self, reqs: Requirements) -> ClassId {
         let id = self.next;
         self.next += 1;
-        self.ids.insert(Arc::new(asked.clone()), id);
-        let class = Class::new(asked);
+        self.ids.insert(Arc::new(reqs.clone()), id);
+        let class = Class::new(reqs);
         if !class.affinities.is_empty() {
             self.bound.insert(id);
         }
@@ -472,7 +468,7 @@ impl Classes {
             self.classes.len(),
             "one class for each set of requirements"
         );
-        // Idle until a task enters; a class that none enters goes with the other idle ones.
+        // Start as idle, so that a class that never gets a task is evicted too.
         self.idle.push(id);
         id
     }

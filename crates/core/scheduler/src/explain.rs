@@ -1,58 +1,57 @@
-//! What the scheduler sees for one task: which nodes fall out by which rule, what is short, and
-//! how the remaining nodes rank. A pure function of a state, for people and tools who ask.
+//! Explains the scheduling of one task: which filters reject which nodes, which resources are
+//! insufficient, and how the remaining nodes rank.
 //!
-//! It uses the scheduler's own rules and looks only at tasks on nodes that pass the rules about
-//! the node itself.
+//! This is a pure function of the cluster state. It uses the scheduler's filters, and reads only
+//! the tasks of nodes that pass the node filters.
 
 use std::collections::BTreeMap;
 
+use constraint::{affinity, images};
 use store::State;
 use types::network_status;
 use types::node::NETWORK_PLUGIN;
 use types::options::Strategy;
 use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 
-use crate::account::Account;
-use crate::affinity;
+use crate::affinities::finds;
 use crate::candidates::{draw, seed_of};
-use crate::constraint;
 use crate::failures::{Failures, penalty, spec_key};
 use crate::filter::{self, Constraints, Counts, Filter, has_plugin};
-use crate::images;
 use crate::index::occupied;
 use crate::pinning;
 use crate::preempt;
 use crate::requirements::{Load, Requirements};
 use crate::spread::{Rank, order, path};
+use crate::usage::NodeUsage;
 
-/// Example nodes per rule: enough to recognise the pattern, few enough to read.
+/// The maximum number of example nodes per filter.
 pub const EXAMPLES_MAX: usize = 3;
 
-/// Ranked nodes that are listed.
+/// The maximum number of ranked nodes in an explanation.
 pub const RANKED_MAX: usize = 5;
 
-/// What the scheduler sees for a task.
+/// The filter results and ranking for one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// Task.
     pub task: TaskId,
-    /// The node it has.
+    /// The task's node, if it has one.
     pub node: Option<NodeId>,
-    /// Nodes looked at: all, or the one node that the task was made for.
+    /// The number of nodes evaluated: all of them, or one for a preassigned task.
     pub evaluated: usize,
-    /// Rules that nodes fail, most nodes first.
+    /// The filters that reject nodes, in descending order of rejections.
     pub filtered: Vec<Filtered>,
     /// Resources that nodes are short of, among nodes that pass the other rules.
     pub exhausted: Vec<Exhausted>,
-    /// The best nodes that can take it, best first; for a placed task as if it were not there.
+    /// The best suitable nodes, best first. The task's own load is ignored.
     pub ranked: Vec<Ranked>,
-    /// Nodes that can take it.
+    /// The number of nodes that pass all filters.
     pub suitable: usize,
-    /// Of the nodes that cannot, the one that comes closest: it passes the most rules, and is
-    /// least short of what it lacks.
+    /// The rejected node that passes the most filters and has the smallest shortage.
     pub nearest: Option<Nearest>,
-    /// Where tasks of lower priority end to make room for it.
-    pub coming: Vec<Coming>,
+    /// The preemptions in progress for this task.
+    // RENAME: preemptions
+    pub coming: Vec<PendingPreemption>,
     /// How nodes are ranked for it.
     pub strategy: Strategy,
     /// Priority of its service.
@@ -61,49 +60,49 @@ pub struct Explanation {
     pub volume_reason: Option<String>,
 }
 
-/// Room that is on its way.
+/// A node on which preempted tasks are stopping.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Coming {
+pub struct PendingPreemption {
     /// Node.
     pub node: NodeId,
     /// Its host name.
     pub hostname: String,
-    /// Tasks that were displaced there and have not ended.
+    /// The preempted tasks that have not ended yet.
     pub ending: Vec<TaskId>,
 }
 
 /// The node that comes closest to taking the task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Nearest {
-    /// The rule that it fails.
+    /// The filter that rejects the node.
     pub filter: Filter,
     /// The node and what is wrong.
     pub example: Example,
-    /// The constraint or affinity that does not hold there, as people write it.
+    /// The unsatisfied constraint or affinity, as the user wrote it.
     pub expression: Option<String>,
     /// The label, with its value, that would make a constraint hold there.
     pub label: Option<(String, String)>,
 }
 
-/// A rule that nodes fail.
+/// The nodes that one filter rejects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filtered {
-    /// The rule.
+    /// The filter.
     pub filter: Filter,
-    /// How many nodes fail it first.
+    /// The number of nodes for which this is the first failing filter.
     pub nodes: usize,
     /// Some of them.
     pub examples: Vec<Example>,
 }
 
-/// A node that fails a rule.
+/// A rejected node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Example {
     /// Node.
     pub node: NodeId,
     /// Its host name.
     pub hostname: String,
-    /// What is wrong, in words.
+    /// The reason, for display.
     pub detail: String,
 }
 
@@ -112,45 +111,44 @@ pub struct Example {
 pub struct Exhausted {
     /// `cpu` (billionths of a core), `memory` (bytes) or the kind of a generic resource (units).
     pub resource: String,
-    /// How many nodes are short of it first.
+    /// The number of nodes on which this is the first insufficient resource.
     pub nodes: usize,
     /// What the task reserves.
     pub wanted: i64,
-    /// The most that is free on one of them.
+    /// The largest free amount on any of these nodes.
     pub free_max: i64,
 }
 
 impl Exhausted {
-    /// What the task reserves, as people read it.
+    /// Formats the task's reservation.
     pub fn wanted_text(&self) -> String {
         amount(&self.resource, self.wanted)
     }
 
-    /// The most that is free on one of them, as people read it.
+    /// Formats the largest free amount.
     pub fn free_text(&self) -> String {
         amount(&self.resource, self.free_max)
     }
 }
 
-/// A node that can take the task, with what ranks it, the most important first.
+/// A suitable node and its ranking criteria.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ranked {
     /// Node.
     pub node: NodeId,
     /// Its host name.
     pub hostname: String,
-    /// The branches that the placement preferences put it in, widest first, each with the active
-    /// tasks of the service in it: fewest first.
+    /// The node's branch for each placement preference, with the number of the service's active
+    /// tasks in it. Fewer is better.
     pub branches: Vec<(String, u64)>,
-    /// Recent failures of the task's spec there, if they are enough to count: fewest first.
+    /// Recent failures of the spec on the node, or 0 below the threshold. Fewer is better.
     pub failures: u32,
-    /// Soft expressions, as written, that do not hold: fewest first.
+    /// The unsatisfied soft expressions. Fewer is better.
     pub missed: Vec<String>,
-    /// How full the node would be with the task, in percent of CPU plus percent of memory; what it
-    /// does not reserve counts as full. `binpack` takes the highest.
+    /// Percent of CPU plus percent of memory, including the task. A resource that the task does not
+    /// reserve counts as 100. `binpack` picks the highest.
     pub weight: u32,
-    /// Whether the node says that it holds the image; `None` if no node says so. Decides between
-    /// nodes that are equal otherwise.
+    /// Whether the node reports the image, or `None` if no node does. Breaks ties.
     pub holds_image: Option<bool>,
     /// Active tasks of the service there.
     pub service_tasks: u32,
@@ -159,7 +157,7 @@ pub struct Ranked {
 }
 
 impl Explanation {
-    /// Why the task fits nowhere, as its status says it; empty if it fits somewhere.
+    /// Returns the pending reason as in the task's status, or an empty string if a node fits.
     pub fn reason(&self) -> String {
         if self.suitable > 0 {
             return String::new();
@@ -175,33 +173,37 @@ impl Explanation {
     }
 }
 
-/// What the scheduler sees for a task; `None` if there is no such task.
+/// Explains a task, or returns `None` if it does not exist.
 pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
     let task = view.tasks().get(id)?;
-    let mut look = Look::new(view, task, now);
-    let made_for = task
+    let mut explainer = Explainer::new(view, task, now);
+    let preassigned = task
         .node_id
         .filter(|_| task.status.state < TaskState::Assigned);
-    match made_for {
-        Some(node) => view.nodes().get(node).into_iter().for_each(|n| look.at(n)),
-        None => view.nodes().iter().for_each(|n| look.at(n)),
+    match preassigned {
+        Some(node) => view
+            .nodes()
+            .get(node)
+            .into_iter()
+            .for_each(|n| explainer.evaluate(n)),
+        None => view.nodes().iter().for_each(|n| explainer.evaluate(n)),
     }
-    Some(look.finish())
+    Some(explainer.finish())
 }
 
 /// Why a node could not run a task even if it had the task's volumes.
-pub fn misfit(view: &State, task: &Task, node: &Node) -> Option<String> {
-    let mut look = Look::new(view, task, Timestamp::ZERO);
-    look.binding = Ok(volumes::Binding::default());
-    look.at(node);
-    look.nearest.map(|(_, nearest)| nearest.example.detail)
+pub fn rejection_reason(view: &State, task: &Task, node: &Node) -> Option<String> {
+    let mut explainer = Explainer::new(view, task, Timestamp::ZERO);
+    explainer.binding = Ok(volumes::Binding::default());
+    explainer.evaluate(node);
+    explainer.nearest.map(|(_, nearest)| nearest.example.detail)
 }
 
-/// The look at one task in progress.
-struct Look<'a> {
+/// Collects the explanation of one task, node by node.
+struct Explainer<'a> {
     view: &'a State,
     task: &'a Task,
-    asked: Requirements,
+    reqs: Requirements,
     constraints: Constraints,
     binding: Result<volumes::Binding, volumes::Conflict>,
     failures: Failures,
@@ -209,7 +211,7 @@ struct Look<'a> {
     filtered: BTreeMap<Filter, Filtered>,
     exhausted: BTreeMap<String, Exhausted>,
     nearest: Option<(Closeness, Nearest)>,
-    coming: Vec<Coming>,
+    coming: Vec<PendingPreemption>,
     strategy: Strategy,
     image: Option<String>,
     /// Active tasks of the service in each branch of the preferences, without this one.
@@ -217,18 +219,18 @@ struct Look<'a> {
     suitable: Vec<(Score, Ranked)>,
 }
 
-/// How close a node comes: rules passed, then thousandths of what is wanted that are free.
+/// The first failing filter, then the available thousandths of the missing resource.
 type Closeness = (Filter, i64);
 
-/// What a node is sorted by: tasks in its branches, then its rank.
+/// The sort key of a node: the tasks in its branches, then its rank.
 type Score = (Vec<u64>, Rank, NodeId);
 
-impl<'a> Look<'a> {
+impl<'a> Explainer<'a> {
     fn new(view: &'a State, task: &'a Task, now: Timestamp) -> Self {
-        let asked = Requirements::of(task);
+        let reqs = Requirements::of(task);
         let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);
-        let strategy = asked.strategy.or_else(of_cluster).unwrap_or_default();
-        let branches = branches(view, task, &asked);
+        let strategy = reqs.strategy.or_else(of_cluster).unwrap_or_default();
+        let branches = branches(view, task, &reqs);
         let image = image(view, task);
         let mut failures = Failures::default();
         if let Some(service) = task.service_id {
@@ -238,11 +240,11 @@ impl<'a> Look<'a> {
             failures.expire(now);
         }
         Self {
-            constraints: filter::read_constraints(&asked),
+            constraints: filter::parse_constraints(&reqs),
             binding: pinning::binding(view, task),
             view,
             task,
-            asked,
+            reqs,
             failures,
             evaluated: 0,
             filtered: BTreeMap::new(),
@@ -256,43 +258,43 @@ impl<'a> Look<'a> {
         }
     }
 
-    fn at(&mut self, node: &Node) {
+    fn evaluate(&mut self, node: &Node) {
         self.evaluated += 1;
         if let Some(detail) = self.missing_volume(node) {
-            return self.fails(Filter::Pinning, node, detail);
+            return self.reject(Filter::Pinning, node, detail);
         }
-        if let Some(failed) = filter::check_node(&self.asked, &self.constraints, node) {
+        if let Some(failed) = filter::check_node(&self.reqs, &self.constraints, node) {
             let detail = self.detail_of_node(failed, node);
-            return self.fails(failed, node, detail);
+            return self.reject(failed, node, detail);
         }
         if let Some(detail) = self.unmet_affinity(node) {
-            return self.fails(Filter::Affinity, node, detail);
+            return self.reject(Filter::Affinity, node, detail);
         }
-        let (account, service_tasks) = self.count(node);
-        if let Some(lack) = account.lacks(&self.asked, node) {
+        let (usage, service_tasks) = self.count(node);
+        if let Some(lack) = usage.shortage(&self.reqs, node) {
             let shortage = Exhausted {
                 resource: lack.resource.to_owned(),
                 nodes: 1,
                 wanted: lack.wanted,
                 free_max: lack.free,
             };
-            return self.is_short(shortage, node);
+            return self.reject_for_shortage(shortage, node);
         }
-        if let Some(port) = self.asked.ports.iter().find(|p| account.uses(p)) {
+        if let Some(port) = self.reqs.ports.iter().find(|p| usage.uses(p)) {
             let detail = format!("port {}/{} is taken", port.0, port.1.name());
-            return self.fails(Filter::HostPorts, node, detail);
+            return self.reject(Filter::HostPorts, node, detail);
         }
-        let most = self.asked.max_replicas;
-        if most > 0 && u64::from(service_tasks) >= most {
-            let detail = format!("{service_tasks} of at most {most} tasks of the service");
-            return self.fails(Filter::MaxReplicas, node, detail);
+        let limit = self.reqs.max_replicas;
+        if limit > 0 && u64::from(service_tasks) >= limit {
+            let detail = format!("{service_tasks} of at most {limit} tasks of the service");
+            return self.reject(Filter::MaxReplicas, node, detail);
         }
-        let found = self.rank(node, &account, service_tasks);
+        let found = self.rank(node, &usage, service_tasks);
         self.suitable.push(found);
     }
 
-    fn rank(&self, node: &Node, account: &Account, service_tasks: u32) -> (Score, Ranked) {
-        let path = path(&self.asked.spread, node);
+    fn rank(&self, node: &Node, usage: &NodeUsage, service_tasks: u32) -> (Score, Ranked) {
+        let path = path(&self.reqs.spread, node);
         let in_branch = |depth| self.branches.get(&path[..depth]).copied().unwrap_or(0);
         let counts: Vec<u64> = (1..=path.len()).map(in_branch).collect();
         let held = self.image.as_ref();
@@ -302,12 +304,12 @@ impl<'a> Look<'a> {
             branches: path.into_iter().zip(counts.iter().copied()).collect(),
             failures: penalty(self.failures.of(spec_key(self.task)), node.id),
             missed: self.missed(node),
-            weight: account.weight(&self.asked, node),
+            weight: usage.weight(&self.reqs, node),
             holds_image: held.map(|image| images::held(node).any(|i| i == image)),
             service_tasks,
-            tasks: account.active,
+            tasks: usage.active,
         };
-        let tasks = (service_tasks, account.active);
+        let tasks = (service_tasks, usage.active);
         let rank = Rank {
             failures: ranked.failures,
             misses: u32::try_from(ranked.missed.len()).unwrap_or(u32::MAX),
@@ -354,7 +356,7 @@ impl<'a> Look<'a> {
         let affinities = self.constraints.affinities.iter().flatten();
         let without = Some(self.task.id);
         let affinities = affinities
-            .filter(|a| a.is_soft() && !a.holds(a.finds(self.view, node, without)))
+            .filter(|a| a.is_soft() && !a.holds(finds(a, self.view, node, without)))
             .map(ToString::to_string);
         constraints.chain(affinities).collect()
     }
@@ -364,13 +366,13 @@ impl<'a> Look<'a> {
         let without = Some(self.task.id);
         let affinities = self.constraints.affinities.iter().flatten();
         let mut hard = affinities.filter(|a| !a.is_soft());
-        hard.find(|a| !a.holds(a.finds(self.view, node, without)))
+        hard.find(|a| !a.holds(finds(a, self.view, node, without)))
     }
 
-    /// What is wrong with a node on which a hard affinity does not hold.
+    /// Describes the first hard affinity that a node does not satisfy.
     fn unmet_affinity(&self, node: &Node) -> Option<String> {
         if self.constraints.affinities.is_none() {
-            let errors = self.asked.affinities.iter().map(|a| affinity::parse(a));
+            let errors = self.reqs.affinities.iter().map(|a| affinity::parse(a));
             return errors.filter_map(Result::err).next().map(|e| e.to_string());
         }
         let unmet = self.first_unmet_affinity(node)?;
@@ -391,11 +393,11 @@ impl<'a> Look<'a> {
         })
     }
 
-    /// What the other tasks take on a node, with what others are promised there, and how many of
-    /// them are of the same service.
-    fn count(&mut self, node: &Node) -> (Account, u32) {
+    /// Returns the usage of a node by other tasks and their nominations, and the number of those
+    /// tasks that belong to the same service.
+    fn count(&mut self, node: &Node) -> (NodeUsage, u32) {
         let view = self.view;
-        let mut account = Account::default();
+        let mut usage = NodeUsage::default();
         let mut service_tasks = 0;
         let mut urgent: BTreeMap<TaskId, &Task> = BTreeMap::new();
         let mut ending = Vec::new();
@@ -405,33 +407,33 @@ impl<'a> Look<'a> {
             }
             let load = Load::of(task);
             service_tasks += u32::from(load.active && task.service_id == self.task.service_id);
-            account.add(&load);
-            match preempt::makes_room_for(view, task) {
+            usage.add(&load);
+            match preempt::preemptor_of(view, task) {
                 Some(other) if other.id == self.task.id => ending.push(task.id),
                 Some(other) => _ = urgent.insert(other.id, other),
                 None => {}
             }
         }
         for other in urgent.values() {
-            let asked = Requirements::of(other);
-            account.add(&preempt::promised_load(&asked, &account, node));
+            let reqs = Requirements::of(other);
+            usage.add(&preempt::nominated_load(&reqs, &usage, node));
         }
         if !ending.is_empty() {
-            self.coming.push(Coming {
+            self.coming.push(PendingPreemption {
                 node: node.id,
                 hostname: node.hostname().to_owned(),
                 ending,
             });
         }
-        (account, service_tasks)
+        (usage, service_tasks)
     }
 
-    fn fails(&mut self, filter: Filter, node: &Node, detail: String) {
-        self.fails_by(filter, 0, node, detail);
+    fn reject(&mut self, filter: Filter, node: &Node, detail: String) {
+        self.reject_with_share(filter, 0, node, detail);
     }
 
-    /// The same where so many thousandths of what is wanted are there.
-    fn fails_by(&mut self, filter: Filter, share: i64, node: &Node, detail: String) {
+    /// Records a rejection. `share` is the available part of the missing resource, in thousandths.
+    fn reject_with_share(&mut self, filter: Filter, share: i64, node: &Node, detail: String) {
         let example = Example {
             node: node.id,
             hostname: node.hostname().to_owned(),
@@ -459,7 +461,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    fn is_short(&mut self, shortage: Exhausted, node: &Node) {
+    fn reject_for_shortage(&mut self, shortage: Exhausted, node: &Node) {
         let detail = format!(
             "{}: {} wanted, {} free",
             shortage.resource,
@@ -468,7 +470,7 @@ impl<'a> Look<'a> {
         );
         let share = i128::from(shortage.free_max) * 1000 / i128::from(shortage.wanted.max(1));
         let share = i64::try_from(share.clamp(0, 1000)).unwrap_or(0);
-        self.fails_by(Filter::Resources, share, node, detail);
+        self.reject_with_share(Filter::Resources, share, node, detail);
         match self.exhausted.get_mut(&shortage.resource) {
             Some(known) => {
                 known.nodes += 1;
@@ -496,7 +498,7 @@ impl<'a> Look<'a> {
             Filter::Plugins => self.missing_plugins(node),
             Filter::Constraints => self.unmet_constraint(node),
             Filter::RunOptions | Filter::Consent => {
-                let failed = filter::check_run_options(&self.asked, node);
+                let failed = filter::check_run_options(&self.reqs, node);
                 failed.map(|(_, why)| why).unwrap_or_default()
             }
             Filter::Affinity => self.unmet_affinity(node).unwrap_or_default(),
@@ -505,16 +507,16 @@ impl<'a> Look<'a> {
     }
 
     fn missing_plugins(&self, node: &Node) -> String {
-        if node.carries_networks() && filter::lacks_encryption(&self.asked, node) {
+        if node.carries_networks() && filter::lacks_encryption(&self.reqs, node) {
             let needs = types::data_path::REQUIREMENTS;
             return format!("cannot encrypt traffic, which needs {needs}");
         }
-        if self.asked.is_in_mesh && node.blocks_mesh() {
+        if self.reqs.is_in_mesh && node.blocks_mesh() {
             let why = network_status::trouble(node).unwrap_or_default();
             return format!("cannot serve published ports: {why}");
         }
         let missing: Vec<String> = self
-            .asked
+            .reqs
             .plugins
             .iter()
             .filter(|p| node.description.as_ref().is_some_and(|d| !has_plugin(d, p)))
@@ -559,7 +561,7 @@ impl<'a> Look<'a> {
 
     fn unmet_constraint(&self, node: &Node) -> String {
         if self.constraints.constraints.is_none() {
-            let errors = self.asked.constraints.iter().map(|c| constraint::parse(c));
+            let errors = self.reqs.constraints.iter().map(|c| constraint::parse(c));
             let error = errors.filter_map(Result::err).next();
             return error.map(|e| e.to_string()).unwrap_or_default();
         }
@@ -587,15 +589,15 @@ impl<'a> Look<'a> {
         match nearest.filter {
             Filter::Constraints => {
                 let unmet = self.first_unmet_constraint(node);
-                let mut written = self.asked.constraints.iter();
+                let mut written = self.reqs.constraints.iter();
                 let found = written.find(|text| constraint::parse(text).ok().as_ref() == unmet);
                 nearest.expression = found.cloned();
-                let label = unmet.and_then(constraint::Constraint::label_wanted);
+                let label = unmet.and_then(constraint::Constraint::required_label);
                 nearest.label = label.map(|(name, value)| (name.to_owned(), value.to_owned()));
             }
             Filter::Affinity => {
                 let unmet = self.first_unmet_affinity(node);
-                let mut written = self.asked.affinities.iter();
+                let mut written = self.reqs.affinities.iter();
                 let found = written.find(|text| affinity::parse(text).ok().as_ref() == unmet);
                 nearest.expression = found.cloned();
             }
@@ -633,7 +635,7 @@ impl<'a> Look<'a> {
     }
 }
 
-/// The image of a service's task as nodes list it, if any node says that it holds it.
+/// Returns the name under which nodes report the image of a service's task, if any does.
 fn image(view: &State, task: &Task) -> Option<String> {
     task.service_id?;
     let is_held = |name: &String| {
@@ -644,16 +646,16 @@ fn image(view: &State, task: &Task) -> Option<String> {
 }
 
 /// Active tasks of the service, without this one, in each branch of its preferences.
-fn branches(view: &State, task: &Task, asked: &Requirements) -> BTreeMap<Vec<String>, u64> {
+fn branches(view: &State, task: &Task, reqs: &Requirements) -> BTreeMap<Vec<String>, u64> {
     let mut branches = BTreeMap::new();
-    let Some(service) = task.service_id.filter(|_| !asked.spread.is_empty()) else {
+    let Some(service) = task.service_id.filter(|_| !reqs.spread.is_empty()) else {
         return branches;
     };
     for other in view.tasks().of_service(service).filter(|t| t.id != task.id) {
         let counts = other.desired_state <= TaskState::Complete;
         let node = occupied(other).filter(|_| counts);
         if let Some(node) = node.and_then(|id| view.nodes().get(id)) {
-            let path = path(&asked.spread, node);
+            let path = path(&reqs.spread, node);
             for depth in 1..=path.len() {
                 *branches.entry(path[..depth].to_vec()).or_default() += 1;
             }
@@ -662,7 +664,7 @@ fn branches(view: &State, task: &Task, asked: &Requirements) -> BTreeMap<Vec<Str
     branches
 }
 
-/// An amount as people read it: CPUs, MiB or units.
+/// Formats an amount as CPUs, MiB or units.
 pub fn amount(resource: &str, value: i64) -> String {
     match resource {
         "cpu" => format!(

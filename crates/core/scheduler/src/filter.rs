@@ -1,24 +1,24 @@
-//! The rules that say whether a node can take a task, in the order in which they are asked.
+//! The filters that decide whether a node can run a task.
 //!
-//! Rules about the node itself come first, rules about what already runs there last, so that a
-//! count of "insufficient resources" speaks only of nodes that the task could otherwise use.
+//! *Node filters* depend only on the node, and run first. Filters that depend on its tasks run
+//! last, so that "insufficient resources" counts only nodes that the task could otherwise use.
 
+use constraint::Constraint;
+use constraint::affinity::{self, Affinity};
 use types::node::NodeDescription;
 use types::{Availability, Node, NodeState};
 
-use crate::account::Account;
-use crate::affinity::{self, Affinity};
-use crate::constraint::{self, Constraint};
 use crate::requirements::{Plugin, Requirements, normal_arch};
+use crate::usage::NodeUsage;
 
-/// A rule.
+/// A filter. The variants are in evaluation order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
     /// Cluster volumes are not supported.
     Volumes,
     /// The node has the local volumes that the task must not start without.
     Pinning,
-    /// The node answers.
+    /// The node is ready.
     Ready,
     /// The node is neither paused nor drained.
     Availability,
@@ -28,7 +28,7 @@ pub enum Filter {
     Plugins,
     /// Constraint expressions.
     Constraints,
-    /// The node reads run options, and has the runtime and the devices that they name.
+    /// The node supports run options, and has the runtime and the devices that they name.
     RunOptions,
     /// The node's operator allows the run options.
     Consent,
@@ -38,11 +38,11 @@ pub enum Filter {
     Resources,
     /// Fixed ports on the node.
     HostPorts,
-    /// Most tasks of the service on one node.
+    /// The limit on the service's replicas per node.
     MaxReplicas,
 }
 
-/// All rules in order.
+/// All filters, in evaluation order.
 pub const FILTERS: [Filter; 13] = [
     Filter::Volumes,
     Filter::Pinning,
@@ -60,7 +60,7 @@ pub const FILTERS: [Filter; 13] = [
 ];
 
 impl Filter {
-    /// Name for tools.
+    /// Returns the machine-readable name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Volumes => "volumes",
@@ -79,7 +79,7 @@ impl Filter {
         }
     }
 
-    /// What it means that `nodes` nodes fail it, in the words SwarmKit's users know.
+    /// Describes the rejection of `nodes` nodes, in SwarmKit's wording.
     pub fn reason(self, nodes: usize) -> String {
         let plural = if nodes == 1 { "" } else { "s" };
         match self {
@@ -106,7 +106,7 @@ impl Filter {
     }
 }
 
-/// How many nodes fail each rule.
+/// The number of nodes that each filter rejects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts([usize; FILTERS.len()]);
 
@@ -119,7 +119,7 @@ impl Counts {
         self.0[filter as usize]
     }
 
-    /// Rules that nodes fail, most nodes first.
+    /// Returns the filters that reject nodes, in descending order of rejections.
     pub(crate) fn by_weight(&self) -> Vec<(Filter, usize)> {
         let mut all: Vec<_> = FILTERS
             .into_iter()
@@ -130,7 +130,7 @@ impl Counts {
         all
     }
 
-    /// Why a task waits, for its status.
+    /// Formats the pending reason for a task's status.
     pub(crate) fn text(&self) -> String {
         let reasons: Vec<String> = self
             .by_weight()
@@ -144,28 +144,28 @@ impl Counts {
     }
 }
 
-/// Constraint and affinity expressions, read once.
+/// Parsed constraints and affinities.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Constraints {
-    /// Those over what is known of a node; `None` if one cannot be read, which no node satisfies.
+    /// `None` if a constraint is malformed, in which case no node fits.
     pub(crate) constraints: Option<Vec<Constraint>>,
-    /// Those over what a node runs and holds; `None` as above.
+    /// `None` if an affinity is malformed, in which case no node fits.
     pub(crate) affinities: Option<Vec<Affinity>>,
 }
 
 impl Constraints {
-    /// How many soft expressions about the node itself do not hold.
+    /// Counts the unsatisfied soft constraints and soft image affinities.
     pub(crate) fn misses(&self, node: &Node) -> u8 {
         let constraints = self.constraints.iter().flatten();
         let missed = constraints.filter(|c| c.is_soft() && !constraint::matches(c, node));
         let images = self.affinities.iter().flatten();
         let without = images
-            .filter(|a| a.is_soft() && a.is_static() && !a.holds(a.finds_image(node)))
+            .filter(|a| a.is_soft() && a.is_static() && !a.holds(a.matches_node_images(node)))
             .count();
         u8::try_from(missed.count() + without).unwrap_or(u8::MAX)
     }
 
-    /// Whether soft expressions about the node itself can rank it.
+    /// Whether there is a soft constraint or a soft image affinity.
     pub(crate) fn ranks(&self) -> bool {
         let constraints = self.constraints.iter().flatten();
         let mut images = self.affinities.iter().flatten();
@@ -174,22 +174,22 @@ impl Constraints {
     }
 }
 
-/// Reads the constraint and affinity expressions of a task.
-pub(crate) fn read_constraints(asked: &Requirements) -> Constraints {
-    let affinities = asked.affinities.iter().map(|text| affinity::parse(text));
+/// Parses the constraints and affinities of a task.
+pub(crate) fn parse_constraints(reqs: &Requirements) -> Constraints {
+    let affinities = reqs.affinities.iter().map(|text| affinity::parse(text));
     Constraints {
-        constraints: constraint::parse_all(&asked.constraints).ok(),
+        constraints: constraint::parse_all(&reqs.constraints).ok(),
         affinities: affinities.collect::<Result<_, _>>().ok(),
     }
 }
 
-/// The first rule about the node itself that it fails.
+/// Returns the first node filter that rejects a node.
 pub(crate) fn check_node(
-    asked: &Requirements,
+    reqs: &Requirements,
     constraints: &Constraints,
     node: &Node,
 ) -> Option<Filter> {
-    if asked.cluster_volumes {
+    if reqs.cluster_volumes {
         return Some(Filter::Volumes);
     }
     if node.status.state != NodeState::Ready {
@@ -199,13 +199,13 @@ pub(crate) fn check_node(
         return Some(Filter::Availability);
     }
     let described = node.description.as_deref();
-    if !asked.platforms.is_empty() && !described.is_some_and(|d| on_platform(asked, d)) {
+    if !reqs.platforms.is_empty() && !described.is_some_and(|d| on_platform(reqs, d)) {
         return Some(Filter::Platform);
     }
-    if described.is_some_and(|d| asked.plugins.iter().any(|p| !has_plugin(d, p))) {
+    if described.is_some_and(|d| reqs.plugins.iter().any(|p| !has_plugin(d, p))) {
         return Some(Filter::Plugins);
     }
-    if lacks_encryption(asked, node) || (asked.is_in_mesh && node.blocks_mesh()) {
+    if lacks_encryption(reqs, node) || (reqs.is_in_mesh && node.blocks_mesh()) {
         return Some(Filter::Plugins);
     }
     let hold = |all: &Vec<Constraint>| {
@@ -215,27 +215,27 @@ pub(crate) fn check_node(
     if !constraints.constraints.as_ref().is_some_and(hold) {
         return Some(Filter::Constraints);
     }
-    if let Some((filter, _)) = check_run_options(asked, node) {
+    if let Some((filter, _)) = check_run_options(reqs, node) {
         return Some(filter);
     }
     let hold = |all: &Vec<Affinity>| {
         let mut hard = all.iter().filter(|a| !a.is_soft() && a.is_static());
-        hard.all(|a| a.holds(a.finds_image(node)))
+        hard.all(|a| a.holds(a.matches_node_images(node)))
     };
     let satisfied = constraints.affinities.as_ref().is_some_and(hold);
     (!satisfied).then_some(Filter::Affinity)
 }
 
 /// Whether a task's traffic must be encrypted, and the node cannot do that.
-pub(crate) fn lacks_encryption(asked: &Requirements, node: &Node) -> bool {
-    let asks = |name: &str| asked.plugins.iter().any(|plugin| plugin.name == name);
+pub(crate) fn lacks_encryption(reqs: &Requirements, node: &Node) -> bool {
+    let asks = |name: &str| reqs.plugins.iter().any(|plugin| plugin.name == name);
     let is_covered = node.data_path.must_encrypt && asks(types::node::NETWORK_PLUGIN);
     (is_covered || asks(types::data_path::PLUGIN)) && !node.can_encrypt()
 }
 
-/// The rule about run options that a node fails, and the rest of a sentence that says why.
-pub(crate) fn check_run_options(asked: &Requirements, node: &Node) -> Option<(Filter, String)> {
-    let needs = asked.run.as_ref()?;
+/// Returns the run-option filter that rejects a node, and the reason as a sentence fragment.
+pub(crate) fn check_run_options(reqs: &Requirements, node: &Node) -> Option<(Filter, String)> {
+    let needs = reqs.run.as_ref()?;
     let silent = NodeDescription::default();
     let described = node.description.as_deref().unwrap_or(&silent);
     let lacking = needs
@@ -244,36 +244,40 @@ pub(crate) fn check_run_options(asked: &Requirements, node: &Node) -> Option<(Fi
     lacking.or_else(|| needs.refused(described).map(|why| (Filter::Consent, why)))
 }
 
-/// The first rule about what runs on the node that it fails, but for [`Filter::Affinity`], which
-/// depends on other services, and [`Filter::MaxReplicas`], which depends on the task's own.
-pub(crate) fn check_room(asked: &Requirements, node: &Node, account: &Account) -> Option<Filter> {
-    if account.lacks(asked, node).is_some() {
+/// Checks resources and host ports. The caller checks [`Filter::Affinity`] and
+/// [`Filter::MaxReplicas`], which need task counts per service.
+pub(crate) fn check_capacity(
+    reqs: &Requirements,
+    node: &Node,
+    usage: &NodeUsage,
+) -> Option<Filter> {
+    if usage.shortage(reqs, node).is_some() {
         return Some(Filter::Resources);
     }
-    let clash = asked.ports.iter().any(|port| account.uses(port));
+    let clash = reqs.ports.iter().any(|port| usage.uses(port));
     clash.then_some(Filter::HostPorts)
 }
 
-fn on_platform(asked: &Requirements, described: &NodeDescription) -> bool {
+fn on_platform(reqs: &Requirements, described: &NodeDescription) -> bool {
     let os = described.platform.os.to_lowercase();
     let arch = normal_arch(&described.platform.architecture);
-    asked.platforms.iter().any(|(wanted_os, wanted_arch)| {
+    reqs.platforms.iter().any(|(wanted_os, wanted_arch)| {
         (wanted_os.is_empty() || *wanted_os == os)
             && (wanted_arch.is_empty() || *wanted_arch == arch)
     })
 }
 
-/// Whether an engine has a plugin. A node without an engine, and an engine that lists no log
-/// driver at all, do not say what they have: the executor will. Networks and runtimes are only
-/// where the node says so.
+/// Whether a node has a plugin. Volume and log drivers are assumed to exist on a node without an
+/// engine, and so are log drivers on an engine that lists none; the executor checks them later. All
+/// other plugins must be listed.
 pub(crate) fn has_plugin(described: &NodeDescription, wanted: &Plugin) -> bool {
     let engine = &described.engine;
-    let says_nothing = engine.version.is_empty()
+    let lists_nothing = engine.version.is_empty()
         && engine
             .plugins
             .iter()
             .all(|p| p.kind == types::ingress::PLUGIN_KIND);
-    if says_nothing && matches!(wanted.kind, "Volume" | "Log") {
+    if lists_nothing && matches!(wanted.kind, "Volume" | "Log") {
         return true;
     }
     let mut of_kind = engine

@@ -1,6 +1,4 @@
-//! Tasks that wait for the scheduler, by what they wait for.
-//!
-//! Follows the tasks it is told of. What is tried again when is decided by the scheduler.
+//! The queue of pending tasks. The scheduler decides when to retry them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,40 +11,40 @@ use crate::classes::{ClassId, Classes};
 use crate::failures::SpecKey;
 
 /// The priority of a service; the highest comes first.
-pub(crate) type Urgency = Reverse<u8>;
+pub(crate) type Priority = Reverse<u8>;
 
-/// Tasks that are placed together: one spec of one service, asking the same of a node.
+/// Identifies tasks that are scheduled together: same service, spec version and requirements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
-    pub(crate) urgency: Urgency,
+    pub(crate) priority: Priority,
     pub(crate) service: Option<ServiceId>,
     pub(crate) spec_version: Option<u64>,
     pub(crate) class: ClassId,
 }
 
 impl GroupKey {
-    /// What its failures are counted under.
+    /// Returns the key under which the group's failures are counted.
     pub(crate) fn spec(self) -> SpecKey {
         (self.service, self.spec_version)
     }
 
-    /// Whether a task may be in it, whatever it asks.
+    /// Whether a task has the group's service and spec version.
     fn is_of(self, task: &Task) -> bool {
         self.service == task.service_id && self.spec_version == task.spec_version
     }
 
-    fn first(urgency: Urgency) -> Self {
+    fn first(priority: Priority) -> Self {
         Self {
-            urgency,
+            priority,
             service: None,
             spec_version: None,
             class: 0,
         }
     }
 
-    fn last(urgency: Urgency) -> Self {
+    fn last(priority: Priority) -> Self {
         Self {
-            urgency,
+            priority,
             service: Some(ServiceId::MAX),
             spec_version: Some(u64::MAX),
             class: ClassId::MAX,
@@ -54,13 +52,13 @@ impl GroupKey {
     }
 }
 
-/// Equal tasks without a node.
+/// Identical tasks without a node.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     /// The tasks.
     pub(crate) tasks: BTreeSet<TaskId>,
-    /// Why they wait, once all of them have been told.
-    pub(crate) told: Option<Arc<str>>,
+    /// The pending reason, if it was written to all of the tasks.
+    pub(crate) reason: Option<Arc<str>>,
 }
 
 /// What a task waits for.
@@ -68,17 +66,17 @@ pub(crate) struct Group {
 enum Wait {
     /// A node.
     Node,
-    /// The check of the node that it was made for.
+    /// The validation of its preassigned node.
     Check(NodeId),
-    /// Its end: it is not wanted any more and never had a node.
+    /// Its shutdown: it was cancelled before it was assigned.
     End,
     /// An operator: its volumes conflict.
     Operator,
 }
 
-/// What its volumes make of a task that would otherwise be ranked with its group.
+/// The restriction that volumes put on a task, which then bypasses its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Anchor {
+pub(crate) enum VolumePin {
     /// It runs on this node or waits.
     Node(NodeId),
     /// No node can run it.
@@ -89,15 +87,15 @@ pub(crate) enum Anchor {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     groups: BTreeMap<GroupKey, Group>,
-    /// Groups to try; the others know that they fit nowhere.
+    /// The groups to try. The others are known to be unschedulable.
     ready: BTreeSet<GroupKey>,
-    made_for: BTreeMap<NodeId, BTreeSet<TaskId>>,
+    preassigned: BTreeMap<NodeId, BTreeSet<TaskId>>,
     /// Nodes whose tasks are to be checked.
     unchecked: BTreeSet<NodeId>,
-    unwanted: BTreeSet<TaskId>,
-    anchors: BTreeMap<TaskId, Anchor>,
-    /// The group that a task left last. Those that are placed together leave together, and a look
-    /// into it is cheaper than to work out again what a task asks.
+    cancelled: BTreeSet<TaskId>,
+    pins: BTreeMap<TaskId, VolumePin>,
+    /// The group of the last removed task. Tasks of a group are usually removed together, and a
+    /// lookup is cheaper than computing their requirements again.
     left: Option<GroupKey>,
 }
 
@@ -109,34 +107,29 @@ impl Queue {
         Some(match task.node_id {
             _ if task.desired_state >= TaskState::Shutdown => Wait::End,
             Some(node) => Wait::Check(node),
-            None => match self.anchors.get(&task.id) {
-                Some(Anchor::Node(node)) => Wait::Check(*node),
-                Some(Anchor::Blocked) => Wait::Operator,
+            None => match self.pins.get(&task.id) {
+                Some(VolumePin::Node(node)) => Wait::Check(*node),
+                Some(VolumePin::Blocked) => Wait::Operator,
                 None => Wait::Node,
             },
         })
     }
 
-    /// Queues a waiting task again, under what its volumes ask for now.
-    pub(crate) fn set_anchor(
-        &mut self,
-        task: &Task,
-        anchor: Option<Anchor>,
-        classes: &mut Classes,
-    ) {
+    /// Changes the pin of a pending task, and queues the task again.
+    pub(crate) fn set_pin(&mut self, task: &Task, pin: Option<VolumePin>, classes: &mut Classes) {
         if let Some(wait) = self.wait_of(task) {
             self.remove(task, wait, classes);
         }
-        match anchor {
-            Some(anchor) => self.anchors.insert(task.id, anchor),
-            None => self.anchors.remove(&task.id),
+        match pin {
+            Some(pin) => self.pins.insert(task.id, pin),
+            None => self.pins.remove(&task.id),
         };
         if let Some(wait) = self.wait_of(task) {
             self.insert(task, wait, classes);
         }
     }
 
-    /// A task changed, appeared or went.
+    /// Applies the creation, update or removal of a task.
     pub(crate) fn follow(&mut self, old: Option<&Task>, new: Option<&Task>, classes: &mut Classes) {
         let was = old.and_then(|task| self.wait_of(task));
         let is = new.and_then(|task| self.wait_of(task));
@@ -145,10 +138,10 @@ impl Queue {
         }
         if let (Some(old), Some(new)) = (old, new)
             && was == is
-            && asks_alike(old, new)
+            && is_same_group(old, new)
         {
-            // A text that this stage wrote is no reason to look again. Any other change is: a
-            // step made for the version before was dropped.
+            // The scheduler's own status message needs no retry. Any other change does, because it
+            // invalidates steps that guard the previous version.
             if old.status.err == new.status.err {
                 self.retry(new, is, classes);
             }
@@ -157,7 +150,7 @@ impl Queue {
         if let (Some(task), Some(wait)) = (old, was) {
             self.remove(task, wait, classes);
             if is.is_none() {
-                self.anchors.remove(&task.id);
+                self.pins.remove(&task.id);
             }
         }
         if let (Some(task), Some(wait)) = (new, is) {
@@ -165,24 +158,28 @@ impl Queue {
         }
     }
 
-    /// The group of a key.
+    /// Returns a group.
     pub(crate) fn group(&self, key: GroupKey) -> Option<&Group> {
         self.groups.get(&key)
     }
 
-    /// The group of a key, for change.
+    /// Returns a group mutably.
     pub(crate) fn group_mut(&mut self, key: GroupKey) -> Option<&mut Group> {
         self.groups.get_mut(&key)
     }
 
-    /// The first group to try of an urgency, after `after`.
-    pub(crate) fn next_ready(&self, urgency: Urgency, after: Option<GroupKey>) -> Option<GroupKey> {
-        let from = after.map_or(Included(GroupKey::first(urgency)), Excluded);
-        let until = Included(GroupKey::last(urgency));
+    /// Returns the first ready group of a priority that follows `after`.
+    pub(crate) fn next_ready(
+        &self,
+        priority: Priority,
+        after: Option<GroupKey>,
+    ) -> Option<GroupKey> {
+        let from = after.map_or(Included(GroupKey::first(priority)), Excluded);
+        let until = Included(GroupKey::last(priority));
         self.ready.range((from, until)).next().copied()
     }
 
-    /// A group to try that is like another one but for its version.
+    /// Returns a ready group with the service and priority of `like`, and the given spec version.
     pub(crate) fn ready_at(&self, version: u64, like: GroupKey) -> Option<GroupKey> {
         let first = GroupKey {
             spec_version: Some(version),
@@ -196,36 +193,36 @@ impl Queue {
         self.ready.range(first..=last).next().copied()
     }
 
-    /// The most urgent of the groups to try that come after all of `after`.
-    pub(crate) fn next_urgency(&self, after: Option<Urgency>) -> Option<Urgency> {
+    /// Returns the highest priority below `after` that has a ready group.
+    pub(crate) fn next_priority(&self, after: Option<Priority>) -> Option<Priority> {
         debug_assert!(
             self.ready.len() <= self.groups.len(),
             "only groups with tasks are tried"
         );
         let first = match after {
             None => self.ready.first(),
-            Some(urgency) => {
-                let rest = Excluded(GroupKey::last(urgency));
+            Some(priority) => {
+                let rest = Excluded(GroupKey::last(priority));
                 self.ready.range((rest, std::ops::Bound::Unbounded)).next()
             }
         };
-        first.map(|key| key.urgency)
+        first.map(|key| key.priority)
     }
 
-    /// The first group to try of some classes.
+    /// Returns the first ready group that belongs to one of `classes`.
     pub(crate) fn first_of(&self, classes: &BTreeSet<ClassId>) -> Option<GroupKey> {
         let mut ready = self.ready.iter();
         ready.find(|key| classes.contains(&key.class)).copied()
     }
 
-    /// A group is to be tried.
+    /// Marks a group for a retry.
     pub(crate) fn set_ready(&mut self, key: GroupKey) {
         if self.groups.contains_key(&key) {
             self.ready.insert(key);
         }
     }
 
-    /// A group knows that it fits nowhere.
+    /// Marks a group as unschedulable.
     pub(crate) fn set_waiting(&mut self, key: GroupKey) {
         self.ready.remove(&key);
     }
@@ -235,49 +232,49 @@ impl Queue {
         self.unchecked.iter().copied()
     }
 
-    /// Tasks made for a node.
-    pub(crate) fn made_for(&self, node: NodeId) -> impl Iterator<Item = TaskId> {
-        self.made_for.get(&node).into_iter().flatten().copied()
+    /// Returns the pending tasks that are preassigned or pinned to a node.
+    pub(crate) fn preassigned(&self, node: NodeId) -> impl Iterator<Item = TaskId> {
+        self.preassigned.get(&node).into_iter().flatten().copied()
     }
 
-    /// The tasks made for a node are to be checked, if there are any.
+    /// Marks the preassigned tasks of a node for a retry.
     pub(crate) fn set_unchecked(&mut self, node: NodeId) {
-        if self.made_for.contains_key(&node) {
+        if self.preassigned.contains_key(&node) {
             self.unchecked.insert(node);
         }
     }
 
-    /// All tasks made for a node are to be checked.
+    /// Marks all preassigned tasks for a retry.
     pub(crate) fn set_all_unchecked(&mut self) {
-        self.unchecked.extend(self.made_for.keys());
+        self.unchecked.extend(self.preassigned.keys());
     }
 
-    /// The tasks of a spec are to be tried again, wherever they wait.
+    /// Marks all tasks of a spec for a retry.
     pub(crate) fn retry_spec(&mut self, spec: SpecKey) {
         self.set_all_unchecked();
         let groups = self.groups.keys().filter(|key| key.spec() == spec);
         self.ready.extend(groups);
     }
 
-    /// The tasks made for a node know that they do not fit there.
+    /// Marks the preassigned tasks of a node as unschedulable.
     pub(crate) fn set_checked(&mut self, node: NodeId) {
         self.unchecked.remove(&node);
     }
 
-    /// Tasks that are not wanted any more and never had a node.
-    pub(crate) fn unwanted(&self) -> impl Iterator<Item = TaskId> {
-        self.unwanted.iter().copied()
+    /// Returns the tasks that were cancelled before they were assigned.
+    pub(crate) fn cancelled(&self) -> impl Iterator<Item = TaskId> {
+        self.cancelled.iter().copied()
     }
 
-    /// All tasks in it.
+    /// Returns all queued tasks.
     #[cfg(test)]
     pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
         let grouped = self.groups.values().flat_map(|g| &g.tasks);
-        let made_for = self.made_for.values().flatten();
+        let preassigned = self.preassigned.values().flatten();
         grouped
-            .chain(made_for)
-            .chain(&self.unwanted)
-            .chain(self.anchors.keys())
+            .chain(preassigned)
+            .chain(&self.cancelled)
+            .chain(self.pins.keys())
             .copied()
             .collect()
     }
@@ -287,7 +284,7 @@ impl Queue {
             Some(Wait::Node) => {
                 let key = key_of(task, classes.id_of(task));
                 if let Some(group) = self.groups.get_mut(&key) {
-                    group.told = None;
+                    group.reason = None;
                     self.ready.insert(key);
                 }
             }
@@ -300,10 +297,10 @@ impl Queue {
         match wait {
             Wait::Operator => {}
             Wait::End => {
-                self.unwanted.insert(task.id);
+                self.cancelled.insert(task.id);
             }
             Wait::Check(node) => {
-                self.made_for.entry(node).or_default().insert(task.id);
+                self.preassigned.entry(node).or_default().insert(task.id);
                 self.unchecked.insert(node);
             }
             Wait::Node => {
@@ -311,7 +308,7 @@ impl Queue {
                 let group = self.groups.entry(key).or_default();
                 let is_new = group.tasks.insert(task.id);
                 debug_assert!(is_new, "a task is queued once");
-                group.told = None;
+                group.reason = None;
                 self.ready.insert(key);
             }
         }
@@ -321,10 +318,10 @@ impl Queue {
         match wait {
             Wait::Operator => {}
             Wait::End => {
-                let was_queued = self.unwanted.remove(&task.id);
+                let was_queued = self.cancelled.remove(&task.id);
                 debug_assert!(was_queued, "an unwanted task waits for its end");
             }
-            Wait::Check(node) => self.remove_made_for(node, task.id),
+            Wait::Check(node) => self.remove_preassigned(node, task.id),
             Wait::Node => {
                 if let Some(key) = self.left.filter(|key| key.is_of(task))
                     && self.remove_from_group(key, task.id, classes)
@@ -339,19 +336,19 @@ impl Queue {
         }
     }
 
-    fn remove_made_for(&mut self, node: NodeId, task: TaskId) {
+    fn remove_preassigned(&mut self, node: NodeId, task: TaskId) {
         debug_assert!(
-            self.made_for
+            self.preassigned
                 .get(&node)
                 .is_some_and(|all| all.contains(&task)),
             "a task waits for the node that it was made for"
         );
-        let Some(tasks) = self.made_for.get_mut(&node) else {
+        let Some(tasks) = self.preassigned.get_mut(&node) else {
             return;
         };
         tasks.remove(&task);
         if tasks.is_empty() {
-            self.made_for.remove(&node);
+            self.preassigned.remove(&node);
             self.unchecked.remove(&node);
         }
     }
@@ -378,15 +375,15 @@ impl Queue {
 
 fn key_of(task: &Task, class: ClassId) -> GroupKey {
     GroupKey {
-        urgency: Reverse(task.service_spec.options.priority),
+        priority: Reverse(task.service_spec.options.priority),
         service: task.service_id,
         spec_version: task.spec_version,
         class,
     }
 }
 
-/// Whether two versions of a task belong to one group: nothing that its class is made of changed.
-fn asks_alike(old: &Task, new: &Task) -> bool {
+/// Whether two versions of a task belong to the same group.
+fn is_same_group(old: &Task, new: &Task) -> bool {
     Arc::ptr_eq(&old.service_spec, &new.service_spec)
         && old.spec_version == new.spec_version
         && old.endpoint == new.endpoint

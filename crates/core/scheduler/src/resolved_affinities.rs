@@ -1,16 +1,16 @@
-//! Affinities of a class of tasks to what runs on a node, with the services they name.
+//! Caches the services that the affinities of a class match.
 //!
-//! Services are looked up by expression once and then followed, so that asking about a node costs
-//! a look at the counts of those services there. Images are not among them: they depend on the node
-//! alone.
+//! Evaluating a node then needs only the task counts of those services. Image affinities depend
+//! only on the node, and belong to the node filters.
 
 use std::collections::BTreeSet;
 
+use constraint::affinity::Affinity;
 use store::State;
 use types::{Service, ServiceId, Task};
 
-use crate::affinity::Affinity;
-use crate::index::{NodeIndex, Place};
+use crate::affinities;
+use crate::index::{NodeIndex, NodePos};
 
 /// Affinities to what runs on a node.
 #[derive(Debug, Default)]
@@ -21,12 +21,12 @@ pub(crate) struct ResolvedAffinities {
 #[derive(Debug)]
 struct ResolvedAffinity {
     affinity: Affinity,
-    /// Services that it names.
+    /// The matching services.
     services: BTreeSet<ServiceId>,
 }
 
 impl ResolvedAffinities {
-    /// Takes the affinities to what runs on a node.
+    /// Collects all affinities except those to images.
     pub(crate) fn of(affinities: Option<&Vec<Affinity>>) -> Self {
         let dynamic = affinities.into_iter().flatten().filter(|a| !a.is_static());
         let resolved = |affinity: &Affinity| ResolvedAffinity {
@@ -38,18 +38,18 @@ impl ResolvedAffinities {
         }
     }
 
-    /// Looks up the services that they name.
-    pub(crate) fn learn(&mut self, view: &State) {
+    /// Looks up the matching services.
+    pub(crate) fn resolve(&mut self, view: &State) {
         for resolved in &mut self.all {
-            resolved.services = resolved.affinity.services(view);
+            resolved.services = affinities::services(&resolved.affinity, view);
         }
     }
 
-    /// A service changed, appeared or went. Returns whether other services are named now.
+    /// Applies a service change, and returns whether the set of matching services changed.
     pub(crate) fn follow(&mut self, id: ServiceId, new: Option<&Service>) -> bool {
         let mut moved = false;
         for resolved in &mut self.all {
-            moved |= match new.filter(|s| resolved.affinity.names_service(s)) {
+            moved |= match new.filter(|s| resolved.affinity.matches_service(s)) {
                 Some(_) => resolved.services.insert(id),
                 None => resolved.services.remove(&id),
             };
@@ -57,62 +57,63 @@ impl ResolvedAffinities {
         moved
     }
 
-    /// Whether there are any.
+    /// Whether there are no affinities.
     pub(crate) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// Services that they name; where none has tasks, all nodes are alike to them. `None` if single
-    /// tasks matter.
+    /// Returns the matching services, or `None` if an affinity selects individual tasks. Nodes that
+    /// run none of these services all evaluate the same.
     pub(crate) fn services(&self) -> Option<impl Iterator<Item = ServiceId>> {
-        let single = self.all.iter().any(|b| b.affinity.asks_for_tasks());
+        let single = self.all.iter().any(|b| b.affinity.selects_tasks());
         let services = self.all.iter().flat_map(|b| b.services.iter().copied());
         (!single).then_some(services)
     }
 
-    /// Whether only nodes that have what they name are not out.
-    pub(crate) fn bind(&self) -> bool {
+    /// Whether a hard `==` affinity excludes all nodes without a match.
+    pub(crate) fn requires_match(&self) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
         hard.any(|b| b.affinity.wants())
     }
 
-    /// Whether single tasks decide which nodes are out. What one plan places is not seen then.
-    pub(crate) fn is_careful(&self) -> bool {
+    /// Whether a hard affinity selects individual tasks. It cannot see the current plan's
+    /// assignments, so such tasks are scheduled one per plan.
+    pub(crate) fn is_serial(&self) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
-        hard.any(|b| b.affinity.asks_for_tasks())
+        hard.any(|b| b.affinity.selects_tasks())
     }
 
-    /// Whether a task is among what they ask to be there.
-    pub(crate) fn need(&self, task: &Task) -> bool {
+    /// Whether `task` is the target of an `==` affinity.
+    pub(crate) fn attracts(&self, task: &Task) -> bool {
         let service = |resolved: &ResolvedAffinity| {
             task.service_id
                 .is_some_and(|s| resolved.services.contains(&s))
         };
         let mut wanted = self.all.iter().filter(|b| b.affinity.wants());
-        wanted.any(|b| service(b) || (b.affinity.asks_for_tasks() && b.affinity.names_task(task)))
+        wanted.any(|b| service(b) || (b.affinity.selects_tasks() && b.affinity.matches_task(task)))
     }
 
-    /// Whether all hard ones hold at a place.
-    pub(crate) fn hold(&self, index: &NodeIndex, view: &State, place: Place) -> bool {
+    /// Whether a node satisfies all hard affinities.
+    pub(crate) fn hold(&self, index: &NodeIndex, view: &State, pos: NodePos) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
-        hard.all(|b| b.holds(index, view, place))
+        hard.all(|b| b.holds(index, view, pos))
     }
 
-    /// How many soft ones do not hold at a place.
-    pub(crate) fn misses(&self, index: &NodeIndex, view: &State, place: Place) -> u32 {
+    /// Counts the soft affinities that a node does not satisfy.
+    pub(crate) fn misses(&self, index: &NodeIndex, view: &State, pos: NodePos) -> u32 {
         let soft = self.all.iter().filter(|b| b.affinity.is_soft());
-        let missed = soft.filter(|b| !b.holds(index, view, place));
+        let missed = soft.filter(|b| !b.holds(index, view, pos));
         u32::try_from(missed.count()).unwrap_or(u32::MAX)
     }
 }
 
 impl ResolvedAffinity {
-    fn holds(&self, index: &NodeIndex, view: &State, place: Place) -> bool {
-        let found = if self.affinity.asks_for_tasks() {
-            self.affinity.finds_task(view, index.entry(place).id, None)
+    fn holds(&self, index: &NodeIndex, view: &State, pos: NodePos) -> bool {
+        let found = if self.affinity.selects_tasks() {
+            affinities::finds_task(&self.affinity, view, index.entry(pos).id, None)
         } else {
             let mut services = self.services.iter();
-            services.any(|id| index.service_tasks(Some(*id), place) > 0)
+            services.any(|id| index.service_tasks(Some(*id), pos) > 0)
         };
         self.affinity.holds(found)
     }

@@ -1,11 +1,8 @@
-//! Rehearses a declaration: where the tasks of a service would go if its spec were stored now.
+//! Dry runs: predicts where the tasks of a service would run if its spec were stored now.
 //!
-//! A pure function of a state. The real scheduler plans on a copy of the tables, so that what it
-//! answers is what a leader would do if nothing else happened meanwhile; the copy is thrown away.
-//! Whether the spec is sound, and whether what it publishes is free, is asked elsewhere.
-//!
-//! It never starts, stops or changes anything, and it looks at every task once to build its
-//! index: for people who ask, not for loops.
+//! The real scheduler runs on a temporary copy of the cluster state. The caller validates the spec
+//! and checks its published ports. Each call indexes all tasks, so do not call it from a control
+//! loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,34 +16,34 @@ use types::{
     Task, TaskId, TaskSpec, TaskState, Timestamp,
 };
 
-use crate::{Scheduler, constraint, in_place};
+use crate::{Scheduler, in_place};
 
-/// Most rounds that an update is rehearsed in. A service whose update would take more is
-/// rehearsed with more slots at a time, so that the answer comes while somebody waits for it.
+/// The maximum number of update batches. Larger updates are simulated with a higher parallelism, to
+/// bound the response time.
 const ROUNDS_MAX: usize = 1_000;
 
-/// What storing a spec would lead to.
+/// The result of a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Simulation {
     /// The service of that name; `None` if it would be a new one.
     pub service: Option<ServiceId>,
     /// Tasks that would stay as they are.
     pub kept: usize,
-    /// Tasks that would be stopped without a successor. Which ones is not rehearsed.
+    /// The number of tasks that would stop without a replacement.
     pub surplus: usize,
-    /// Each task that would be made, in the order of slots.
+    /// The tasks that would be created, by slot.
     pub outcomes: Vec<SimulatedTask>,
-    /// Tasks of other services that would be displaced to make room.
+    /// The tasks of other services that would be preempted.
     pub displaced: Vec<TaskId>,
 }
 
-/// What would become of one new task.
+/// The predicted placement of a new task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SimulatedTask {
-    /// Its slot; 0 in services with a task per node.
+    /// Its slot, or 0 in a global service.
     pub slot: u64,
-    /// The node it would be made for, in services with a task per node.
-    pub made_for: Option<NodeId>,
+    /// Its preassigned node, in a global service.
+    pub preassigned: Option<NodeId>,
     /// The task it would replace.
     pub replaces: Option<TaskId>,
     /// The node it would get; `None` if it would wait.
@@ -55,44 +52,44 @@ pub struct SimulatedTask {
     pub reason: String,
 }
 
-/// A task to be made.
+/// A task to create.
 #[derive(Debug, Clone, Copy)]
-struct Wanted {
+struct PlannedTask {
     slot: u64,
     node: Option<NodeId>,
     replaces: Option<TaskId>,
 }
 
-/// The present tasks of a service against what its new spec wants.
+/// The difference between a service's current tasks and its new spec.
 #[derive(Debug, Default)]
 struct Difference {
     kept: usize,
     surplus: Vec<TaskId>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<PlannedTask>,
 }
 
-/// A copy of the tables in which the scheduler plays on.
-struct Rehearsal {
+/// A scheduler with a private copy of the cluster state.
+struct DryRun {
     state: State,
     scheduler: Scheduler,
     entropy: SeededEntropy,
-    /// The id of the task made last; they rise, so that slots are placed in their order.
+    /// The last task ID. IDs ascend, so that slots are scheduled in order.
     last: TaskId,
     now: Timestamp,
 }
 
-/// Where the tasks of a service would go if `spec` were stored now. A service of the same name is
-/// taken as updated, with the order and number of slots at a time that the spec says; otherwise
-/// it is a new one. Node draws of the `random` strategy are one possible outcome.
+/// Predicts the placement of a service's tasks. If a service with the same name exists, this
+/// simulates a rolling update with the spec's order and parallelism. For the `random` strategy, the
+/// result is one possible outcome.
 pub fn simulate(view: &State, spec: &ServiceSpec, now: Timestamp) -> Simulation {
-    let mut rehearsal = Rehearsal::new(view, now);
-    // Whoever waits already has had its turn.
-    rehearsal.settle();
+    let mut dry_run = DryRun::new(view, now);
+    // Tasks that are already pending go first.
+    dry_run.settle();
     let known = view.services().by_name(&spec.annotations.name).next();
-    let service = rehearsal.declare(known, spec);
-    let difference = Difference::of(&rehearsal.state, &service);
-    difference.surplus.iter().for_each(|id| rehearsal.stop(*id));
-    let outcomes = rehearsal.replace(&service, &difference.wanted);
+    let service = dry_run.declare(known, spec);
+    let difference = Difference::of(&dry_run.state, &service);
+    difference.surplus.iter().for_each(|id| dry_run.stop(*id));
+    let outcomes = dry_run.replace(&service, &difference.wanted);
     let mut ended: BTreeSet<TaskId> = difference.surplus.iter().copied().collect();
     ended.extend(difference.wanted.iter().filter_map(|w| w.replaces));
     Simulation {
@@ -100,13 +97,13 @@ pub fn simulate(view: &State, spec: &ServiceSpec, now: Timestamp) -> Simulation 
         kept: difference.kept,
         surplus: difference.surplus.len(),
         outcomes,
-        displaced: rehearsal.displaced(view, &ended),
+        displaced: dry_run.displaced(view, &ended),
     }
 }
 
-// === impl Rehearsal ===
+// === impl DryRun ===
 
-impl Rehearsal {
+impl DryRun {
     fn new(view: &State, now: Timestamp) -> Self {
         let mut entropy = SeededEntropy::new(0);
         Self {
@@ -150,43 +147,47 @@ impl Rehearsal {
         service
     }
 
-    /// Makes the wanted tasks round by round, as an update of the service would.
-    fn replace(&mut self, service: &Service, wanted: &[Wanted]) -> Vec<SimulatedTask> {
-        let (fresh, successors): (Vec<Wanted>, Vec<Wanted>) =
+    /// Creates the tasks in batches, as a rolling update would.
+    fn replace(&mut self, service: &Service, wanted: &[PlannedTask]) -> Vec<SimulatedTask> {
+        let (fresh, successors): (Vec<PlannedTask>, Vec<PlannedTask>) =
             wanted.iter().partition(|w| w.replaces.is_none());
         let policy = service.spec.update.unwrap_or_default();
         let all = successors.len().max(1);
-        let asked = usize::try_from(policy.parallelism).unwrap_or(all);
-        let asked = if asked == 0 { all } else { asked.min(all) };
-        let round = asked.max(all.div_ceil(ROUNDS_MAX));
+        let parallelism = usize::try_from(policy.parallelism).unwrap_or(all);
+        let parallelism = if parallelism == 0 {
+            all
+        } else {
+            parallelism.min(all)
+        };
+        let round = parallelism.max(all.div_ceil(ROUNDS_MAX));
         let first = policy.order == UpdateOrder::StartFirst;
         let mut outcomes = self.round(service, &fresh, first);
         for some in successors.chunks(round) {
             outcomes.extend(self.round(service, some, first));
         }
-        outcomes.sort_by_key(|o| (o.slot, o.made_for));
+        outcomes.sort_by_key(|o| (o.slot, o.preassigned));
         outcomes
     }
 
     fn round(
         &mut self,
         service: &Service,
-        wanted: &[Wanted],
+        wanted: &[PlannedTask],
         start_first: bool,
     ) -> Vec<SimulatedTask> {
         let old: Vec<TaskId> = wanted.iter().filter_map(|w| w.replaces).collect();
-        let home = |w: &Wanted| self.home(service, w.replaces?).filter(|_| !start_first);
+        let home = |w: &PlannedTask| self.home(service, w.replaces?).filter(|_| !start_first);
         let homes: Vec<Option<NodeId>> = wanted.iter().map(home).collect();
         if !start_first {
             old.iter().for_each(|id| self.stop(*id));
         }
-        let make = |(w, home): (&Wanted, _)| self.make_at(service, *w, home);
-        let made: Vec<TaskId> = wanted.iter().zip(homes).map(make).collect();
+        let create = |(w, home): (&PlannedTask, _)| self.create_on(service, *w, home);
+        let created: Vec<TaskId> = wanted.iter().zip(homes).map(create).collect();
         loop {
             self.settle();
-            // An old task goes when its successor runs, and not where that found no node. The
-            // room it leaves may be what another one waits for.
-            let pairs = made.iter().zip(wanted);
+            // An old task stops only once its replacement is assigned. That may free the capacity
+            // that another replacement needs.
+            let pairs = created.iter().zip(wanted);
             let outcomes: Vec<SimulatedTask> = pairs.map(|(id, w)| self.outcome(*id, *w)).collect();
             let placed = outcomes.iter().filter(|o| o.node.is_some());
             let replaced = placed.filter_map(|o| o.replaces);
@@ -208,40 +209,45 @@ impl Rehearsal {
             && in_place::pulls_first(self.state.feature_level(), had, has)
             && in_place::keeps_node(had, has);
         let node = self.state.nodes().get(old.node_id?)?;
-        (stays && takes(node, &has.task)).then_some(node.id)
+        (stays && is_eligible(node, &has.task)).then_some(node.id)
     }
 
-    /// Makes a task for its home if it fits there, and otherwise for any node.
-    fn make_at(&mut self, service: &Service, wanted: Wanted, home: Option<NodeId>) -> TaskId {
+    /// Creates a task on `home` if it fits there, and otherwise on any node.
+    fn create_on(
+        &mut self,
+        service: &Service,
+        wanted: PlannedTask,
+        home: Option<NodeId>,
+    ) -> TaskId {
         if home.is_some() && wanted.node.is_none() {
-            let there = Wanted {
+            let there = PlannedTask {
                 node: home,
                 ..wanted
             };
-            let task = self.make(service, there);
+            let task = self.create(service, there);
             self.settle();
             if self.outcome(task, there).node.is_some() {
                 return task;
             }
             self.stop(task);
         }
-        self.make(service, wanted)
+        self.create(service, wanted)
     }
 
-    fn outcome(&self, id: TaskId, wanted: Wanted) -> SimulatedTask {
+    fn outcome(&self, id: TaskId, wanted: PlannedTask) -> SimulatedTask {
         let task = self.state.tasks().get(id);
         let placed = task.filter(|t| t.status.state == TaskState::Assigned);
         let err = |t: &Arc<Task>| t.status.err.to_string();
         SimulatedTask {
             slot: wanted.slot,
-            made_for: wanted.node,
+            preassigned: wanted.node,
             replaces: wanted.replaces,
             node: placed.and_then(|t| t.node_id),
             reason: task.map(err).unwrap_or_default(),
         }
     }
 
-    fn make(&mut self, service: &Service, wanted: Wanted) -> TaskId {
+    fn create(&mut self, service: &Service, wanted: PlannedTask) -> TaskId {
         let next = self.last.get().wrapping_add(1);
         let task = TaskId::from_u128(next).unwrap_or(TaskId::MIN);
         self.last = task;
@@ -258,7 +264,7 @@ impl Rehearsal {
         task
     }
 
-    /// The task and all it takes are gone, as they are once it has stopped.
+    /// Removes a task, which frees its reservations.
     fn stop(&mut self, task: TaskId) {
         if self.state.tasks().get(task).is_some() {
             self.act(vec![Action::Remove(Key::Task(task))]);
@@ -282,11 +288,11 @@ impl Rehearsal {
         self.apply(vec![store::Step::together(actions)]);
     }
 
-    /// Applies what fits and shows the scheduler what changed.
+    /// Applies steps, and notifies the scheduler of the changes.
     fn apply(&mut self, steps: Vec<store::Step>) {
         let mut draft = Draft::new(&self.state, self.now);
         for step in steps {
-            // A step that does not fit is one that a leader would drop.
+            // A leader would also drop a step that fails.
             let _ = draft.add(step);
         }
         let (_, commit, state) = draft.finish();
@@ -297,7 +303,7 @@ impl Rehearsal {
             .for_each(|c| self.scheduler.observe(c));
     }
 
-    /// Tasks that were meant to run in `view` and are not any more, for no reason of their own.
+    /// Returns the tasks that the dry run preempted.
     fn displaced(&self, view: &State, ended: &BTreeSet<TaskId>) -> Vec<TaskId> {
         let wanted = |t: &Task| t.desired_state <= TaskState::Complete;
         let tasks = view.tasks().iter().filter(|t| wanted(t));
@@ -326,7 +332,7 @@ impl Difference {
         }
     }
 
-    /// Numbered slots from `first` on, `count` of them.
+    /// Fills `count` numbered slots, starting at `first`.
     fn by_number(state: &State, service: &Service, first: u64, count: u64) -> Self {
         let mut slots: BTreeMap<u64, &Arc<Task>> = BTreeMap::new();
         let live = state.tasks().of_service(service.id);
@@ -344,11 +350,13 @@ impl Difference {
         }
         let missing = count.saturating_sub(slots.len());
         let free = (first..).filter(|slot| !slots.contains_key(slot));
-        found.wanted.extend(free.take(missing).map(|slot| Wanted {
-            slot,
-            node: None,
-            replaces: None,
-        }));
+        found
+            .wanted
+            .extend(free.take(missing).map(|slot| PlannedTask {
+                slot,
+                node: None,
+                replaces: None,
+            }));
         found
     }
 
@@ -363,11 +371,11 @@ impl Difference {
         for node in state.nodes().iter() {
             let old = slots.remove(&node.id);
             match old {
-                Some(task) if takes(node, &service.spec.task) => {
+                Some(task) if is_eligible(node, &service.spec.task) => {
                     found.keep_or_replace(state, service, 0, Some(node.id), task);
                 }
                 Some(task) => found.surplus.push(task.id),
-                None if takes(node, &service.spec.task) => found.wanted.push(Wanted {
+                None if is_eligible(node, &service.spec.task) => found.wanted.push(PlannedTask {
                     slot: 0,
                     node: Some(node.id),
                     replaces: None,
@@ -389,7 +397,7 @@ impl Difference {
         if is_current(state, task, &service.spec) {
             self.kept += 1;
         } else {
-            self.wanted.push(Wanted {
+            self.wanted.push(PlannedTask {
                 slot,
                 node,
                 replaces: Some(task.id),
@@ -398,8 +406,8 @@ impl Difference {
     }
 }
 
-/// Whether a service with a task per node has one there.
-fn takes(node: &Node, spec: &TaskSpec) -> bool {
+/// Whether a global service runs a task on this node.
+fn is_eligible(node: &Node, spec: &TaskSpec) -> bool {
     let placement = spec.placement.as_ref();
     node.status.state != NodeState::Down
         && node.spec.availability == Availability::Active
@@ -407,15 +415,15 @@ fn takes(node: &Node, spec: &TaskSpec) -> bool {
         && placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
 }
 
-/// Whether a task may stay as it is under a new spec: it runs the same on a node that serves, and
-/// where only its placement differs, the new one allows the node.
+/// Whether a task needs no replacement: its spec differs at most in a placement that its node
+/// satisfies, and that node is neither down nor drained.
 fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     let old = &task.service_spec;
     let endpoint = |s: &ServiceSpec| s.endpoint.clone().unwrap_or_default();
     let same = !new.mode.is_job()
         && endpoint(old) == endpoint(new)
         && old.networks == new.networks
-        && bare(&old.task) == bare(&new.task);
+        && without_placement(&old.task) == without_placement(&new.task);
     let node = task.node_id.and_then(|id| state.nodes().get(id));
     match node {
         Some(node) => {
@@ -430,8 +438,8 @@ fn is_current(state: &State, task: &Task, new: &ServiceSpec) -> bool {
     }
 }
 
-/// What a running task cannot do without being replaced for.
-fn bare(spec: &TaskSpec) -> TaskSpec {
+/// Clears the fields that can change without replacing a task.
+fn without_placement(spec: &TaskSpec) -> TaskSpec {
     let mut spec = spec.clone();
     spec.placement = None;
     if let Runtime::Container(container) = &mut spec.runtime {

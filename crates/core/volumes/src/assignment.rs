@@ -1,4 +1,4 @@
-//! How claims change when a task gets a node.
+//! Creates and updates claims when a task is assigned to a node.
 
 use store::{Action, Guard, State, Step};
 use types::{Claim, ClaimId, Entropy, NodeId, Task};
@@ -35,7 +35,7 @@ pub fn claim_step(
             continue;
         };
         step.guards.push(Guard::claim(claim));
-        let next = followed(view, task, one, claim, node);
+        let next = after_assignment(view, task, one, claim, node);
         if next != **claim {
             step.actions.push(Action::Update(next.into()));
         }
@@ -43,8 +43,14 @@ pub fn claim_step(
     step
 }
 
-/// A claim after a task that uses it was assigned to a node.
-fn followed(view: &State, task: &Task, one: &Use<'_>, claim: &Claim, node: NodeId) -> Claim {
+/// Returns a claim as updated by the assignment of a task that uses it.
+fn after_assignment(
+    view: &State,
+    task: &Task,
+    one: &Use<'_>,
+    claim: &Claim,
+    node: NodeId,
+) -> Claim {
     let mut next = claim.clone();
     if claim.node == node {
         next.pinned |= one.waits;

@@ -1,4 +1,4 @@
-//! The nodes on which a task finds its data.
+//! Determines the nodes to which a task's volumes bind it.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use types::{NodeId, Task};
 
 use crate::mounts::{Use, uses};
 
-/// What the volumes of a task ask of its node.
+/// The nodes that a task's volumes require or prefer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Binding {
     /// The only nodes that may run it; `None` if any node may.
@@ -18,6 +18,7 @@ pub struct Binding {
 
 /// The nodes that have a volume which a task must not start without.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: RequiredNodes
 pub struct Required {
     /// The volume that restricts the task most.
     pub volume: String,
@@ -27,6 +28,7 @@ pub struct Required {
 
 /// Why no node can run a task until an operator acts.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: VolumeConflict
 pub enum Conflict {
     /// Two of its volumes are on different nodes.
     Split(Required, Required),
@@ -85,8 +87,8 @@ pub fn holders(view: &State, volume: &str) -> BTreeSet<NodeId> {
     reported.map(|i| i.id).chain(claimed).collect()
 }
 
-/// What the volumes of a task ask of its node. `is_allowed` says whether the task's constraints
-/// hold on a node: among several copies, they tell which one the user means.
+/// Returns the nodes that a task's volumes require or prefer. `is_allowed` evaluates the task's
+/// constraints, which select among several existing copies.
 ///
 /// # Errors
 /// If no node can have all of its data.

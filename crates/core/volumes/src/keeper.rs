@@ -24,21 +24,21 @@ pub struct ClaimKeeper {
     services: BTreeSet<ServiceId>,
     /// Nodes whose inventory may have outlived them.
     nodes: BTreeSet<NodeId>,
-    /// Whether all services are to be looked at.
-    is_fresh: bool,
+    /// Whether all services need reconciliation.
+    is_all_stale: bool,
 }
 
 impl ClaimKeeper {
-    /// A stage that has everything to look at.
+    /// Creates the stage with all objects marked for reconciliation.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         Self {
             nodes: view.inventories().iter().map(|i| i.id).collect(),
-            is_fresh: true,
+            is_all_stale: true,
             ..Self::default()
         }
     }
 
-    /// Notes where to look again.
+    /// Marks the objects that a change affects.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Task(diff) => {
@@ -51,14 +51,14 @@ impl ClaimKeeper {
             }
             Change::Cluster(diff) => {
                 let level = diff.old.as_ref().map(|old| old.feature_level);
-                self.is_fresh |= level != Some(diff.latest().feature_level);
+                self.is_all_stale |= level != Some(diff.latest().feature_level);
             }
             Change::Node(diff) if diff.new.is_none() => _ = self.nodes.insert(diff.latest().id),
             _ => {}
         }
     }
 
-    /// What to change now.
+    /// Plans the claim changes for the marked objects.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.expand(view);
         let mut plan = Plan::default();
@@ -68,7 +68,7 @@ impl ClaimKeeper {
             }
         }
         let mut changed = BTreeSet::new();
-        // A step may be dropped, so its task is looked at until nothing is left to do for it.
+        // A step may be dropped, so a task stays marked until it needs no step.
         let mut unsettled = Vec::new();
         let due = std::iter::from_fn(|| self.tasks.pop_first()).take(TASKS_PER_PLAN_MAX);
         for task in due.filter_map(|id| view.tasks().get(id)) {
@@ -89,13 +89,14 @@ impl ClaimKeeper {
         plan
     }
 
-    /// Turns the services that are to be looked at into their tasks.
+    /// Marks the tasks of the marked services.
     fn expand(&mut self, view: &State) {
         let services = std::mem::take(&mut self.services);
-        let tasks: Box<dyn Iterator<Item = &Arc<Task>>> = match std::mem::take(&mut self.is_fresh) {
-            true => Box::new(view.tasks().iter()),
-            false => Box::new(services.iter().flat_map(|id| view.tasks().of_service(*id))),
-        };
+        let tasks: Box<dyn Iterator<Item = &Arc<Task>>> =
+            match std::mem::take(&mut self.is_all_stale) {
+                true => Box::new(view.tasks().iter()),
+                false => Box::new(services.iter().flat_map(|id| view.tasks().of_service(*id))),
+            };
         let tasks = tasks.filter(|task| is_of_interest(task));
         self.tasks.extend(tasks.map(|task| task.id));
     }
@@ -105,7 +106,7 @@ fn is_of_interest(task: &Task) -> bool {
     has_claims(&task.service_spec) && task.node_id.is_some()
 }
 
-/// What the record of a task means for one of its claims.
+/// Returns the step that reconciles a claim with a task's status, if one is needed.
 fn step_for(view: &State, task: &Task, one: &Use<'_>, entropy: &mut dyn Entropy) -> Option<Step> {
     let (slot, node) = (one.slot?, task.node_id?);
     let is_in_use = task.is_active() && task.is_runnable();
@@ -120,8 +121,8 @@ fn step_for(view: &State, task: &Task, one: &Use<'_>, entropy: &mut dyn Entropy)
         });
     };
     // An older record says nothing about a claim that was pinned or moved since.
-    let is_news = task.is_active() || task.meta.version > claim.meta.version;
-    if claim.node != node || !is_news {
+    let is_current = task.is_active() || task.meta.version > claim.meta.version;
+    if claim.node != node || !is_current {
         return None;
     }
     if is_abandoned(view, task, claim) {

@@ -1,17 +1,20 @@
-//! Running commands, and doing work in a network namespace.
+//! Runs network tools, and enters network namespaces.
 
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use nix::sched::{CloneFlags, setns};
 use tokio::sync::oneshot;
 
+use crate::reserved::WIREGUARD;
+
 /// Where `ip netns` keeps namespaces by name.
 const NAMESPACES_DIR: &str = "/run/netns";
 
-/// Why a command did not do what it was to do.
+/// The failure of a command.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// It cannot be started.
@@ -21,23 +24,23 @@ pub enum CommandError {
         program: &'static str,
         /// The package that usually has it.
         package: &'static str,
-        /// Why.
+        /// The error from starting it.
         source: io::Error,
     },
     /// It failed.
-    #[error("{program} failed: {says}")]
+    #[error("{program} failed: {stderr}")]
     Failed {
         /// The program.
         program: &'static str,
-        /// What it says.
-        says: String,
+        /// Its error output.
+        stderr: String,
     },
-    /// The system refused something else.
+    /// Another I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// A program that is told what to do.
+/// An external program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tool {
     /// Links, addresses and neighbours.
@@ -48,7 +51,7 @@ pub(crate) enum Tool {
     Bridge,
     /// Address translation.
     Nft,
-    /// The engine's own rules, which let nothing through that they do not know.
+    /// The engine's firewall rules.
     Iptables,
     /// The same for IPv6.
     Ip6tables,
@@ -82,7 +85,7 @@ impl Tool {
         self.feed(args, "")
     }
 
-    /// Carries out a script, line by line.
+    /// Runs a script.
     pub(crate) fn script(self, script: &str) -> Result<(), CommandError> {
         if script.is_empty() {
             return Ok(());
@@ -94,7 +97,7 @@ impl Tool {
         self.feed(args, script).map(drop)
     }
 
-    /// Carries out all lines of a script that can be, for what need not be there.
+    /// Runs a script and ignores failing lines, such as the removal of a missing object.
     pub(crate) fn try_script(self, script: &str) {
         if script.is_empty() {
             return;
@@ -115,17 +118,17 @@ impl Tool {
         };
         let mut child = command.spawn().map_err(not_run)?;
         if let Some(mut stdin) = child.stdin.take() {
-            // One that has ended says why by itself.
+            // If the program has exited, its error output gives the reason.
             let _unread = stdin.write_all(input.as_bytes());
         }
         let output = child.wait_with_output()?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        let says = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         Err(CommandError::Failed {
             program: self.name(),
-            says: says.trim().replace('\n', "; "),
+            stderr: stderr.trim().replace('\n', "; "),
         })
     }
 }
@@ -135,12 +138,12 @@ impl Tool {
 pub(crate) struct Namespace(PathBuf);
 
 impl Namespace {
-    /// The one with this name.
+    /// Returns the namespace with this name.
     pub(crate) fn named(name: &str) -> Self {
         Self(Path::new(NAMESPACES_DIR).join(name))
     }
 
-    /// The one that a process is in.
+    /// Returns the namespace of a process.
     pub(crate) fn of_process(pid: i32) -> Self {
         Self(format!("/proc/{pid}/ns/net").into())
     }
@@ -151,12 +154,12 @@ impl Namespace {
         name.unwrap_or_default()
     }
 
-    /// Whether it is there.
+    /// Whether the namespace exists.
     pub(crate) fn exists(&self) -> bool {
         self.0.exists()
     }
 
-    /// All that have a name.
+    /// Lists the named namespaces.
     pub(crate) fn all() -> Vec<Self> {
         let entries = std::fs::read_dir(NAMESPACES_DIR).into_iter().flatten();
         entries
@@ -164,8 +167,8 @@ impl Namespace {
             .collect()
     }
 
-    /// Does work in the namespace: commands that it starts run there, and sockets that it opens
-    /// stay there. The thread is its own, since a thread cannot be trusted to find its way back.
+    /// Runs a closure in the namespace, where its commands and sockets then live. It gets a new
+    /// thread, because switching a thread back could fail.
     pub(crate) async fn within<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
@@ -180,7 +183,7 @@ impl Namespace {
     }
 }
 
-/// Does work that waits for other programs, away from the runtime's threads.
+/// Runs blocking work on a new thread, outside the async runtime.
 pub(crate) async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
 ) -> Result<T, CommandError> {
@@ -190,4 +193,22 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
         .spawn(move || drop(done.send(work())))?;
     let lost = |_| io::Error::other("the thread that did it failed by a bug");
     result.await.map_err(lost)?
+}
+
+pub(crate) fn wireguard_namespace() -> Namespace {
+    Namespace::named(WIREGUARD)
+}
+
+/// Creates the WireGuard namespace unless it exists. It stays until the node leaves, because the
+/// VXLAN devices of encrypted networks would vanish with it.
+pub(crate) async fn ensure_wireguard_namespace() -> Result<Namespace, CommandError> {
+    static CREATING: Mutex<()> = Mutex::new(());
+    let provide = || {
+        let _one_at_a_time = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
+        if !wireguard_namespace().exists() {
+            Tool::Ip.run(&["netns", "add", WIREGUARD])?;
+        }
+        Ok(wireguard_namespace())
+    };
+    on_own_thread(provide).await
 }

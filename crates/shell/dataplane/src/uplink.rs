@@ -1,8 +1,8 @@
-//! Connects the tasks of dual-stack networks to the world outside over IPv6.
+//! External IPv6 connectivity for tasks on dual-stack networks.
 //!
-//! The engine's bridges have IPv4 only, and cannot be changed while containers use them. So each
-//! such task gets a routed veth pair of its own, which ends with its container. Its address there
-//! is the mapped one of its IPv4 address on the engine's bridge, which is unique on the node.
+//! The engine's bridges have only IPv4, and cannot be changed while in use. Each task therefore
+//! gets a routed veth pair, which disappears with its container. Its IPv6 address is mapped from
+//! its IPv4 address on the engine's bridge, which is unique on the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,14 +12,10 @@ use overlay::Attached;
 use types::TaskId;
 
 use crate::family::{Family, mapped};
-use crate::host::word_after;
-use crate::mesh::{TUNNEL, address_of, connection_mark};
+use crate::host::{address_of, set_sysctl, word_after};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
-use crate::running::Running;
-use crate::segment::set;
-
-/// Begins the names of the ends on the machine.
-pub(crate) const PREFIX: &str = "swarmd6";
+use crate::process::Running;
+use crate::reserved::{TUNNEL, UPLINK_PREFIX, connection_mark};
 
 /// The end in the container.
 const INNER: &str = "gw6";
@@ -32,19 +28,19 @@ const TABLE: &str = "swarmd_uplink";
 /// The uplinks of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Uplinks {
-    /// With the process that each was made for.
+    /// The tasks that have an uplink, with their process IDs.
     made: BTreeMap<TaskId, i32>,
     is_prepared: bool,
 }
 
 impl Uplinks {
-    /// The tasks that have one.
+    /// Returns the tasks that have an uplink.
     pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
         self.made.keys().copied().collect()
     }
 
-    /// Gives one to each running task that needs it. One that fails does not hold up the others.
-    pub(crate) async fn follow(
+    /// Creates the missing uplinks. One failure does not block the others.
+    pub(crate) async fn apply(
         &mut self,
         attached: &Attached,
         running: &Running,
@@ -60,7 +56,7 @@ impl Uplinks {
             if self.made.contains_key(&task) {
                 continue;
             }
-            // Without an address it has ended.
+            // A container without an address has exited.
             let Some(address) = address_of(pid).await else {
                 continue;
             };
@@ -73,8 +69,8 @@ impl Uplinks {
         result
     }
 
-    /// Has the next [`follow`](Self::follow) restore what a firewall may have removed.
-    pub(crate) fn look(&mut self) {
+    /// Makes the next [`Self::apply`] restore the rules, which a firewall may have removed.
+    pub(crate) fn check(&mut self) {
         self.is_prepared = false;
     }
 }
@@ -87,21 +83,21 @@ fn wanted(attached: &Attached, running: &Running) -> BTreeMap<TaskId, i32> {
     entries.filter_map(|entry| process(entry.task)).collect()
 }
 
-/// Makes the pair of a container, unless an earlier process has finished it.
+/// Creates a container's veth pair, unless an earlier process completed it.
 async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     let (container, own) = (Namespace::of_process(pid), mapped(address));
     let routes = || Tool::Ip6.run(&["route", "show", "default"]);
     if word_after(&container.within(routes).await?, "dev") == Some(INNER) {
         return Ok(());
     }
-    let outer = format!("{PREFIX}{:08x}", address.to_bits());
+    let outer = format!("{UPLINK_PREFIX}{:08x}", address.to_bits());
     on_own_thread(move || {
-        // Left half made, or by a container whose namespace is still being removed.
+        // Remove an incomplete pair, or that of a container whose namespace is still being removed.
         Tool::Ip.try_script(&format!("link del {outer}\n"));
         let pair = format!("link add {outer} type veth peer name {INNER} netns {pid}\n");
         Tool::Ip.script(&pair)?;
-        set(&format!("ipv6/conf/{outer}/accept_ra"), "0")?;
-        set(&format!("ipv6/conf/{outer}/disable_ipv6"), "0")?;
+        set_sysctl(&format!("ipv6/conf/{outer}/accept_ra"), "0")?;
+        set_sysctl(&format!("ipv6/conf/{outer}/disable_ipv6"), "0")?;
         Tool::Ip6.script(&format!(
             "addr add {ROUTER}/64 dev {outer} nodad\n\
              link set {outer} up\n\
@@ -110,7 +106,7 @@ async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     })
     .await?;
     let inside = move || {
-        set(&format!("ipv6/conf/{INNER}/disable_ipv6"), "0")?;
+        set_sysctl(&format!("ipv6/conf/{INNER}/disable_ipv6"), "0")?;
         Tool::Ip6.script(&format!(
             "addr add {own}/128 dev {INNER} nodad\n\
              link set {INNER} up\n\
@@ -120,7 +116,7 @@ async fn connect(pid: i32, address: Ipv4Addr) -> Result<(), CommandError> {
     container.within(inside).await
 }
 
-/// Has the machine forward IPv6 for tasks and for the routing mesh. May be repeated.
+/// Enables IPv6 forwarding for tasks and the routing mesh. Idempotent.
 pub(crate) fn prepare_machine() -> Result<(), CommandError> {
     Tool::Nft.script(&rules())?;
     for rule in passes() {
@@ -144,22 +140,22 @@ fn rules() -> String {
     format!(
         "table ip6 {TABLE}\ndelete table ip6 {TABLE}\ntable ip6 {TABLE} {{\n\
          chain forward {{ type filter hook forward priority -1; \
-         iifname \"{PREFIX}*\" fib saddr . iif oif missing drop; \
-         oifname != \"{PREFIX}*\" accept; ct state established,related accept; \
+         iifname \"{UPLINK_PREFIX}*\" fib saddr . iif oif missing drop; \
+         oifname != \"{UPLINK_PREFIX}*\" accept; ct state established,related accept; \
          ct status dnat accept; drop; }}\n\
          chain leaving {{ type nat hook postrouting priority 100; \
          ip6 saddr {all} ip6 saddr != {tunnels} masquerade; }}\n\
          chain redirects {{ type filter hook output priority 0; \
-         oifname \"{PREFIX}*\" icmpv6 type nd-redirect drop; }}\n\
+         oifname \"{UPLINK_PREFIX}*\" icmpv6 type nd-redirect drop; }}\n\
          }}\n"
     )
 }
 
-/// What must pass where the policy of the chain `FORWARD` is to drop.
+/// Returns the matches that must be accepted if the `FORWARD` policy is `DROP`.
 fn passes() -> [String; 3] {
     [
-        format!("-i {PREFIX}+"),
-        format!("-o {PREFIX}+"),
+        format!("-i {UPLINK_PREFIX}+"),
+        format!("-o {UPLINK_PREFIX}+"),
         format!("-m connmark --mark {}", connection_mark()),
     ]
 }
@@ -172,7 +168,7 @@ fn iptables<'a>(verb: &'a str, rule: &'a str) -> Vec<&'a str> {
 /// Turns forwarding on without making the machine a router between its own links, and without
 /// costing it the default route that it has from router advertisements.
 fn start_forwarding() -> Result<(), CommandError> {
-    let ours = [&format!("{PREFIX}*"), TUNNEL, "docker*", "br-*"];
+    let ours = [&format!("{UPLINK_PREFIX}*"), TUNNEL, "docker*", "br-*"];
     let ours = ours.map(|name| format!("iifname \"{name}\" accept; oifname \"{name}\" accept;"));
     Tool::Nft.script(&format!(
         "table ip6 swarmd_no_router\ndelete table ip6 swarmd_no_router\n\
@@ -184,10 +180,10 @@ fn start_forwarding() -> Result<(), CommandError> {
     for device in routes.lines().filter_map(|line| word_after(line, "dev")) {
         let setting = format!("ipv6/conf/{device}/accept_ra");
         if fs::read_to_string(format!("/proc/sys/net/{setting}")).is_ok_and(|v| v.trim() == "1") {
-            set(&setting, "2")?;
+            set_sysctl(&setting, "2")?;
         }
     }
-    set("ipv6/conf/all/forwarding", "1")
+    set_sysctl("ipv6/conf/all/forwarding", "1")
 }
 
 /// Removes the rules. Forwarding and its guard stay, because others may rely on it by now.

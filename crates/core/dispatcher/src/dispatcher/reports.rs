@@ -1,4 +1,4 @@
-//! What nodes report, and the batches it is written in.
+//! Validates status reports and proposes them in batches.
 
 use store::{Action, Guard, Plan, Step};
 use types::{NodeId, NodeState, Task, TaskId, TaskReason, TaskState, TaskStatus};
@@ -8,7 +8,7 @@ use crate::batch::{Contents, InFlight};
 use crate::error::CallError;
 use crate::input::{Answer, BatchId, BatchOutcome, CallId, Effect};
 
-/// Message of a task whose node is lost for good.
+/// The status message of an orphaned task.
 const NODE_LOST: &str = "its node has been down for too long";
 
 impl Dispatcher {
@@ -20,11 +20,11 @@ impl Dispatcher {
         cx: Context<'_>,
     ) {
         let checked = self.session(node, session).map(|_| ());
-        let news = checked.and_then(|()| news(node, updates, cx.view));
-        match news {
+        let changed = checked.and_then(|()| filter_updates(node, updates, cx.view));
+        match changed {
             Err(error) => self.answer(call, Err(error)),
-            Ok(news) if news.is_empty() => self.answer(call, Ok(Answer::Recorded)),
-            Ok(news) => self.batcher.report(call, news),
+            Ok(changed) if changed.is_empty() => self.answer(call, Ok(Answer::Recorded)),
+            Ok(changed) => self.batcher.report(call, changed),
         }
     }
 
@@ -32,7 +32,7 @@ impl Dispatcher {
         self.effects.push(Effect::Answer { call, result });
     }
 
-    /// Proposes what has gathered, if it is time.
+    /// Proposes the next batch, if it is due.
     pub(super) fn flush(&mut self, cx: Context<'_>) {
         let Some(contents) = self.batcher.take(cx.now) else {
             return;
@@ -66,7 +66,7 @@ impl Dispatcher {
             else {
                 continue;
             };
-            let wanted = entry.wanted(node).filter(|w| !w.is_met(node));
+            let wanted = entry.desired(node).filter(|w| !w.matches(node));
             let Some(updated) = wanted.map(|w| w.applied_to(node)) else {
                 continue;
             };
@@ -85,7 +85,7 @@ impl Dispatcher {
             let mut status = Box::new(status.clone().with_reason_of(&task.status));
             status.stated_reason = recorded_reason(task, &status);
             status.state = status.stated_reason.map_or(status.state, TaskReason::state);
-            if !is_news(task, &status) {
+            if !is_change(task, &status) {
                 continue;
             }
             status.applied_by = Some(self.leader.node);
@@ -144,13 +144,13 @@ impl Dispatcher {
     }
 }
 
-/// The updates that say something new.
-fn news(
+/// Drops redundant updates, and fails if one belongs to another node.
+fn filter_updates(
     node: NodeId,
     updates: Vec<(TaskId, TaskStatus)>,
     view: &store::State,
 ) -> Result<Vec<(TaskId, TaskStatus)>, CallError> {
-    let mut news = Vec::new();
+    let mut changed = Vec::new();
     for (id, status) in updates {
         // The agent may still hold a task that is deleted here.
         let Some(task) = view.tasks().get(id) else {
@@ -159,17 +159,18 @@ fn news(
         if task.node_id != Some(node) {
             return Err(CallError::ForeignTask(id));
         }
-        if is_news(task, &status) {
-            news.push((id, status));
+        if is_change(task, &status) {
+            changed.push((id, status));
         }
     }
-    Ok(news)
+    Ok(changed)
 }
 
-/// Why a task has ended, as it is recorded. Stock engines and older agents state no reason, and
-/// when they are back from a reboot they tell only the exit code of what it ended. Of a task that
-/// was told to stop meanwhile, a failure would use up a restart attempt, and a success would stop
-/// the task that does the work by now.
+/// Returns the end reason to store for a report.
+///
+/// Stock engines and older agents send no reason, and after a reboot they report only an exit code.
+/// If the task was asked to stop in the meantime, that counts as a shutdown: a failure would use up
+/// a restart attempt, and a success would stop the replacement.
 fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
     let reason = reported.reason()?;
     let is_doubtful = match reason {
@@ -184,8 +185,8 @@ fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
     )
 }
 
-/// Whether a report moves a task on, or says more about where it is.
-fn is_news(task: &Task, status: &TaskStatus) -> bool {
+/// Whether a report advances a task's state or changes its details.
+fn is_change(task: &Task, status: &TaskStatus) -> bool {
     let known = &task.status;
     if status.state != known.state {
         return known.state.may_become(status.state, types::Actor::Agent);
@@ -197,7 +198,7 @@ fn is_news(task: &Task, status: &TaskStatus) -> bool {
             || known.ports != status.ports)
 }
 
-/// A standalone container is back with its node, however late, and only its task tells of it.
+/// A standalone container is never orphaned: it returns with its node, and has no other record.
 pub(super) fn can_be_orphaned(task: &types::Task) -> bool {
     task.is_active() && !task.is_standalone()
 }

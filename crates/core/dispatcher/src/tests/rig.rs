@@ -1,4 +1,4 @@
-//! A cluster around one dispatcher: applies what it proposes and plays the shell.
+//! A test harness that acts as the dispatcher's shell and commits its proposals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) struct Rig {
     pub dispatcher: Dispatcher,
     pub now: Timestamp,
     pub entropy: SeededEntropy,
-    /// Everything the dispatcher wanted, in order.
+    /// All effects so far, in order.
     pub effects: Vec<Effect>,
     /// Whether batches are committed as soon as they are proposed.
     pub commits: bool,
@@ -79,7 +79,7 @@ impl Rig {
     /// `nodes` nodes in a state, and a leader that took over at second 1000.
     pub(super) fn new(nodes: u128, state: NodeState) -> Self {
         let now = Timestamp::from_secs(1000);
-        let mut tables = State::default();
+        let mut initial = State::default();
         let actions = (0..nodes).map(|n| {
             let node = Node {
                 status: NodeStatus {
@@ -90,14 +90,14 @@ impl Rig {
             };
             Action::Create(Object::from(node))
         });
-        let mut draft = Draft::new(&tables, now);
+        let mut draft = Draft::new(&initial, now);
         for action in actions {
             draft.add(Step::unguarded(action)).unwrap();
         }
-        tables = draft.finish().2;
-        let dispatcher = Dispatcher::new(leader(1), &tables, now);
+        initial = draft.finish().2;
+        let dispatcher = Dispatcher::new(leader(1), &initial, now);
         Self {
-            state: tables,
+            state: initial,
             dispatcher,
             now,
             entropy: SeededEntropy::new(1),
@@ -122,7 +122,7 @@ impl Rig {
         self.input(Input::Tick);
     }
 
-    /// Feeds an input and plays the shell until nothing more follows.
+    /// Handles an input and all inputs that result from its effects.
     pub(super) fn input(&mut self, input: Input) {
         let mut queue = vec![input];
         while let Some(input) = queue.pop() {
@@ -202,11 +202,11 @@ impl Rig {
         self.open_as(node, session, description)
     }
 
-    /// A node says that its executor does not answer.
-    pub(super) fn knock(&mut self, node: NodeId, trouble: &str) -> StreamId {
+    /// Opens a session that reports an executor problem.
+    pub(super) fn report_problem(&mut self, node: NodeId, problem: &str) -> StreamId {
         let mut description = NodeDescription::default();
         let label = types::node::EXECUTOR_TROUBLE_LABEL.to_owned();
-        description.engine.labels.insert(label, trouble.to_owned());
+        description.engine.labels.insert(label, problem.to_owned());
         self.open_as(node, "", description)
     }
 
@@ -231,7 +231,7 @@ impl Rig {
     /// Opens a session and returns its id.
     pub(super) fn register(&mut self, node: NodeId) -> String {
         let stream = self.open(node, "");
-        self.pass(limits::BATCH_PACE);
+        self.pass(limits::BATCH_INTERVAL);
         self.session_of(stream).expect("the session was announced")
     }
 

@@ -1,4 +1,4 @@
-//! Which node gets a task: SwarmKit's ranking and placement preferences.
+//! Tests of SwarmKit's ranking and of placement preferences.
 
 use types::task::PlacementPreference;
 use types::{ServiceSpec, TaskState};
@@ -64,7 +64,7 @@ fn tasks_told_to_stop_do_not_count_but_keep_their_resources() {
     assert_eq!(world.spread(&new), [(1, 1), (2, 1)].into());
 }
 
-/// Has a task of service 1 fail on node 1 `failures` times, then asks for the next.
+/// Fails `failures` tasks on node 1, and returns the node of the next task.
 fn node_after_failures(failures: u64, age_secs: u64) -> Option<u64> {
     let mut world = World::with([node(1)]);
     world.create(service(1, |_| {}));
@@ -147,7 +147,7 @@ fn failures_are_known_to_a_scheduler_built_afresh() {
 }
 
 #[test]
-fn a_large_group_is_level_within_one() {
+fn large_group_is_spread_evenly() {
     let mut world = World::with((1..=7).map(node));
     world.create(service(1, |_| {}));
     let tasks = world.pending(1, 100);
@@ -176,7 +176,7 @@ fn few_tasks_among_many_nodes_go_to_the_least_loaded() {
 }
 
 #[test]
-fn a_preference_levels_branches_before_nodes() {
+fn preference_balances_branches_before_nodes() {
     let east = (1..=3).map(|n| labelled(n, "zone", "east"));
     let mut world = World::with(east.chain([labelled(4, "zone", "west")]));
     world.create(service(1, |s| spread_over(s, &["node.labels.zone"])));
@@ -232,7 +232,7 @@ fn a_node_without_the_label_is_a_branch_of_its_own() {
 }
 
 #[test]
-fn a_branch_counts_tasks_on_nodes_that_take_no_more() {
+fn branch_counts_tasks_on_paused_nodes() {
     let mut world = World::with([labelled(1, "zone", "a"), labelled(2, "zone", "b")]);
     world.create(service(1, |s| spread_over(s, &["node.labels.zone"])));
     world.pending(1, 4);

@@ -1,10 +1,11 @@
-//! The scheduler against a naive one: every task is compared with every node by rules written down
-//! once more, with no index, no classes and no shortcuts.
+//! Compares the scheduler with a naive reference implementation, which evaluates every node for
+//! every task without indexes or caches.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use constraint::affinity;
 use proptest::prelude::*;
 use store::State;
 use types::node::IMAGES_LABEL;
@@ -12,14 +13,12 @@ use types::options::Strategy as Ranking;
 use types::task::PlacementPreference;
 use types::{NodeId, Runtime, ServiceSpec, Task, TaskId, TaskState};
 
-use crate::affinity;
-use crate::constraint;
 use crate::requirements::host_ports;
 use crate::tests::fixtures::*;
 
-/// What a service of the comparison asks for.
+/// The requirements of a generated service.
 #[derive(Debug, Clone)]
-struct Asked {
+struct Requested {
     cpus: i64,
     gib: i64,
     port: Option<u32>,
@@ -36,7 +35,7 @@ fn some_of(texts: &'static [&'static str]) -> impl Strategy<Value = Vec<&'static
     prop::sample::subsequence(texts, 0..=2.min(texts.len()))
 }
 
-fn asked() -> impl Strategy<Value = Asked> {
+fn reqs() -> impl Strategy<Value = Requested> {
     let amounts = (
         0i64..3,
         0i64..4,
@@ -61,7 +60,7 @@ fn asked() -> impl Strategy<Value = Asked> {
     let ranking = prop_oneof![2 => Just(Ranking::Spread), 1 => Just(Ranking::Binpack)];
     let image = prop_oneof![Just("redis:7"), Just("nginx"), Just("")];
     let rest = (ranking, image, prop_oneof![Just(0u8), Just(5)]);
-    (amounts, expressions, rest).prop_map(|(amounts, expressions, rest)| Asked {
+    (amounts, expressions, rest).prop_map(|(amounts, expressions, rest)| Requested {
         cpus: amounts.0,
         gib: amounts.1,
         port: amounts.2,
@@ -75,26 +74,23 @@ fn asked() -> impl Strategy<Value = Asked> {
     })
 }
 
-fn declare(spec: &mut ServiceSpec, asked: &Asked) {
+fn declare(spec: &mut ServiceSpec, reqs: &Requested) {
     let owned = |texts: &[&str]| texts.iter().map(|t| (*t).to_owned()).collect();
-    reserve(spec, asked.cpus * CPU, asked.gib * GIB);
-    asked.port.into_iter().for_each(|port| publish(spec, port));
+    reserve(spec, reqs.cpus * CPU, reqs.gib * GIB);
+    reqs.port.into_iter().for_each(|port| publish(spec, port));
     place(spec, |p| {
-        p.constraints = owned(&asked.constraints);
-        p.max_replicas = asked.most;
-        let spread = asked
-            .spread
-            .iter()
-            .map(|label| PlacementPreference::Spread {
-                descriptor: (*label).into(),
-            });
+        p.constraints = owned(&reqs.constraints);
+        p.max_replicas = reqs.most;
+        let spread = reqs.spread.iter().map(|label| PlacementPreference::Spread {
+            descriptor: (*label).into(),
+        });
         p.preferences = spread.collect();
     });
-    spec.options.affinities = owned(&asked.affinities);
-    spec.options.strategy = Some(asked.ranking);
-    spec.options.priority = asked.priority;
+    spec.options.affinities = owned(&reqs.affinities);
+    spec.options.strategy = Some(reqs.ranking);
+    spec.options.priority = reqs.priority;
     if let Runtime::Container(container) = &mut spec.task.runtime {
-        container.image = asked.image.into();
+        container.image = reqs.image.into();
     }
 }
 
@@ -114,7 +110,7 @@ fn nodes(count: u64) -> impl Iterator<Item = types::Node> {
     })
 }
 
-/// Tasks with a node, as the state and the choices so far have it.
+/// The assigned tasks, including those that the reference has placed so far.
 #[derive(Default)]
 struct Placed<'a> {
     tasks: Vec<(NodeId, &'a Task)>,
@@ -154,10 +150,10 @@ fn holds(
     node: &types::Node,
 ) -> bool {
     let found = match affinity.key() {
-        affinity::Key::Image => affinity.finds_image(node),
+        affinity::Key::Image => affinity.matches_node_images(node),
         _ => placed.on(node.id).filter(|t| is_active(t)).any(|t| {
             let service = state.services().get(t.service_id.unwrap()).unwrap();
-            affinity.names_service(service)
+            affinity.matches_service(service)
         }),
     };
     affinity.holds(found)
@@ -284,7 +280,7 @@ fn placed(state: &State) -> Placed<'_> {
     placed
 }
 
-/// Where each waiting task goes, the most urgent services first, each task in turn.
+/// Places each pending task in turn, highest priority first.
 fn naive(state: &State) -> BTreeMap<TaskId, NodeId> {
     let mut placed = placed(state);
     let mut waiting: Vec<&Arc<Task>> = state.tasks().unplaced().collect();
@@ -319,17 +315,17 @@ fn waves() -> impl Strategy<Value = Vec<Vec<(usize, u64)>>> {
     prop::collection::vec(wave, 1..4)
 }
 
-/// Has waves of tasks of some services placed, with some that end in between.
+/// Schedules waves of tasks, and completes some tasks between the waves.
 fn follow(
     count: u64,
-    services: &[Asked],
+    services: &[Requested],
     waves: Vec<Vec<(usize, u64)>>,
     ends: &[usize],
     check: Check,
 ) -> Result<(), TestCaseError> {
     let mut world = World::with(nodes(count));
-    for (n, asked) in (1..).zip(services) {
-        world.create(service(n, |spec| declare(spec, asked)));
+    for (n, reqs) in (1..).zip(services) {
+        world.create(service(n, |spec| declare(spec, reqs)));
     }
     for wave in waves {
         for (service, count) in wave {
@@ -370,8 +366,8 @@ fn went_where_the_naive_one_puts_them(
     Ok(())
 }
 
-/// Draws aside, a task goes to a branch with fewest tasks and to a node there for which fewest
-/// soft expressions fail.
+/// Checks that each task went to a branch with the fewest tasks, and there to a node with the
+/// fewest unsatisfied soft expressions.
 fn drew_among_the_best(
     world: &World,
     before: &State,
@@ -409,7 +405,7 @@ proptest! {
     #[test]
     fn tasks_go_where_a_naive_scheduler_puts_them(
         count in 1u64..24,
-        services in prop::collection::vec(asked(), 1..4),
+        services in prop::collection::vec(reqs(), 1..4),
         waves in waves(),
         ends in prop::collection::vec(any::<usize>(), 0..6),
     ) {
@@ -420,11 +416,11 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// So many nodes that few tasks are placed by the order kept, not by a look at each node.
+    /// Uses enough nodes that the scheduler walks its ranking instead of scanning.
     #[test]
     fn few_tasks_among_many_nodes_go_where_a_naive_scheduler_puts_them(
         count in 40u64..90,
-        services in prop::collection::vec(asked(), 1..4),
+        services in prop::collection::vec(reqs(), 1..4),
         waves in waves(),
         ends in prop::collection::vec(any::<usize>(), 0..6),
     ) {
@@ -434,12 +430,12 @@ proptest! {
     #[test]
     fn tasks_placed_by_draw_go_to_one_of_the_best_nodes(
         count in 1u64..60,
-        services in prop::collection::vec(asked(), 1..4),
+        services in prop::collection::vec(reqs(), 1..4),
         waves in waves(),
         ends in prop::collection::vec(any::<usize>(), 0..6),
     ) {
-        let drawn = |asked: Asked| Asked { ranking: Ranking::Random, ..asked };
-        let services: Vec<Asked> = services.into_iter().map(drawn).collect();
+        let drawn = |reqs: Requested| Requested { ranking: Ranking::Random, ..reqs };
+        let services: Vec<Requested> = services.into_iter().map(drawn).collect();
         follow(count, &services, waves, &ends, drew_among_the_best)?;
     }
 }
@@ -447,16 +443,16 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Groups that come back have an order of nodes of their own, which follows what changes.
+    /// Exercises the ranking cache.
     #[test]
     fn a_service_that_runs_everywhere_has_tasks_replaced_where_a_naive_scheduler_puts_them(
         count in 12u64..40,
-        services in prop::collection::vec(asked(), 1..3),
+        services in prop::collection::vec(reqs(), 1..3),
         rounds in prop::collection::vec((any::<usize>(), 0u64..40, 0usize..3), 6..14),
     ) {
         let mut world = World::with(nodes(count));
-        for (n, asked) in (1..).zip(&services) {
-            world.create(service(n, |spec| declare(spec, asked)));
+        for (n, reqs) in (1..).zip(&services) {
+            world.create(service(n, |spec| declare(spec, reqs)));
             world.pending(n, count);
         }
         world.settle();

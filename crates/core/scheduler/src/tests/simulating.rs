@@ -1,4 +1,4 @@
-//! What a rehearsal answers is what then happens.
+//! Tests that dry runs predict what the scheduler does.
 
 use std::sync::Arc;
 
@@ -30,11 +30,11 @@ fn a_new_service_is_placed_as_the_scheduler_places_it_then() {
     world.create(declared);
     let tasks = world.pending(1, 7);
     world.settle();
-    let mut foretold = nodes_of(&simulation);
+    let mut predicted = nodes_of(&simulation);
     let mut real: Vec<_> = tasks.iter().map(|id| world.task(*id).node_id).collect();
-    foretold.sort_unstable();
+    predicted.sort_unstable();
     real.sort_unstable();
-    assert_eq!(foretold, real);
+    assert_eq!(predicted, real);
     let waiting = simulation.outcomes.iter().find(|o| o.node.is_none());
     let waiting = waiting.expect("three nodes of 4 CPUs have room for six tasks of 2");
     assert_eq!(
@@ -75,7 +75,7 @@ fn scaling_keeps_what_runs_and_fills_the_lowest_free_slots() {
     assert_eq!((fewer.kept, fewer.surplus, fewer.outcomes.len()), (1, 1, 0));
 }
 
-/// A service of one task of 3 CPUs on the only node, of 4, updated in an order.
+/// Simulates the update of a 3-CPU task on a single 4-CPU node.
 fn updated_on_a_full_node(order: UpdateOrder) -> crate::Simulation {
     let mut world = World::with([node(1)]);
     let with_order = |s: &mut ServiceSpec| {
@@ -98,14 +98,14 @@ fn updated_on_a_full_node(order: UpdateOrder) -> crate::Simulation {
 }
 
 #[test]
-fn stop_first_uses_the_room_of_the_old_task() {
+fn stop_first_reuses_capacity_of_old_task() {
     let simulation = updated_on_a_full_node(UpdateOrder::StopFirst);
     assert_eq!(simulation.outcomes[0].node, Some(node_id(1)));
     assert_eq!(simulation.outcomes[0].reason, "");
 }
 
 #[test]
-fn start_first_needs_room_beside_the_old_task() {
+fn start_first_needs_extra_capacity() {
     let simulation = updated_on_a_full_node(UpdateOrder::StartFirst);
     assert_eq!(simulation.outcomes[0].node, None);
     assert_eq!(
@@ -139,14 +139,14 @@ fn a_global_service_gets_a_task_on_each_node_that_fits() {
         reserve(s, 5 * CPU, 0);
     });
     let simulation = simulate(&world.state, &declared.spec, world.now);
-    let made_for: Vec<_> = simulation.outcomes.iter().map(|o| o.made_for).collect();
-    assert_eq!(made_for, [Some(node_id(1)), Some(node_id(4))]);
+    let preassigned: Vec<_> = simulation.outcomes.iter().map(|o| o.preassigned).collect();
+    assert_eq!(preassigned, [Some(node_id(1)), Some(node_id(4))]);
     assert!(simulation.outcomes[0].reason.contains("insufficient"));
     assert_eq!(nodes_of(&simulation), [None, None]);
 }
 
 #[test]
-fn who_waits_already_goes_first() {
+fn existing_pending_tasks_go_first() {
     let mut world = World::with([]);
     world.create(service(1, |s| reserve(s, 3 * CPU, 0)));
     let waiting = world.pending(1, 1)[0];
@@ -177,7 +177,7 @@ fn ports_of_an_updated_endpoint_are_those_of_the_new_spec() {
     world.act([Action::Update(renamed.into())]);
 }
 
-/// The nodes foretold for two tasks on node 1, with node 2 empty, after an update to another image.
+/// Returns the predicted nodes after an image update of two tasks on node 1, with node 2 empty.
 fn after_a_new_image(cpus: i64) -> Vec<Option<types::NodeId>> {
     let version = |image: &str, cpus| {
         service(1, |s| {

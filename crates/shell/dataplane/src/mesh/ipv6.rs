@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use super::tunnel::{self, RULE_PRIORITY, TUNNEL};
+use super::tunnel::{self, RULE_PRIORITY};
 use crate::family::{has_ipv6, mapped};
+use crate::host::set_sysctl;
 use crate::namespace::{CommandError, Tool};
-use crate::segment::set;
+use crate::reserved::TUNNEL;
 
 /// The peers of the node at `own`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub(super) struct Tunnels {
 }
 
 impl Tunnels {
-    /// Makes the kernel hold these. Without `had`, it may hold anything.
+    /// Applies the difference from `had`, or starts from scratch if the kernel's state is unknown.
     pub(super) fn apply(&self, had: Option<&Self>) -> Result<(), CommandError> {
         let had = match had {
             Some(had) => had.peers.clone(),
@@ -34,13 +35,13 @@ impl Tunnels {
 
     fn begin(&self) -> Result<(), CommandError> {
         remove();
-        set(&format!("ipv6/conf/{TUNNEL}/disable_ipv6"), "0")?;
+        set_sysctl(&format!("ipv6/conf/{TUNNEL}/disable_ipv6"), "0")?;
         let own = mapped(self.own);
         Tool::Ip6.script(&format!("addr replace {own}/128 dev {TUNNEL} nodad\n"))
     }
 
-    /// Whether nobody has removed their routing rules.
-    pub(super) fn are_whole(&self) -> bool {
+    /// Whether all routing rules still exist.
+    pub(super) fn are_intact(&self) -> bool {
         let (rules, ours) = (
             Tool::Ip6.run(&["rule", "show"]),
             format!("{RULE_PRIORITY}:"),
@@ -50,7 +51,7 @@ impl Tunnels {
     }
 }
 
-/// Removes the routing rules. Addresses and routes end with the device.
+/// Removes the routing rules. Addresses and routes disappear with the device.
 pub(super) fn remove() {
     if has_ipv6() {
         let rules = Tool::Ip6.run(&["rule", "show"]).unwrap_or_default();

@@ -5,17 +5,16 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use overlay::Peer;
 
 use super::keys::{self, KeyPair};
 use super::peers::{self, Configured};
 use crate::host;
-use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
-
-/// The name of the interface and of its namespace.
-const NAME: &str = "swarmd-wg";
+use crate::namespace::{
+    CommandError, Tool, ensure_wireguard_namespace, on_own_thread, wireguard_namespace,
+};
+use crate::reserved::WIREGUARD as NAME;
 
 const USERSPACE: &str = "wireguard-go";
 
@@ -34,28 +33,10 @@ const ETHERNET_MTU: u16 = 1_500;
 /// Peers in one call of `wg`, which takes them as arguments.
 const PEERS_PER_CALL: usize = 500;
 
-/// The interface as it is.
-pub(super) struct Shown {
+/// The current configuration of the interface.
+pub(super) struct DeviceConfig {
     pub(super) key: KeyPair,
     pub(super) peers: Configured,
-}
-
-pub(crate) fn namespace() -> Namespace {
-    Namespace::named(NAME)
-}
-
-/// Creates the namespace unless it exists. It stays until the node leaves, because the VXLAN
-/// devices of encrypted networks would vanish with it.
-pub(crate) async fn provide_namespace() -> Result<Namespace, CommandError> {
-    static CREATING: Mutex<()> = Mutex::new(());
-    let provide = || {
-        let _one_at_a_time = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
-        if !namespace().exists() {
-            Tool::Ip.run(&["netns", "add", NAME])?;
-        }
-        Ok(namespace())
-    };
-    on_own_thread(provide).await
 }
 
 fn has_userspace() -> bool {
@@ -70,7 +51,7 @@ fn no_implementation() -> CommandError {
 /// Finds out whether this machine can run WireGuard.
 ///
 /// # Errors
-/// What to install.
+/// If it cannot. The message names the package to install.
 pub fn check_wireguard() -> Result<(), CommandError> {
     const TRIAL: &str = "swarmd-wg-try";
     Tool::Wg.run(&["--version"])?;
@@ -93,11 +74,11 @@ pub(super) fn is_userspace() -> bool {
 }
 
 /// Takes over the interface, or creates it with `key` or a new one.
-pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<Shown, CommandError> {
-    let namespace = provide_namespace().await?;
+pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<DeviceConfig, CommandError> {
+    let namespace = ensure_wireguard_namespace().await?;
     match namespace.within(move || show(port)).await {
         Ok(Some(shown)) => return Ok(shown),
-        // An interface that works is not given up for a program that is missing.
+        // Do not remove a working interface just because a program is missing.
         Err(error @ (CommandError::NotRun { .. } | CommandError::Io(_))) => return Err(error),
         Ok(None) | Err(CommandError::Failed { .. }) => remove().await,
     }
@@ -107,15 +88,15 @@ pub(super) async fn open(port: u16, key: Option<KeyPair>) -> Result<Shown, Comma
         Tool::Wg.run(&["set", NAME, "listen-port", &port.to_string()])?;
         set_key(&key)?;
         let peers = Configured::new();
-        Ok(Shown { key, peers })
+        Ok(DeviceConfig { key, peers })
     };
     let shown = namespace.within(configure).await?;
     tracing::info!(port, userspace = is_userspace(), "started WireGuard");
     Ok(shown)
 }
 
-/// `None` for an interface that was not set up to the end.
-fn show(port: u16) -> Result<Option<Shown>, CommandError> {
+/// Reads the configuration, or returns `None` if the setup is incomplete.
+fn show(port: u16) -> Result<Option<DeviceConfig>, CommandError> {
     let dump = Tool::Wg.run(&["show", NAME, "dump"])?;
     let mut lines = dump.lines();
     let own: Vec<_> = lines.next().unwrap_or_default().split('\t').collect();
@@ -124,7 +105,7 @@ fn show(port: u16) -> Result<Option<Shown>, CommandError> {
     };
     let is_here = host::mtu_of(NAME).is_some();
     let public = keys::parse(public).filter(|_| is_here && listens.parse() == Ok(port));
-    Ok(public.map(|public| Shown {
+    Ok(public.map(|public| DeviceConfig {
         key: KeyPair {
             private: private.to_owned(),
             public,
@@ -133,7 +114,7 @@ fn show(port: u16) -> Result<Option<Shown>, CommandError> {
     }))
 }
 
-/// The UDP socket of an interface stays in the namespace in which that was created.
+/// Creates the interface on the host, where its UDP socket stays, and moves it to its namespace.
 fn create(port: u16) -> Result<(), CommandError> {
     // `wireguard-go` would not report this.
     if UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))
@@ -145,7 +126,7 @@ fn create(port: u16) -> Result<(), CommandError> {
     let in_kernel = Tool::Ip.run(&["link", "add", NAME, "type", "wireguard"]);
     if in_kernel.is_err() {
         start_userspace()?;
-        // It answers once it has read its interface. It would exit if that moved before.
+        // Wait until `wireguard-go` has opened the interface. It would exit if that moved first.
         Tool::Wg.run(&["show", NAME, "listen-port"])?;
     }
     Tool::Ip.script(&format!("link set {NAME} netns {NAME}\n"))
@@ -168,7 +149,7 @@ fn start_userspace() -> Result<(), CommandError> {
         .status()?;
     status.success().then_some(()).ok_or(CommandError::Failed {
         program: USERSPACE,
-        says: format!("{status}; check that /dev/net/tun exists"),
+        stderr: format!("{status}; check that /dev/net/tun exists"),
     })
 }
 
@@ -189,7 +170,9 @@ fn set_peers(changes: &str) -> Result<(), CommandError> {
 
 /// Applies what [`peers::changes`] returns.
 pub(super) async fn set(changes: String) -> Result<(), CommandError> {
-    namespace().within(move || set_peers(&changes)).await
+    wireguard_namespace()
+        .within(move || set_peers(&changes))
+        .await
 }
 
 /// Replaces the key, which ends all sessions, and starts new ones.
@@ -199,7 +182,7 @@ pub(super) async fn switch_key(key: KeyPair, peers: &[Peer]) -> Result<(), Comma
         set_key(&key)?;
         handshakes.iter().try_for_each(|call| set_peers(call))
     };
-    namespace().within(switch).await
+    wireguard_namespace().within(switch).await
 }
 
 /// Brings the interface up with its address, and with an MTU that fits the link to a peer.
@@ -221,16 +204,16 @@ pub(super) async fn tune(
         }
         Tool::Ip.script(&script)
     };
-    namespace().within(tune).await
+    wireguard_namespace().within(tune).await
 }
 
-/// Removes the interface with its key, wherever its creation got to.
+/// Removes the interface and its key, even if the setup is incomplete.
 pub(super) async fn remove() {
-    if !namespace().exists() {
+    if !wireguard_namespace().exists() {
         return;
     }
     let delete = || Tool::Ip.run(&["link", "del", NAME]);
-    let _not_there = namespace().within(delete).await;
+    let _not_there = wireguard_namespace().within(delete).await;
     let _not_there = on_own_thread(delete).await;
     let _not_there = std::fs::remove_file(SOCKET);
 }

@@ -1,5 +1,7 @@
-//! Answers the tasks of a network what names mean. What the cluster does not know it asks the name
-//! servers of this node.
+//! The DNS server of a network. It forwards external names to the node's name servers.
+
+mod message;
+mod search;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -14,51 +16,52 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::NetworkId;
 
-use crate::message::{Verdict, unanswered, verdict};
-use crate::search::{EmptyAnswers, Search};
-use crate::segment::{NameSockets, name_sockets};
+use self::message::{Verdict, servfail, verdict};
+use self::search::{EmptyAnswers, Search};
+use crate::segment::{DnsSockets, dns_sockets};
 
-/// Where this node's own name servers are written.
+/// The host's resolver configuration.
 const SERVERS_FILE: &str = "/etc/resolv.conf";
 
 /// Largest message (RFC 1035).
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
-/// How long another server may take. Programs ask again after five seconds.
-const SERVER_TIME_MAX: Duration = Duration::from_secs(2);
+/// The timeout for each upstream server. Clients retry after five seconds.
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a stream may say nothing.
+/// The idle timeout of TCP connections.
 const STREAM_IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// Pause after a stream could not be accepted.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Questions that others are asked at the same time; further ones are dropped, and asked again.
-const PASSED_ON_MAX: usize = 1_024;
+/// The limit on forwarded queries and TCP connections. Further ones are dropped; clients retry.
+const FORWARDED_MAX: usize = 1_024;
 
-/// What all questions on a network share.
+/// The state that all queries on a network share.
 struct Resolver {
     network: NetworkId,
-    told: watch::Receiver<Option<Attached>>,
-    places: Semaphore,
+    desired: watch::Receiver<Option<Attached>>,
+    permits: Semaphore,
     empty: Mutex<EmptyAnswers>,
 }
 
-/// Answers for names on the networks that another process made, as they were at one moment, until
-/// it is dropped.
+/// Serves DNS from a fixed snapshot, on networks that another process created. Stops when dropped.
 #[derive(Debug)]
+// RENAME: SnapshotResolver
 pub struct Names {
     _resolvers: JoinSet<()>,
 }
 
 impl Names {
-    /// Begins to answer on each of these networks that is there.
+    /// Starts serving on each of the networks that exists in the kernel.
+    // RENAME: start
     pub async fn answer(attached: Attached) -> Self {
-        let (_nothing_new, told) = watch::channel(Some(attached.clone()));
+        let (_nothing_new, desired) = watch::channel(Some(attached.clone()));
         let mut resolvers = JoinSet::new();
         for (id, directory) in &attached.networks {
-            if let Ok(sockets) = name_sockets(&directory.network).await {
-                resolvers.spawn(serve(sockets, *id, told.clone()));
+            if let Ok(sockets) = dns_sockets(&directory.network).await {
+                resolvers.spawn(serve(sockets, *id, desired.clone()));
             }
         }
         Self {
@@ -67,24 +70,24 @@ impl Names {
     }
 }
 
-/// Answers for as long as it is wanted.
+/// Serves DNS on one network until the task is aborted.
 pub(crate) async fn serve(
-    sockets: NameSockets,
+    sockets: DnsSockets,
     network: NetworkId,
-    told: watch::Receiver<Option<Attached>>,
+    desired: watch::Receiver<Option<Attached>>,
 ) {
     let resolver = Arc::new(Resolver {
         network,
-        told,
-        places: Semaphore::new(PASSED_ON_MAX),
+        desired,
+        permits: Semaphore::new(FORWARDED_MAX),
         empty: Mutex::default(),
     });
     let served = async {
-        let datagrams = Arc::new(UdpSocket::from_std(sockets.datagrams)?);
-        let streams = TcpListener::from_std(sockets.streams)?;
+        let udp = Arc::new(UdpSocket::from_std(sockets.udp)?);
+        let tcp = TcpListener::from_std(sockets.tcp)?;
         tokio::try_join!(
-            resolver.clone().serve_datagrams(datagrams),
-            resolver.clone().serve_streams(streams),
+            resolver.clone().serve_udp(udp),
+            resolver.clone().serve_tcp(tcp),
         )
     };
     let served: io::Result<((), ())> = served.await;
@@ -94,23 +97,23 @@ pub(crate) async fn serve(
 }
 
 impl Resolver {
-    async fn serve_datagrams(self: Arc<Self>, socket: Arc<UdpSocket>) -> io::Result<()> {
+    async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) -> io::Result<()> {
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         loop {
             let Ok((length, from)) = socket.recv_from(&mut buffer).await else {
-                // Somebody who asked has gone.
+                // An earlier client has gone away.
                 continue;
             };
-            let question = buffer[..length].to_vec();
-            match self.verdict(&question, from, true) {
+            let query = buffer[..length].to_vec();
+            match self.verdict(&query, from, true) {
                 Verdict::Reply(reply) => send(&socket, &reply, from).await,
-                Verdict::PassOn => {
+                Verdict::Forward => {
                     let (resolver, socket) = (self.clone(), socket.clone());
                     tokio::spawn(async move {
-                        let Ok(_place) = resolver.places.try_acquire() else {
+                        let Ok(_permit) = resolver.permits.try_acquire() else {
                             return;
                         };
-                        let reply = ask_others(&question, ask_by_datagram).await;
+                        let reply = forward(&query, query_udp).await;
                         send(&socket, &reply, from).await;
                     });
                 }
@@ -118,12 +121,12 @@ impl Resolver {
         }
     }
 
-    async fn serve_streams(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
+    async fn serve_tcp(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
         loop {
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // Whoever asked has gone, or no file can be opened for a moment.
+                    // The client has gone away, or file descriptors are temporarily exhausted.
                     tracing::debug!(%error, "cannot accept a DNS connection");
                     sleep(ACCEPT_RETRY_PAUSE).await;
                     continue;
@@ -131,42 +134,42 @@ impl Resolver {
             };
             let resolver = self.clone();
             tokio::spawn(async move {
-                let Ok(_place) = resolver.places.try_acquire() else {
+                let Ok(_permit) = resolver.permits.try_acquire() else {
                     return;
                 };
-                // Whoever asked has gone, or said nothing for too long.
-                let _ended = resolver.converse(stream, from).await;
+                // An error means that the client has disconnected or timed out.
+                let _ended = resolver.serve_connection(stream, from).await;
             });
         }
     }
 
-    async fn converse(&self, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+    async fn serve_connection(&self, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
         loop {
-            let question = timeout(STREAM_IDLE_MAX, read(&mut stream)).await??;
-            let reply = match self.verdict(&question, from, false) {
+            let query = timeout(STREAM_IDLE_MAX, read(&mut stream)).await??;
+            let reply = match self.verdict(&query, from, false) {
                 Verdict::Reply(reply) => reply,
-                Verdict::PassOn => ask_others(&question, ask_by_stream).await,
+                Verdict::Forward => forward(&query, query_tcp).await,
             };
             write(&mut stream, &reply).await?;
         }
     }
 
-    fn verdict(&self, question: &[u8], from: SocketAddr, is_datagram: bool) -> Verdict {
-        let asker = match from.ip() {
-            IpAddr::V4(asker) => asker,
+    fn verdict(&self, query: &[u8], from: SocketAddr, is_datagram: bool) -> Verdict {
+        let client = match from.ip() {
+            IpAddr::V4(client) => client,
             IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
         };
-        let told = self.told.borrow();
-        let Some(attached) = told.as_ref() else {
-            return Verdict::PassOn;
+        let desired = self.desired.borrow();
+        let Some(attached) = desired.as_ref() else {
+            return Verdict::Forward;
         };
         let search = Search {
             empty: &self.empty,
             now: Instant::now(),
             resolv_conf: || std::fs::read_to_string(SERVERS_FILE).unwrap_or_default(),
         };
-        let asker = (self.network, asker);
-        verdict(question, attached, asker, is_datagram, &search)
+        let client = (self.network, client);
+        verdict(query, attached, client, is_datagram, &search)
     }
 }
 
@@ -176,18 +179,18 @@ async fn send(socket: &UdpSocket, reply: &[u8], to: SocketAddr) {
     }
 }
 
-/// Asks this node's name servers, one after the other. If none answers, that is the answer.
-async fn ask_others<F: Future<Output = io::Result<Vec<u8>>>>(
-    question: &[u8],
+/// Tries the node's name servers in order, and returns SERVFAIL if none responds.
+async fn forward<F: Future<Output = io::Result<Vec<u8>>>>(
+    query: &[u8],
     ask: impl Fn(Vec<u8>, IpAddr) -> F,
 ) -> Vec<u8> {
     for server in name_servers() {
-        let asked = timeout(SERVER_TIME_MAX, ask(question.to_vec(), server)).await;
+        let asked = timeout(UPSTREAM_TIMEOUT, ask(query.to_vec(), server)).await;
         if let Ok(Ok(reply)) = asked {
             return reply;
         }
     }
-    unanswered(question)
+    servfail(query)
 }
 
 /// This node's own name servers.
@@ -200,28 +203,28 @@ fn servers(text: &str) -> Vec<IpAddr> {
     text.lines().filter_map(server).collect()
 }
 
-async fn ask_by_datagram(question: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
+async fn query_udp(query: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
     let any = match server {
         IpAddr::V4(_) => "0.0.0.0:0",
         IpAddr::V6(_) => "[::]:0",
     };
     let socket = UdpSocket::bind(any).await?;
     socket.connect((server, 53)).await?;
-    socket.send(&question).await?;
+    socket.send(&query).await?;
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        // The first two bytes tell answers apart.
-        if buffer[..length].get(..2) == question.get(..2) {
+        // The first two bytes are the query ID.
+        if buffer[..length].get(..2) == query.get(..2) {
             buffer.truncate(length);
             return Ok(buffer);
         }
     }
 }
 
-async fn ask_by_stream(question: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
+async fn query_tcp(query: Vec<u8>, server: IpAddr) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect((server, 53)).await?;
-    write(&mut stream, &question).await?;
+    write(&mut stream, &query).await?;
     read(&mut stream).await
 }
 

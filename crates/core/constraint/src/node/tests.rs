@@ -1,8 +1,33 @@
-//! Claims about the constraint language, with SwarmKit's rules as numbers.
+//! Tests of the constraint language, including its compatibility with SwarmKit.
+
+use types::node::{NodeDescription, Platform};
+use types::{NodeId, NodeRole, NodeSpec};
 
 use super::*;
-use crate::tests::fixtures::{labelled, node};
-use types::NodeRole;
+
+fn node(n: u128) -> Node {
+    let description = NodeDescription {
+        hostname: format!("host-{n}"),
+        platform: Platform {
+            architecture: "x86_64".into(),
+            os: "linux".into(),
+        },
+        ..NodeDescription::default()
+    };
+    Node {
+        description: Some(description.into()),
+        ..Node::new(
+            NodeId::from_u128((1 << 127) + n).unwrap(),
+            NodeSpec::default(),
+        )
+    }
+}
+
+fn labelled(n: u128, key: &str, value: &str) -> Node {
+    let mut node = node(n);
+    node.spec.annotations.labels = [(key.into(), value.into())].into();
+    node
+}
 
 fn holds(text: &str, node: &Node) -> bool {
     matches(&parse(text).expect(text), node)
@@ -40,7 +65,7 @@ fn every_key_of_swarmkit_reads_its_part_of_the_node() {
 }
 
 #[test]
-fn a_label_name_keeps_its_case_and_its_value_does_not_matter_in_case() {
+fn label_names_are_case_sensitive_but_values_are_not() {
     let n = labelled(1, "Rack", "East");
     assert!(holds("node.labels.Rack==east", &n));
     assert!(holds("Node.Labels.Rack==EAST", &n));
@@ -60,7 +85,7 @@ fn a_missing_label_fails_equality_and_passes_inequality() {
 }
 
 #[test]
-fn globs_and_regular_expressions_match_what_is_there() {
+fn patterns_match_only_present_attributes() {
     let mut n = labelled(1, "rack", "east-12");
     n.status.addr = "10.1.2.3:2377".into();
     for text in [
@@ -172,7 +197,7 @@ fn all_expressions_must_hold_and_an_unreadable_one_never_does() {
 }
 
 #[test]
-fn an_expression_prints_as_it_is_understood() {
+fn display_round_trips() {
     for text in [
         "node.labels.rack==east",
         "node.ip!=10.0.0.0/8",

@@ -1,0 +1,195 @@
+//! Computes the updates for one node, by comparing the registry with what the node was sent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use imbl::ordmap::DiffItem;
+use types::{Network, NetworkId, NodeId};
+
+use crate::diff::differences;
+use crate::directory::Entry;
+use crate::encryption::Encryption;
+use crate::mesh::{Mesh, MeshNews};
+use crate::registry::{Endpoints, Member, Registry};
+use crate::reserved::NetworkReservations;
+use crate::update::News;
+
+/// The maximum number of entries in one update. Each takes a few hundred bytes.
+pub const UPDATE_ENTRIES_MAX: usize = 1_000;
+
+/// The state that was last sent to one node.
+#[derive(Debug)]
+// RENAME: NodeSubscription
+pub struct Told {
+    node: NodeId,
+    endpoints: BTreeMap<NetworkId, Arc<Endpoints>>,
+    reserved: BTreeMap<NetworkId, NetworkReservations>,
+    mesh: Option<Mesh>,
+    encryption: Option<Encryption>,
+    knows_encryption: bool,
+}
+
+impl Told {
+    /// Starts a subscription on which nothing was sent.
+    pub fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            endpoints: BTreeMap::new(),
+            reserved: BTreeMap::new(),
+            mesh: None,
+            encryption: None,
+            knows_encryption: true,
+        }
+    }
+
+    /// Starts a subscription for a release without encryption. It omits encrypted networks, because
+    /// the node would send their traffic in cleartext.
+    pub fn of_older_node(node: NodeId) -> Self {
+        Self {
+            knows_encryption: false,
+            ..Self::new(node)
+        }
+    }
+
+    fn may_know(&self, registry: &Registry, network: &Network) -> bool {
+        self.knows_encryption || !Encryption::covers(registry.encryption.as_ref(), network)
+    }
+
+    fn encryption_update(&mut self, registry: &Registry) -> Option<News> {
+        let known = registry.encryption.as_ref();
+        let known = known.filter(|_| self.knows_encryption);
+        let sent = std::mem::replace(&mut self.encryption, known.cloned());
+        Encryption::diff(sent.as_ref(), known).map(News::Encryption)
+    }
+
+    /// Returns the updates that bring the node up to date, and records them as sent.
+    // RENAME: updates
+    pub fn news(&mut self, registry: &Registry) -> Vec<News> {
+        let mut updates = Vec::from_iter(self.encryption_update(registry));
+        let own = registry.networks_of.get(&self.node).into_iter().flatten();
+        let is_visible = |id: &&NetworkId| {
+            let endpoints = registry.endpoints.get(*id);
+            endpoints.is_some_and(|endpoints| self.may_know(registry, &endpoints.network))
+        };
+        let networks: BTreeSet<_> = own.filter(is_visible).copied().collect();
+        self.endpoints.retain(|id, _| {
+            let stays = networks.contains(id);
+            if !stays {
+                updates.push(News::Left(*id));
+            }
+            stays
+        });
+        for (id, endpoints) in networks
+            .iter()
+            .filter_map(|id| registry.endpoints.get_key_value(id))
+        {
+            let sent = self.endpoints.insert(*id, endpoints.clone());
+            if sent
+                .as_ref()
+                .is_some_and(|sent| Arc::ptr_eq(sent, endpoints))
+            {
+                continue;
+            }
+            if sent.is_none() {
+                updates.push(News::Joined {
+                    network: endpoints.network.clone(),
+                    vxlan_port: registry.vxlan_port,
+                });
+            }
+            let changes = changes(*id, sent.as_deref(), endpoints);
+            updates.extend(in_parts(*id, &changes));
+        }
+        self.reserved_updates(registry, &mut updates);
+        self.mesh_updates(registry, &mut updates);
+        updates
+    }
+
+    fn reserved_updates(&mut self, registry: &Registry, updates: &mut Vec<News>) {
+        self.reserved
+            .retain(|id, _| self.endpoints.contains_key(id));
+        for network in self.endpoints.keys().copied() {
+            let known = registry.reserved.on(network);
+            let sent = self.reserved.insert(network, known.clone());
+            let changes = differences(&sent.unwrap_or_default(), &known);
+            updates.extend(
+                changes
+                    .chunks(UPDATE_ENTRIES_MAX)
+                    .map(|part| News::Reserved {
+                        network,
+                        services: part.to_vec(),
+                    }),
+            );
+        }
+    }
+
+    fn mesh_updates(&mut self, registry: &Registry, updates: &mut Vec<News>) {
+        let mesh = registry.mesh.as_ref();
+        let mesh = mesh.filter(|mesh| mesh.nodes.contains_key(&self.node));
+        let mesh = mesh.filter(|mesh| self.may_know(registry, &mesh.network));
+        let id = |mesh: &Mesh| mesh.network.id;
+        if let Some(left) = self
+            .mesh
+            .take_if(|sent| Some(sent.network.id) != mesh.map(id))
+        {
+            updates.push(News::Left(left.network.id));
+        }
+        let Some(mesh) = mesh else { return };
+        let sent = self.mesh.take().unwrap_or_else(|| {
+            let (network, vxlan_port) = (mesh.network.clone(), mesh.vxlan_port);
+            updates.push(News::Joined {
+                network: network.clone(),
+                vxlan_port,
+            });
+            Mesh::new(network, vxlan_port)
+        });
+        let MeshNews { nodes, backends } = sent.diff(mesh);
+        let nodes = nodes.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshNews {
+            nodes: part.to_vec(),
+            ..MeshNews::default()
+        });
+        let backends = backends.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshNews {
+            backends: part.to_vec(),
+            ..MeshNews::default()
+        });
+        updates.extend(nodes.chain(backends).map(News::Mesh));
+        self.mesh = Some(mesh.clone());
+    }
+}
+
+/// Returns the changed addresses with their new endpoints. `None` marks a removal.
+fn changes(
+    network: NetworkId,
+    sent: Option<&Endpoints>,
+    endpoints: &Endpoints,
+) -> Vec<(Ipv4Addr, Option<Entry>)> {
+    let nothing = imbl::OrdMap::new();
+    let sent = sent.map_or(&nothing, |sent| &sent.members);
+    let differences = sent.diff(&endpoints.members);
+    let change = |difference: DiffItem<'_, '_, Ipv4Addr, Member>| match difference {
+        DiffItem::Add(address, member) => (*address, member.entry(network)),
+        DiffItem::Update {
+            new: (address, member),
+            ..
+        } => (*address, member.entry(network)),
+        DiffItem::Remove(address, _) => (*address, None),
+    };
+    differences.map(change).collect()
+}
+
+fn in_parts(
+    network: NetworkId,
+    changes: &[(Ipv4Addr, Option<Entry>)],
+) -> impl Iterator<Item = News> {
+    changes.chunks(UPDATE_ENTRIES_MAX).map(move |part| {
+        let entries = part
+            .iter()
+            .filter_map(|(a, entry)| Some((*a, entry.clone()?)));
+        let gone = part.iter().filter(|(_, entry)| entry.is_none());
+        News::Changed {
+            network,
+            entries: entries.collect(),
+            gone: gone.map(|(address, _)| *address).collect(),
+        }
+    })
+}

@@ -1,0 +1,262 @@
+//! Schedules tasks whose node is already fixed: global tasks, standbys, and tasks that a volume
+//! pins. Each is assigned to that node or gets a pending reason. It can preempt only on that node.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use types::{Node, NodeId, NodeState, SlotKey, Task, TaskState};
+
+use super::{Cycle, Scheduler};
+use crate::filter::{self, Constraints, Filter};
+use crate::index::NodePos;
+use crate::preempt::{AWAITING_VICTIMS, Nomination, PREEMPTIONS_MAX, Preemption};
+use crate::requirements::{Load, Requirements, preemptible};
+use crate::resolved_affinities::ResolvedAffinities;
+use crate::usage::NodeUsage;
+
+/// A pending task with its parsed requirements.
+pub(super) struct PendingTask<'a> {
+    pub(super) task: &'a Arc<Task>,
+    reqs: Requirements,
+    constraints: Constraints,
+    pub(super) affinities: ResolvedAffinities,
+}
+
+/// The result of a preemption attempt.
+enum PreemptionResult {
+    /// The task fits once its victims have ended.
+    Nominated,
+    /// The plan is full, so the next plan decides.
+    Unknown,
+    /// Preemption is not allowed or does not help.
+    Denied,
+}
+
+impl Scheduler {
+    /// Checks the tasks of every node where something changed.
+    pub(super) fn place_preassigned(&mut self, cycle: &mut Cycle) {
+        let nodes: Vec<NodeId> = self.queue.unchecked().take(cycle.budget + 1).collect();
+        for node in nodes {
+            if cycle.budget == 0 {
+                cycle.full = true;
+                return;
+            }
+            let tasks = self
+                .queue
+                .preassigned(node)
+                .filter_map(|id| cycle.pending(id));
+            let mut tasks: Vec<_> = tasks.collect();
+            tasks.sort_by_key(|task| Reverse(task.service_spec.options.priority));
+            let mut settled = true;
+            for task in tasks {
+                settled &= self.check_one(task, node, cycle);
+            }
+            if settled {
+                self.queue.set_checked(node);
+            }
+        }
+    }
+
+    /// Assigns a task to its node, or reports why it does not fit. Returns `true` if no retry is
+    /// needed until the node changes.
+    fn check_one(&mut self, task: &Arc<Task>, node: NodeId, cycle: &mut Cycle) -> bool {
+        let pos = self.index.position(node);
+        let Some(pos) = pos.filter(|p| self.index.entry(*p).node.is_some()) else {
+            let text = self.refusal(task, node, None, cycle);
+            return cycle.report_pending(task, &text);
+        };
+        let mut pending = PendingTask::new(task);
+        if pending.affinities.is_serial() && !cycle.placed.is_empty() {
+            cycle.full = true;
+            return false;
+        }
+        if self.awaits_earlier_standby(&pending, pos, cycle) {
+            // No reason is stated, because a refusal would stop the predecessor.
+            return true;
+        }
+        pending.affinities.resolve(cycle.view);
+        let nominated = self.take_nominations(&[task.id]).remove(&task.id);
+        let Some(failed) = self.failed_filter(&pending, pos, cycle) else {
+            self.assign_to(&pending, pos, cycle);
+            return false;
+        };
+        let is_standby = cycle.view.predecessor(task).is_some();
+        let state = self.index.entry(pos).node.as_ref().map(|n| n.status.state);
+        if is_standby && state == Some(NodeState::Unknown) {
+            // A new leader has not heard from the node yet. A refusal would stop the predecessor.
+            return true;
+        }
+        let capacity = match failed {
+            Filter::Resources | Filter::HostPorts if !is_standby => {
+                self.try_preempt_on(&pending, pos, nominated, cycle)
+            }
+            _ => {
+                nominated.iter().for_each(|p| self.index.reopen(p.pos));
+                PreemptionResult::Denied
+            }
+        };
+        match capacity {
+            PreemptionResult::Nominated => cycle.report_pending(task, AWAITING_VICTIMS),
+            PreemptionResult::Unknown => false,
+            PreemptionResult::Denied => {
+                let text = self.refusal(task, node, Some(failed), cycle);
+                cycle.report_pending(task, &text)
+            }
+        }
+    }
+
+    /// Whether a standby needs capacity that the standby of an earlier update still holds. A
+    /// predecessor shares its ports and reservations with one task at a time.
+    fn awaits_earlier_standby(&self, pending: &PendingTask, pos: NodePos, cycle: &Cycle) -> bool {
+        let (task, entry) = (pending.task, self.index.entry(pos));
+        let (Some(node), Some(service)) = (&entry.node, task.service_id) else {
+            return false;
+        };
+        let Some(old) = predecessor_on(node, task, cycle) else {
+            return false;
+        };
+        let is_stopping = |other: &&Arc<Task>| {
+            SlotKey::of(other) == SlotKey::of(task)
+                && other.is_active()
+                && other.desired_state >= TaskState::Shutdown
+        };
+        let here = cycle.view.tasks().of_service_on_node(service, node.id);
+        let capacity = || without(&entry.usage, Some(old));
+        here.iter().any(is_stopping)
+            && filter::check_capacity(&pending.reqs, node, &capacity()).is_some()
+    }
+
+    /// Returns the first filter that rejects the node.
+    pub(super) fn failed_filter(
+        &self,
+        pending: &PendingTask,
+        pos: NodePos,
+        cycle: &Cycle,
+    ) -> Option<Filter> {
+        let entry = self.index.entry(pos);
+        let node = entry.node.as_ref()?;
+        let reqs = &pending.reqs;
+        let here = u64::from(self.index.service_tasks(pending.task.service_id, pos));
+        // A standby replaces its predecessor, so only its additional requirements are checked.
+        let old = predecessor_on(node, pending.task, cycle);
+        let had = old.map(Requirements::of);
+        let is_new = |same: fn(&Requirements, &Requirements) -> bool| {
+            had.as_ref().is_none_or(|had| !same(reqs, had))
+        };
+        let bound = || {
+            is_new(|reqs, had| reqs.affinities == had.affinities)
+                && !pending.affinities.hold(&self.index, cycle.view, pos)
+        };
+        let capacity = || filter::check_capacity(reqs, node, &without(&entry.usage, old));
+        let reached = || {
+            is_new(|reqs, had| reqs.max_replicas == had.max_replicas)
+                && reqs.max_replicas > 0
+                && here.saturating_sub(old.is_some().into()) >= reqs.max_replicas
+        };
+        filter::check_node(reqs, &pending.constraints, node)
+            .or_else(|| bound().then_some(Filter::Affinity))
+            .or_else(|| is_new(Requirements::fits_in).then(capacity).flatten())
+            .or_else(|| reached().then_some(Filter::MaxReplicas))
+    }
+
+    fn assign_to(&mut self, pending: &PendingTask, pos: NodePos, cycle: &mut Cycle) {
+        let (task, reqs) = (pending.task, &pending.reqs);
+        let entry = self.index.entry(pos);
+        let Some(node) = entry.node.as_ref().filter(|_| cycle.take()) else {
+            return;
+        };
+        let old = predecessor_on(node, task, cycle);
+        let load = Load {
+            nano_cpus: reqs.nano_cpus,
+            memory_bytes: reqs.memory_bytes,
+            generic: without(&entry.usage, old).claim(reqs, node),
+            ports: reqs.ports.clone(),
+            active: true,
+            nominated: false,
+            preemptible: preemptible(task),
+        };
+        cycle.assign(task, node, load.generic.clone());
+        self.index.charge(pos, task.service_id, &load);
+        cycle.placed.push((pos, task.service_id, load));
+    }
+
+    /// Keeps the task's nomination if it is still valid, and otherwise tries to preempt on the
+    /// node.
+    fn try_preempt_on(
+        &mut self,
+        pending: &PendingTask,
+        pos: NodePos,
+        nominated: Option<Nomination>,
+        cycle: &mut Cycle,
+    ) -> PreemptionResult {
+        let task = pending.task;
+        if let Some(nomination) = nominated {
+            if self.is_freeing(&nomination, cycle) {
+                self.nominate(task.id, nomination);
+                return PreemptionResult::Nominated;
+            }
+            self.index.reopen(pos);
+        }
+        let priority = task.service_spec.options.priority;
+        if !cycle.options.preemption || priority == 0 || task.service_id.is_none() {
+            return PreemptionResult::Denied;
+        }
+        if cycle.preemptions == PREEMPTIONS_MAX || cycle.budget == 0 {
+            cycle.full = true;
+            return PreemptionResult::Unknown;
+        }
+        let preemption = Preemption {
+            view: cycle.view,
+            index: &self.index,
+            reqs: &pending.reqs,
+            affinities: &pending.affinities,
+            priority,
+            service: task.service_id,
+            group: None,
+            failed: self.failures.of((task.service_id, task.spec_version)),
+            stopping: &cycle.preempted,
+        };
+        match preemption.find_best(&[pos]) {
+            Some(nomination) => {
+                // Searching one node is cheap, so only successes count toward the limit.
+                cycle.preemptions += 1;
+                self.preempt(task, nomination, cycle);
+                PreemptionResult::Nominated
+            }
+            None => {
+                self.retry_after_penalty((task.service_id, task.spec_version));
+                PreemptionResult::Denied
+            }
+        }
+    }
+}
+
+/// The task that a standby replaces, if that runs on this node.
+fn predecessor_on<'a>(node: &Node, task: &Task, cycle: &Cycle<'a>) -> Option<&'a Task> {
+    let old = cycle.view.predecessor(task)?;
+    (old.node_id == Some(node.id)).then_some(old.as_ref())
+}
+
+/// Returns a node's usage without one of its tasks.
+fn without<'a>(usage: &'a NodeUsage, task: Option<&Task>) -> Cow<'a, NodeUsage> {
+    let mut usage = Cow::Borrowed(usage);
+    if let Some(task) = task {
+        usage.to_mut().remove(&Load::of(task));
+    }
+    usage
+}
+
+impl<'a> PendingTask<'a> {
+    pub(super) fn new(task: &'a Arc<Task>) -> Self {
+        let reqs = Requirements::of(task);
+        let constraints = filter::parse_constraints(&reqs);
+        let affinities = ResolvedAffinities::of(constraints.affinities.as_ref());
+        Self {
+            task,
+            reqs,
+            constraints,
+            affinities,
+        }
+    }
+}
